@@ -8,7 +8,7 @@ use std::fs;
 use std::io::Write as _;
 
 use anyhow::{anyhow, bail};
-use raftlog_core::Status;
+use raftlog_core::NodeCoreStatus;
 use raftlog_net::home::HomeClusterName;
 use raftlog_raft::membership::Member;
 use raftlog_storage::identity::Identity;
@@ -28,7 +28,7 @@ const TERMINATION_LOG: &str = "/dev/termination-log";
 /// Fails if the node must not run. `opened` is its status before it has handled any input.
 pub(crate) async fn reject_cloned_data(
     config: &NodeServerConfig,
-    opened: &Status,
+    opened: &NodeCoreStatus,
     disk: &mut FileDisk,
     dialer: &PeerDialer,
 ) -> anyhow::Result<()> {
@@ -71,7 +71,7 @@ fn actual_home(advertised: &HomeClusterName, hosts: &str) -> HomeClusterName {
 fn reject_outside_home(
     here: &HomeClusterName,
     listed: &Member,
-    opened: &Status,
+    opened: &NodeCoreStatus,
     disk: &mut FileDisk,
 ) -> anyhow::Result<()> {
     let Some(original) = HomeClusterName::of_address(&listed.client_address).filter(|home| home != here)

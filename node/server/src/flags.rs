@@ -90,7 +90,7 @@ pub(crate) struct NodeFlags {
         long,
         env = "RAFT_SNAPSHOT_EVERY_OPERATIONS",
         value_name = "N",
-        default_value_t = SnapshotPolicy::OPERATIONS
+        default_value_t = SnapshotPolicy::DEFAULT_OPERATIONS
     )]
     pub(crate) snapshot_every_operations: u64,
 

@@ -19,8 +19,8 @@ use crate::handle::SubmitStreamResults;
 use crate::peers::header;
 use crate::wire;
 use raftlog_core::{
-    CommittedProposal, FromReplicator, Input, MembershipChange, PeerReport, Proposal, ProposalBatch,
-    ReplicatorEvent, RequestId, SnapshotId,
+    CommittedProposal, FromReplicator, MembershipChange, NodeInput, PeerFormationState, Proposal,
+    ProposalBatch, ReplicatorEvent, RequestId, SnapshotId,
 };
 
 /// The kinds of messages between members.
@@ -49,7 +49,7 @@ pub enum PeerMessageKind {
 }
 
 /// A message from the member `from` to the member `to`.
-pub fn peer_message(kind: PeerMessageKind, from: MemberId, to: MemberId, bytes: Bytes) -> Option<Input> {
+pub fn peer_message(kind: PeerMessageKind, from: MemberId, to: MemberId, bytes: Bytes) -> Option<NodeInput> {
     let message = match kind {
         PeerMessageKind::RequestVote => {
             let request = v1::RequestVoteRequest::decode(bytes).ok()?;
@@ -82,24 +82,24 @@ pub fn peer_message(kind: PeerMessageKind, from: MemberId, to: MemberId, bytes: 
         PeerMessageKind::InstallSnapshot => {
             let request = v1::InstallSnapshotRequest::decode(bytes).ok()?;
             let message = wire::install_snapshot_from_wire(from, to, request).ok()?;
-            return Some(Input::InstallSnapshot(message));
+            return Some(NodeInput::InstallSnapshot(message));
         }
         PeerMessageKind::InstallSnapshotResponse => {
             let response = v1::InstallSnapshotResponse::decode(bytes).ok()?;
             let message = wire::snapshot_response_from_wire(from, to, response).ok()?;
-            return Some(Input::InstallSnapshotResponse(message));
+            return Some(NodeInput::InstallSnapshotResponse(message));
         }
         PeerMessageKind::AnnounceAddresses => {
             let request = v1::AnnounceAddressesRequest::decode(bytes).ok()?;
             let announced = wire::addresses_from_wire(request).ok()?;
-            return Some(Input::AddressesChanged {
+            return Some(NodeInput::AddressesChanged {
                 member: from,
                 peer_address: announced.peer_address,
                 client_address: announced.client_address,
             });
         }
     };
-    Some(Input::Message(message))
+    Some(NodeInput::Message(message))
 }
 
 /// An encoded `AppendEntriesRequest` from the first member to the second.
@@ -122,12 +122,12 @@ pub fn append_entries_bytes(
 }
 
 /// An `AppendEntriesRequest` to the member `own`, which belongs to no cluster yet.
-pub fn invitation(own: MemberId, bytes: Bytes) -> Option<Input> {
+pub fn invitation(own: MemberId, bytes: Bytes) -> Option<NodeInput> {
     let request = v1::AppendEntriesRequest::decode(bytes).ok()?;
     let cluster_id = header::inviting_cluster(request.header.as_ref(), own)?;
     let level = wire::level_from_wire(request.header.as_ref()).ok()?;
     let bootstrap = wire::members_from_wire(request.bootstrap).ok()?;
-    Some(Input::Invited {
+    Some(NodeInput::Invited {
         cluster_id,
         bootstrap,
         level,
@@ -176,9 +176,9 @@ pub fn append(first_id: RequestId, bytes: Bytes) -> Option<ProposalBatch> {
 }
 
 /// A `ReplicateLogResponse`.
-pub fn from_replicator(bytes: Bytes) -> Option<Input> {
+pub fn from_replicator(bytes: Bytes) -> Option<NodeInput> {
     let message = FromReplicator::decode(v1::ReplicateLogResponse::decode(bytes).ok()?).ok()?;
-    Some(Input::Replicator(ReplicatorEvent::Received(message)))
+    Some(NodeInput::Replicator(ReplicatorEvent::Received(message)))
 }
 
 /// A `BootstrapRequest`.
@@ -190,7 +190,7 @@ pub fn bootstrap(bytes: Bytes) -> Option<(ClusterId, MemberId, Vec<Member>)> {
 }
 
 /// A `NodeStatus`, as peers report it while the cluster forms.
-pub fn peer_report(bytes: Bytes) -> Option<PeerReport> {
+pub fn peer_report(bytes: Bytes) -> Option<PeerFormationState> {
     wire::peer_report(v1::NodeStatus::decode(bytes).ok()?).ok()
 }
 

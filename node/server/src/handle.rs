@@ -18,9 +18,10 @@ use crate::driver::leader_commit::SharedCommitIndex;
 use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
 use crate::telemetry::timings::NodeLatencyStats;
 use raftlog_core::{
-    ChangeRefusal, CommittedProposal, CommittedTable, Input, MembershipChange, Output, ProposalBatch,
-    ProposalRejection, Query, QueryRefusal, QueryResult, RequestId, SnapshotChunk, SnapshotId,
-    SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
+    ChangeRefusal, CommittedConsumerTable, CommittedProposal, CompletedSnapshot, FeedCloseReason,
+    LeaderTransferError, LeaderTransferResponse, MembershipChange, NodeCoreStatus, NodeInput, NodeOutput,
+    NodeQueryError, ProposalBatch, ProposalRejection, QueryResult, RequestId, SnapshotChunk, SnapshotId,
+    StateMachineQuery, TakeSnapshotError, ToReplicator,
 };
 
 /// Maximum number of commands queued for the core.
@@ -66,13 +67,13 @@ pub(crate) struct SubmitCommand {
 /// A command to the core task. The result goes to `reply_to`.
 pub(crate) enum NodeCoreCommand {
     /// Passes an input to the node.
-    Input(Input),
+    Input(NodeInput),
     Submit(SubmitCommand),
     /// A request whose response is a single output.
     Request {
         /// Builds the input from the ID that the core task assigns to the request.
-        input: Box<dyn FnOnce(RequestId) -> Input + Send>,
-        reply_to: oneshot::Sender<Output>,
+        input: Box<dyn FnOnce(RequestId) -> NodeInput + Send>,
+        reply_to: oneshot::Sender<NodeOutput>,
     },
     RequestVote {
         message: ReplicaMessage,
@@ -93,15 +94,15 @@ pub(crate) enum NodeCoreCommand {
         responses: RaftResponseSender<v1::InstallSnapshotResponse>,
     },
     /// A stream to the replicator is open, and the hello is sent.
-    ReplicatorOpened(mpsc::Sender<Result<ToReplicator, StreamEnd>>),
+    ReplicatorOpened(mpsc::Sender<Result<ToReplicator, FeedCloseReason>>),
     /// A chunk of the replicator's snapshot has arrived. The sender waits for `taken` before it passes on the next chunk.
     ReplicatorSnapshot {
         chunk: SnapshotChunk,
         taken: oneshot::Sender<()>,
     },
-    Status(oneshot::Sender<Arc<Status>>),
+    Status(oneshot::Sender<Arc<NodeCoreStatus>>),
     /// Asks for the committed table of consumers. The response is `None` while the node belongs to no cluster.
-    ConsumerTable(oneshot::Sender<Option<CommittedTable>>),
+    ConsumerTable(oneshot::Sender<Option<CommittedConsumerTable>>),
     LastSnapshotBefore(UnixMicros, oneshot::Sender<OperationIndex>),
 }
 
@@ -119,7 +120,7 @@ impl NodeCoreCommand {
 #[derive(Clone)]
 pub(crate) struct NodeCoreHandle {
     commands: mpsc::Sender<NodeCoreCommand>,
-    published: watch::Receiver<Arc<Status>>,
+    published: watch::Receiver<Arc<NodeCoreStatus>>,
     leader_commit: SharedCommitIndex,
     volume: VolumeMonitor,
     timings: NodeLatencyStats,
@@ -128,7 +129,7 @@ pub(crate) struct NodeCoreHandle {
 impl NodeCoreHandle {
     pub(crate) fn new(
         commands: mpsc::Sender<NodeCoreCommand>,
-        published: watch::Receiver<Arc<Status>>,
+        published: watch::Receiver<Arc<NodeCoreStatus>>,
         volume: VolumeMonitor,
     ) -> Self {
         Self {
@@ -154,17 +155,17 @@ impl NodeCoreHandle {
     }
 
     /// The last published status. Indexes may be 20 milliseconds old; everything else is current.
-    pub(crate) fn published(&self) -> Arc<Status> {
+    pub(crate) fn published(&self) -> Arc<NodeCoreStatus> {
         Arc::clone(&self.published.borrow())
     }
 
     /// A receiver that waits for changes of the published status.
-    pub(crate) fn watch(&self) -> watch::Receiver<Arc<Status>> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<NodeCoreStatus>> {
         self.published.clone()
     }
 
     /// The current status, or the last published status once the core has ended.
-    pub(crate) async fn status(&self) -> Arc<Status> {
+    pub(crate) async fn status(&self) -> Arc<NodeCoreStatus> {
         let (response, status) = oneshot::channel();
         self.command(NodeCoreCommand::Status(response)).await;
         status.await.unwrap_or_else(|_| self.published())
@@ -185,7 +186,7 @@ impl NodeCoreHandle {
     }
 
     /// Queues an input for the node as soon as there is space.
-    pub(crate) async fn input(&self, input: Input) {
+    pub(crate) async fn input(&self, input: NodeInput) {
         self.command(NodeCoreCommand::Input(input)).await;
     }
 
@@ -204,8 +205,8 @@ impl NodeCoreHandle {
     /// Sends an input, and returns the output that is its response; `None` once the core has ended.
     pub(crate) async fn request(
         &self,
-        input: impl FnOnce(RequestId) -> Input + Send + 'static,
-    ) -> Option<Output> {
+        input: impl FnOnce(RequestId) -> NodeInput + Send + 'static,
+    ) -> Option<NodeOutput> {
         let (response, output) = oneshot::channel();
         let input = Box::new(input);
         self.command(NodeCoreCommand::Request {
@@ -217,26 +218,29 @@ impl NodeCoreHandle {
     }
 
     /// Queries the executor of this node's replicator; `None` once the core has ended. Rejects at once if the queue is full.
-    pub(crate) async fn query(&self, query: Query) -> Option<Result<QueryResult, QueryRefusal>> {
+    pub(crate) async fn query(
+        &self,
+        query: StateMachineQuery,
+    ) -> Option<Result<QueryResult, NodeQueryError>> {
         let (response, output) = oneshot::channel();
-        let input = Box::new(move |id| Input::Query(Query { id, ..query }));
+        let input = Box::new(move |id| NodeInput::Query(StateMachineQuery { id, ..query }));
         match self.commands.try_send(NodeCoreCommand::Request {
             input,
             reply_to: response,
         }) {
             Ok(()) => match output.await {
-                Ok(Output::QueryAnswered { result, .. }) => Some(result),
+                Ok(NodeOutput::QueryResponse { result, .. }) => Some(result),
                 _ => None,
             },
-            Err(mpsc::error::TrySendError::Full(_)) => Some(Err(QueryRefusal::Backpressure)),
+            Err(mpsc::error::TrySendError::Full(_)) => Some(Err(NodeQueryError::Backpressure)),
             Err(mpsc::error::TrySendError::Closed(_)) => None,
         }
     }
 
     /// The commit index of this leader, which its replicator then learns at once. Returns `None` unless the node can confirm that it leads.
     pub(crate) async fn confirmed_commit_index(&self) -> Option<OperationIndex> {
-        match self.request(|id| Input::AskCommitIndex { id }).await {
-            Some(Output::CommitIndex { index, .. }) => index,
+        match self.request(|id| NodeInput::RequestCommitIndex { id }).await {
+            Some(NodeOutput::CommitIndex { index, .. }) => index,
             _ => None,
         }
     }
@@ -266,47 +270,56 @@ impl NodeCoreHandle {
         change: MembershipChange,
     ) -> Result<Configuration, ChangeRefusal> {
         match self
-            .request(move |id| Input::ChangeMembership(MembershipChange { id, ..change }))
+            .request(move |id| NodeInput::ChangeMembership(MembershipChange { id, ..change }))
             .await
         {
-            Some(Output::MembershipChanged { result, .. }) => result,
+            Some(NodeOutput::MembershipChanged { result, .. }) => result,
             _ => Err(ChangeRefusal::LeadershipLost),
         }
     }
 
     /// Takes a snapshot of everything that is executed when this is called. The request is rejected if that takes longer than `within`.
-    pub(crate) async fn take_snapshot(&self, within: Duration) -> Result<TakenSnapshot, SnapshotRefusal> {
-        match self.request(move |id| Input::TakeSnapshot { id, within }).await {
-            Some(Output::SnapshotTaken { result, .. }) => result,
-            _ => Err(SnapshotRefusal::Failed("the node stopped")),
+    pub(crate) async fn take_snapshot(
+        &self,
+        within: Duration,
+    ) -> Result<CompletedSnapshot, TakeSnapshotError> {
+        match self
+            .request(move |id| NodeInput::TakeSnapshot { id, within })
+            .await
+        {
+            Some(NodeOutput::SnapshotTaken { result, .. }) => result,
+            _ => Err(TakeSnapshotError::Failed("the node stopped")),
         }
     }
 
     /// Reads a piece of a snapshot's data, from `offset` on; `None` if the snapshot no longer exists.
     pub(crate) async fn read_snapshot(&self, snapshot: SnapshotId, offset: u64) -> Option<Bytes> {
         match self
-            .request(move |id| Input::ReadSnapshot { id, snapshot, offset })
+            .request(move |id| NodeInput::ReadSnapshot { id, snapshot, offset })
             .await
         {
-            Some(Output::SnapshotRead { data, .. }) => data,
+            Some(NodeOutput::SnapshotRead { data, .. }) => data,
             _ => None,
         }
     }
 
     /// Transfers leadership to `target`, or to a voter that the leader chooses.
-    pub(crate) async fn transfer(&self, target: Option<NodeNumber>) -> Result<Transferred, TransferRefusal> {
+    pub(crate) async fn transfer(
+        &self,
+        target: Option<NodeNumber>,
+    ) -> Result<LeaderTransferResponse, LeaderTransferError> {
         match self
-            .request(move |id| Input::TransferLeadership { id, target })
+            .request(move |id| NodeInput::TransferLeadership { id, target })
             .await
         {
-            Some(Output::Transferred { result, .. }) => result,
-            _ => Err(TransferRefusal::Failed("the node stopped".into())),
+            Some(NodeOutput::Transferred { result, .. }) => result,
+            _ => Err(LeaderTransferError::Failed("the node stopped".into())),
         }
     }
 
     /// Prepares the end of the process: a leader stores the leases of consumers, and then transfers leadership if it can.
-    pub(crate) async fn prepare_shutdown(&self) -> Result<Transferred, TransferRefusal> {
-        self.input(Input::Stopping).await;
+    pub(crate) async fn prepare_shutdown(&self) -> Result<LeaderTransferResponse, LeaderTransferError> {
+        self.input(NodeInput::Stopping).await;
         self.transfer(None).await
     }
 }

@@ -73,7 +73,7 @@ use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::prefix_warnings::PrefixConditionWarnings;
 use crate::telemetry::probe::NodeProbe;
 use crate::telemetry::waiting;
-use raftlog_core::{Bounds, HANDOVER_WAIT_MAX, Node, NodeConfig, TransferRefusal};
+use raftlog_core::{HANDOVER_WAIT_MAX, LeaderTransferError, NodeConfig, NodeCore, NodeLimits};
 
 /// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
@@ -198,7 +198,7 @@ fn bind(
 async fn open_unless_cloned(
     config: &Arc<NodeServerConfig>,
     security: &TlsReloader,
-) -> anyhow::Result<(Node, FileDisk)> {
+) -> anyhow::Result<(NodeCore, FileDisk)> {
     let (node, mut disk) = open(Arc::clone(config)).await?;
     let dialer = PeerDialer::new(security.clone());
     clone_guard::reject_cloned_data(config, &node.status(clock::now()), &mut disk, &dialer).await?;
@@ -206,7 +206,7 @@ async fn open_unless_cloned(
 }
 
 /// Opens the data directory and the node on a thread for blocking work: recovery reads the whole log.
-async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(Node, FileDisk)> {
+async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(NodeCore, FileDisk)> {
     let opening = tokio::task::spawn_blocking(move || {
         let node_config = NodeConfig {
             node: config.node,
@@ -219,11 +219,11 @@ async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(Node, FileDisk)>
             heartbeat_interval: config.heartbeat_interval,
             snapshots: config.snapshots,
             lease_reads: config.lease_reads,
-            bounds: Bounds::default(),
+            limits: NodeLimits::default(),
             supports: config.supports,
             planted: Planted::default(),
             feature_level_delay: config.feature_level_delay,
-            founding_wait: BOOTSTRAP_WAIT,
+            bootstrap_wait: BOOTSTRAP_WAIT,
             retain_all: false,
         };
         open_directory(&config.data_dir, &node_config, config.retain_all)
@@ -239,7 +239,7 @@ fn open_directory(
     directory: &Path,
     config: &NodeConfig,
     retain_all: Option<bool>,
-) -> anyhow::Result<(Node, FileDisk)> {
+) -> anyhow::Result<(NodeCore, FileDisk)> {
     let cannot_move = |error| {
         anyhow!(
             "cannot move the data of the removed member aside in {}: {error}; it may be the only copy of some operations, so delete \
@@ -265,7 +265,7 @@ fn open_directory(
             retain_all: retain_all.is_on(),
             ..config.clone()
         };
-        let node = Node::open(decided, &mut disk, clock::now(), random)?;
+        let node = NodeCore::open(decided, &mut disk, clock::now(), random)?;
         if let Some(warning) = retain_all.store(&mut disk)? {
             tracing::warn!("Node {} {warning}", config.node);
         }
@@ -324,7 +324,7 @@ fn start(
     config: &Arc<NodeServerConfig>,
     guard: AccessGuard,
     security: TlsReloader,
-    node: Node,
+    node: NodeCore,
     disk: FileDisk,
     listeners: NodeListeners,
     logging: &LoggingHandle,
@@ -436,7 +436,7 @@ fn start(
 
 fn start_engine(
     config: &NodeServerConfig,
-    node: Node,
+    node: NodeCore,
     disk: FileDisk,
     addresses: &Arc<PeerAddressBook>,
     replicator: watch::Receiver<OptionalReplicatorClient>,
@@ -707,7 +707,7 @@ impl RunningNodeTasks {
                 "Node {node} handed leadership over to Node {}",
                 transferred.leader.node
             ),
-            Ok(Err(TransferRefusal::NotLeader { .. })) => {}
+            Ok(Err(LeaderTransferError::NotLeader { .. })) => {}
             Ok(Err(rejected)) => {
                 let why = crate::grpc::rejection::transfer(rejected);
                 tracing::info!("Node {node} could not hand leadership over: {}", why.message());

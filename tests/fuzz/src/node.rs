@@ -12,9 +12,9 @@ use raftlog_application::entry::{LogEntry, running_hash};
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_core::{
-    Bounds, Input, InstallSnapshot, Node, NodeConfig, Output, PeerReport, Proposal, ProposalBatch, Query,
-    ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, SubjectLookupId, SubjectLookupResponse,
-    ToReplicator,
+    InstallSnapshot, NodeConfig, NodeCore, NodeInput, NodeLimits, NodeOutput, PeerFormationState, Proposal,
+    ProposalBatch, ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineQuery,
+    SubjectLookupId, SubjectLookupResponse, ToReplicator,
 };
 use raftlog_planted::Planted;
 use raftlog_proto::v1;
@@ -115,7 +115,7 @@ const CLIENT_STREAM: u64 = 1;
 
 /// A node, its disk, and the disk's pending work.
 struct Rig {
-    node: Node,
+    node: NodeCore,
     disk: MemoryDisk,
     disk_queue: VecDeque<(OpId, Op)>,
     now: MonotonicTime,
@@ -137,7 +137,7 @@ pub fn node(data: &[u8]) {
 }
 
 /// Returns the node after a last restart.
-pub(crate) fn run(data: &[u8]) -> Option<Node> {
+pub(crate) fn run(data: &[u8]) -> Option<NodeCore> {
     let (first, rest) = data.split_first()?;
     let mut rig = Rig::start(u32::from(first % 3) + 1, first & 0x80 == 0, first & 0x40 != 0)?;
     for chunk in chunks(rest) {
@@ -195,11 +195,11 @@ fn config(retain_all: bool) -> NodeConfig {
         lease_reads: true,
         supports: Supports::default(),
         feature_level_delay: Duration::ZERO,
-        founding_wait: Duration::ZERO,
+        bootstrap_wait: Duration::ZERO,
         retain_all,
-        bounds: Bounds {
+        limits: NodeLimits {
             subjects_max: 2,
-            ..Bounds::default()
+            ..NodeLimits::default()
         },
         planted: Planted::default(),
     }
@@ -210,7 +210,7 @@ impl Rig {
     fn start(voters: u32, formed: bool, retain_all: bool) -> Option<Self> {
         let now = MonotonicTime(1_000_000);
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
-        let node = Node::open(config(retain_all), &mut disk, now, ChaCha8Rng::seed_from_u64(1)).ok()?;
+        let node = NodeCore::open(config(retain_all), &mut disk, now, ChaCha8Rng::seed_from_u64(1)).ok()?;
         let mut rig = Self {
             node,
             disk,
@@ -232,7 +232,7 @@ impl Rig {
                 client_address: address(node),
                 voter: true,
             };
-            let bootstrap = Input::Bootstrap {
+            let bootstrap = NodeInput::Bootstrap {
                 id: 0,
                 cluster_id: ClusterId::new(9)?,
                 to_member: me,
@@ -250,14 +250,14 @@ impl Rig {
                 self.now = self
                     .now
                     .max(self.node.deadline().min(self.now + Duration::from_secs(60)));
-                self.node.handle(self.now, Input::Tick);
+                self.node.handle(self.now, NodeInput::Tick);
             }
             kind::SNAPSHOT => self.receive_snapshot(chunk),
             kind::REPLICATOR_SNAPSHOT => self.replicator_snapshot(&chunk.bytes),
             kind::RESTART => self.restart(),
             kind::TIME if chunk.kind & 0x80 == 0 => {
                 self.now = self.now + Duration::from_millis(u64::from(first_byte(chunk)));
-                self.node.handle(self.now, Input::Tick);
+                self.node.handle(self.now, NodeInput::Tick);
             }
             _ => {
                 if let Some(input) = self.input(chunk) {
@@ -267,7 +267,7 @@ impl Rig {
         }
     }
 
-    fn input(&mut self, chunk: &Chunk) -> Option<Input> {
+    fn input(&mut self, chunk: &Chunk) -> Option<NodeInput> {
         let from = sender(chunk);
         let bytes = chunk.bytes.clone();
         // Each submission of a request has an ID.
@@ -284,13 +284,13 @@ impl Rig {
             kind::SUBMIT => {
                 let proposal = Proposal::plain(id, fuzzing::operation(bytes)?);
                 let stream = (chunk.kind & 0x80 != 0).then_some(CLIENT_STREAM);
-                Input::Submit(ProposalBatch {
+                NodeInput::Submit(ProposalBatch {
                     stream,
                     ..ProposalBatch::of([proposal])
                 })
             }
-            kind::APPEND if chunk.kind & 0x80 == 0 => Input::Submit(fuzzing::append(id, bytes)?),
-            kind::APPEND => Input::SubjectsFound {
+            kind::APPEND if chunk.kind & 0x80 == 0 => NodeInput::Submit(fuzzing::append(id, bytes)?),
+            kind::APPEND => NodeInput::SubjectsFound {
                 id: self.lookup,
                 found: v1::LookUpSubjectsResponse::decode(bytes)
                     .ok()
@@ -300,13 +300,13 @@ impl Rig {
                         searched_through: OperationIndex(response.searched_through),
                     }),
             },
-            kind::TIME => Input::WallClock(UnixMicros(number(&bytes))),
+            kind::TIME => NodeInput::WallClock(UnixMicros(number(&bytes))),
             kind::REPLICATOR => fuzzing::from_replicator(bytes)?,
-            kind::REPLICATOR_STREAM if bytes.is_empty() => Input::Replicator(ReplicatorEvent::Opened),
-            kind::REPLICATOR_STREAM => Input::Replicator(ReplicatorEvent::Closed),
+            kind::REPLICATOR_STREAM if bytes.is_empty() => NodeInput::Replicator(ReplicatorEvent::Opened),
+            kind::REPLICATOR_STREAM => NodeInput::Replicator(ReplicatorEvent::Closed),
             kind::BOOTSTRAP => {
                 let (cluster_id, to_member, members) = fuzzing::bootstrap(bytes)?;
-                Input::Bootstrap {
+                NodeInput::Bootstrap {
                     id,
                     cluster_id,
                     to_member,
@@ -314,33 +314,33 @@ impl Rig {
                 }
             }
             kind::PEER_REPORT => {
-                let report = fuzzing::peer_report(bytes).unwrap_or(PeerReport::Unreachable);
-                Input::PeerReport { node: 2, report }
+                let report = fuzzing::peer_report(bytes).unwrap_or(PeerFormationState::Unreachable);
+                NodeInput::PeerReport { node: 2, report }
             }
             kind::SESSION_OR_TRANSFER if bytes.is_empty() => {
-                Input::Submit(ProposalBatch::of([Proposal::open_session(id)]))
+                NodeInput::Submit(ProposalBatch::of([Proposal::open_session(id)]))
             }
             kind::SESSION_OR_TRANSFER => {
                 let target = Some(u32::from(first_byte(chunk))).filter(|&target| target > 0);
-                Input::TransferLeadership { id, target }
+                NodeInput::TransferLeadership { id, target }
             }
-            kind::QUERY => Input::Query(Query {
+            kind::QUERY => NodeInput::Query(StateMachineQuery {
                 id,
                 query: bytes,
                 allow_stale: chunk.kind & 0x80 != 0,
                 until: self.now + Duration::from_secs(1),
             }),
-            kind::STREAM_BROKEN => Input::PeerStreamBroken(from),
+            kind::STREAM_BROKEN => NodeInput::PeerStreamBroken(from),
             kind::COMPARE_HASH => self.message(PeerMessageKind::CompareHash, from, bytes)?,
             kind::COMPARED => self.message(PeerMessageKind::Compared, from, bytes)?,
             kind::ANNOUNCE_ADDRESSES => self.message(PeerMessageKind::AnnounceAddresses, from, bytes)?,
             kind::TAKE_SNAPSHOT => {
                 let within = Duration::from_millis(u64::from(first_byte(chunk)));
-                Input::TakeSnapshot { id, within }
+                NodeInput::TakeSnapshot { id, within }
             }
             kind::DOWNLOAD_SNAPSHOT => {
                 let (snapshot, offset) = fuzzing::download_snapshot(bytes)?;
-                Input::ReadSnapshot { id, snapshot, offset }
+                NodeInput::ReadSnapshot { id, snapshot, offset }
             }
             kind::INSTALL_SNAPSHOT => self.message(PeerMessageKind::InstallSnapshot, from, bytes)?,
             kind::INSTALL_SNAPSHOT_RESPONSE => self.message(
@@ -352,18 +352,18 @@ impl Rig {
                 self.message(PeerMessageKind::AppendEntries, from, self.follows_packed(bytes)?)?
             }
             kind::FOLLOWS => self.message(PeerMessageKind::AppendEntries, from, self.follows(bytes)?)?,
-            kind::CHANGE_MEMBERSHIP => Input::ChangeMembership(fuzzing::change_membership(id, bytes)?),
+            kind::CHANGE_MEMBERSHIP => NodeInput::ChangeMembership(fuzzing::change_membership(id, bytes)?),
             kind::INVITATION => fuzzing::invitation(self.node.member_id(), bytes)?,
-            kind::REMOVED => Input::Removed {
+            kind::REMOVED => NodeInput::Removed {
                 version: LogIndex(number(&bytes)),
             },
-            kind::SNAPSHOT_STREAM_BROKEN => Input::SnapshotStreamBroken(from),
-            kind::STREAM_CLOSED => Input::StreamClosed(CLIENT_STREAM),
+            kind::SNAPSHOT_STREAM_BROKEN => NodeInput::SnapshotStreamBroken(from),
+            kind::STREAM_CLOSED => NodeInput::StreamClosed(CLIENT_STREAM),
             _ => return None,
         })
     }
 
-    fn message(&self, kind: PeerMessageKind, from: MemberId, bytes: Bytes) -> Option<Input> {
+    fn message(&self, kind: PeerMessageKind, from: MemberId, bytes: Bytes) -> Option<NodeInput> {
         // A node that belongs to no cluster refuses every header.
         self.node.cluster_id()?;
         fuzzing::peer_message(kind, from, self.node.member_id(), bytes)
@@ -553,14 +553,14 @@ impl Rig {
         loop {
             for output in self.node.outputs(self.now) {
                 match output {
-                    Output::Disk(id, op) => self.disk_queue.push_back((id, op)),
-                    Output::Replicator(ToReplicator::TakeSnapshot { id }) => self.order = Some(id),
-                    Output::InstallSnapshot(InstallSnapshot {
+                    NodeOutput::Disk(id, op) => self.disk_queue.push_back((id, op)),
+                    NodeOutput::Replicator(ToReplicator::TakeSnapshot { id }) => self.order = Some(id),
+                    NodeOutput::InstallSnapshot(InstallSnapshot {
                         part: SnapshotPart::Offer(manifest),
                         ..
                     }) => self.offered = Some(SnapshotId::of(&manifest)),
-                    Output::LookUpSubjects { id, .. } => self.lookup = id,
-                    Output::Stop(_) => self.stopped = true,
+                    NodeOutput::LookUpSubjects { id, .. } => self.lookup = id,
+                    NodeOutput::Stop(_) => self.stopped = true,
                     _ => {}
                 }
             }
@@ -568,7 +568,7 @@ impl Rig {
                 break;
             };
             let result = self.disk.execute(&op);
-            self.node.handle(self.now, Input::Disk(id, result));
+            self.node.handle(self.now, NodeInput::Disk(id, result));
         }
         let _ = self.node.status(self.now);
     }
@@ -576,7 +576,7 @@ impl Rig {
     /// Restarts the node. It must be able to read everything that it has written, unless it has stopped.
     fn restart(&mut self) {
         self.disk_queue.clear();
-        match Node::open(
+        match NodeCore::open(
             config(self.retain_all),
             &mut self.disk,
             self.now,

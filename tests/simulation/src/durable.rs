@@ -1,7 +1,7 @@
 //! Reads the operations that the disks of a pod would have after a power failure now.
 
 use raftlog_application::entry::LogEntry;
-use raftlog_core::{HistoryStart, Node, NodeConfig};
+use raftlog_core::{HistoryStart, NodeConfig, NodeCore};
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
@@ -84,7 +84,7 @@ impl DurableNode {
         disk: &mut MemoryDisk,
         random: &mut ChaCha8Rng,
     ) -> anyhow::Result<Option<Self>> {
-        let node = Node::open(config, disk, MonotonicTime(1), ChaCha8Rng::from_rng(random))?;
+        let node = NodeCore::open(config, disk, MonotonicTime(1), ChaCha8Rng::from_rng(random))?;
         let Some(raft) = node.raft() else {
             return Ok(None);
         };

@@ -7,8 +7,9 @@ use std::time::Duration;
 use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
 use raftlog_consumers::ConsumerReadRequest;
 use raftlog_core::{
-    AppendCondition, CommittedProposal, CopyRequest, Input, InstallSnapshot, InstallSnapshotResponse,
-    PeerReport, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId, SubjectLookupResponse,
+    AppendCondition, CommittedProposal, HistoryCopyRequest, InstallSnapshot, InstallSnapshotResponse,
+    NodeInput, PeerFormationState, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId,
+    SubjectLookupResponse,
 };
 use raftlog_history::{CompressionJob, ErasureChunkSearch};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
@@ -45,7 +46,7 @@ pub(crate) enum Happening {
     /// A peer requests the status of a node. `life` is the number of starts of the peer.
     StatusRequest { by: NodeNumber, life: u64 },
     /// A peer returns its status.
-    StatusResponse(NodeNumber, PeerReport),
+    StatusResponse(NodeNumber, PeerFormationState),
     /// A peer bootstraps a node.
     Bootstrap(ClusterId, MemberId, Vec<Member>),
     /// A voter reports that the configuration with this version removed a member.
@@ -140,7 +141,7 @@ pub(crate) struct CopyCall {
     pub(crate) by: NodeNumber,
     /// The number of starts of that node.
     pub(crate) life: u64,
-    pub(crate) request: CopyRequest,
+    pub(crate) request: HistoryCopyRequest,
 }
 
 /// A lookup of subjects.
@@ -198,10 +199,10 @@ impl SnapshotMessage {
         }
     }
 
-    pub(crate) fn input(self) -> Input {
+    pub(crate) fn input(self) -> NodeInput {
         match self {
-            Self::Piece(piece) => Input::InstallSnapshot(piece),
-            Self::Answer(answer) => Input::InstallSnapshotResponse(answer),
+            Self::Piece(piece) => NodeInput::InstallSnapshot(piece),
+            Self::Answer(answer) => NodeInput::InstallSnapshotResponse(answer),
         }
     }
 

@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use raftlog_application::session::SESSIONS_MAX;
-use raftlog_core::Bounds;
+use raftlog_core::NodeLimits;
 use raftlog_planted::Planted;
 use raftlog_raft::ids::NodeNumber;
 use rand::{RngExt, SeedableRng};
@@ -111,7 +111,7 @@ pub struct Options {
     /// Whether some nodes start with a shorter election timeout.
     pub uneven_timeouts: bool,
     /// Limits of the nodes. Low limits test reads from disk, small messages and backpressure.
-    pub bounds: Bounds,
+    pub bounds: NodeLimits,
     /// Maximum size of the unpersisted operations of a replicator.
     pub replicator_bytes_max: usize,
     /// Whether state machines execute the operations.
@@ -211,7 +211,7 @@ impl Options {
             lease_reads: one_of(&[0, 1, 1, 1]) == 1,
             uneven_timeouts: one_of(&[0, 1]) == 1,
             narrow_timeouts: one_of(&[0, 0, 1]) == 1,
-            bounds: Bounds {
+            bounds: NodeLimits {
                 recent_bytes_max: bytes(one_of(&[8 << 20, 8 << 20, 2_000])),
                 append_bytes_max: bytes(one_of(&[1 << 20, 1])),
                 in_flight_bytes_max: bytes(one_of(&[4 << 20, 4 << 20, 1_000])),
@@ -319,7 +319,7 @@ impl Options {
             snapshot_bytes: 0,
             feature_level_delay: Duration::ZERO,
             // Messages with single entries take most of the time, and tell nothing about consumers.
-            bounds: Bounds {
+            bounds: NodeLimits {
                 append_bytes_max: 1 << 20,
                 in_flight_bytes_max: 4 << 20,
                 ..self.bounds
@@ -357,9 +357,9 @@ impl Options {
             snapshot_bytes: 0,
             feature_level_delay: Duration::ZERO,
             founding_wait: Duration::from_secs(3),
-            bounds: Bounds {
+            bounds: NodeLimits {
                 recent_bytes_max: self.bounds.recent_bytes_max,
-                ..Bounds::default()
+                ..NodeLimits::default()
             },
             // The administrator needs a leader, so faults are rarer than in the first cluster.
             faults: faults.map(|(&fault, &mean)| (fault, mean * 3)).collect(),
@@ -508,7 +508,7 @@ impl Options {
             snapshot_bytes: 0,
             lease_reads: true,
             narrow_timeouts: false,
-            bounds: Bounds::default(),
+            bounds: NodeLimits::default(),
             replicator_bytes_max: 16 << 20,
             state_machine: false,
             ..Self::calm(seed)

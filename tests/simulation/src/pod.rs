@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftlog_core::{Node, ReadCounts, ReplicatorEvent};
+use raftlog_core::{NodeCore, ReadCounts, ReplicatorEvent};
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, ToReplicator};
@@ -71,7 +71,7 @@ pub(crate) struct Pod {
 
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
-    pub(crate) node: Node,
+    pub(crate) node: NodeCore,
     /// True time of the next scheduled tick.
     pub(crate) tick_at: MonotonicTime,
     /// Whether the log had a suspect tail at the last observation.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use raftlog_core::Bounds;
+use raftlog_core::NodeLimits;
 use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
 use simulation::coverage::{Coverage, Seen};
@@ -239,7 +239,7 @@ fn no_writer_is_refused_because_of_a_consumer() {
             snapshot_every: 200,
             snapshot_bytes: 8_000,
             feature_level_delay: Duration::ZERO,
-            bounds: Bounds::default(),
+            bounds: NodeLimits::default(),
             ..Options::calm(seed)
         };
         let coverage = run(&options).coverage;

@@ -15,9 +15,9 @@ use raftlog_storage::{Disk, OpenError};
 
 use super::api::SnapshotPolicy;
 use super::history_file::HistoryStart;
-use super::log_budget::LogBudget;
+use super::log_budget::LogSizeBudget;
+use super::metadata_file::MetadataFile;
 use super::recovery;
-use super::small_file::SmallFile;
 
 /// A member whose process does not run, as its data directory describes it.
 #[derive(Debug)]
@@ -56,21 +56,26 @@ impl OfflineMember {
     /// Reads a data directory. Like a start of the node, this completes an interrupted write.
     pub fn open(disk: &mut dyn Disk) -> Result<Self, OpenError> {
         let directory = disk.directory();
-        let refused = |why: &str| OpenError::Identity(format!("data directory {directory} {why}"));
+        let rejected = |why: &str| OpenError::Identity(format!("data directory {directory} {why}"));
         let identity = Identity::load(disk)?
-            .ok_or_else(|| refused("has no identity file: give the data directory of a node"))?;
+            .ok_or_else(|| rejected("has no identity file: give the data directory of a node"))?;
         identity.check(Binary::Node, identity.node, &directory)?;
         let cluster = identity.cluster.filter(|_| identity.formed);
         let cluster = cluster.ok_or_else(|| {
-            refused(
+            rejected(
                 "belongs to no cluster, so it holds no operations: start the node with an empty directory",
             )
         })?;
-        let log_budget = LogBudget::of_disk(SnapshotPolicy::default(), disk)?;
-        let (store, recovered) = recovery::read(disk, &identity, recovery::Settings::default(), &log_budget)?;
+        let log_budget = LogSizeBudget::of_disk(SnapshotPolicy::default(), disk)?;
+        let (store, recovered) = recovery::read(
+            disk,
+            &identity,
+            recovery::NodeRecoveryConfig::default(),
+            &log_budget,
+        )?;
         let replicated_state = recovered.log.replicated_state();
         if recovery::single_voter(&identity, replicated_state, recovered.log.last().index + 1).is_none() {
-            return Err(refused(
+            return Err(rejected(
                 "belongs to a node that the last configuration in its log does not list: recover another member",
             ));
         }
@@ -113,9 +118,9 @@ impl OfflineMember {
         recovered.map_or(self.cluster, |from| from.cluster)
     }
 
-    /// Like [`Input::AcceptHistoryLoss`](crate::Input::AcceptHistoryLoss), for a node that does not run.
+    /// Like [`NodeInput::AcceptHistoryLoss`](crate::NodeInput::AcceptHistoryLoss), for a node that does not run.
     pub fn accept_history_loss(disk: &mut dyn Disk) -> Result<(), OpenError> {
-        let mut file = SmallFile::<HistoryStart>::open(disk)?;
+        let mut file = MetadataFile::<HistoryStart>::open(disk)?;
         file.set(None);
         if let Some((_, op)) = file.next_op() {
             disk.execute(&op)?;
@@ -181,7 +186,12 @@ impl OfflineMember {
 
 /// Appends the first entry of the new cluster that the identity records.
 pub(super) fn complete(disk: &mut dyn Disk, identity: &Identity) -> Result<(), OpenError> {
-    let log_budget = LogBudget::of_disk(SnapshotPolicy::default(), disk)?;
-    recovery::recover(disk, identity, recovery::Settings::default(), &log_budget)?;
+    let log_budget = LogSizeBudget::of_disk(SnapshotPolicy::default(), disk)?;
+    recovery::recover(
+        disk,
+        identity,
+        recovery::NodeRecoveryConfig::default(),
+        &log_budget,
+    )?;
     Ok(())
 }

@@ -10,14 +10,14 @@ const HEADROOMS_PER_VOLUME: u64 = 4;
 
 /// The result of the last measurement of the volume.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Headroom {
+pub(crate) struct ReplicatorDiskHeadroom {
     /// The log may grow to this size on disk.
     pub(crate) log_bytes_max: u64,
     /// Less than the headroom was free.
     pub(crate) is_reached: bool,
 }
 
-impl Headroom {
+impl ReplicatorDiskHeadroom {
     pub(crate) fn measure(volume_bytes: u64, free_bytes: u64, log_bytes: u64, snapshot_bytes: u64) -> Self {
         let wanted = SEGMENTS * sealed_segment_bytes(volume_bytes) + snapshot_bytes;
         let headroom = wanted.min(volume_bytes / HEADROOMS_PER_VOLUME);

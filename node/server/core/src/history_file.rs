@@ -8,7 +8,7 @@ use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 use raftlog_storage::{Disk, FileName, Op, OpId, OpenError};
 
-use crate::small_file::{self, Value};
+use crate::metadata_file::{self, MetadataFileValue};
 
 /// The point after which a member has every operation. The default is the beginning of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -22,26 +22,26 @@ pub struct HistoryStart {
 impl HistoryStart {
     /// Reads it from the directory of a node; `None` unless that has moved its history.
     pub fn load(disk: &mut dyn Disk) -> Result<Option<Self>, OpenError> {
-        small_file::load(disk)
+        metadata_file::load(disk)
     }
 
     /// The operation that writes it into the directory of a node.
     pub fn store(&self) -> Op {
-        small_file::store(self)
+        metadata_file::store(self)
     }
 }
 
-impl Value for HistoryStart {
+impl MetadataFileValue for HistoryStart {
     const FILE: FileName = FileName::named("history-start");
     const MAGIC: &[u8; 8] = b"raftlogh";
-    const CHANGE: OpId = OpId(u64::MAX - 1);
+    const WRITE_OP_ID: OpId = OpId(u64::MAX - 1);
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.entry.0);
         self.position.encode(out);
     }
 
-    fn get(mut from: &[u8]) -> Option<Self> {
+    fn decode(mut from: &[u8]) -> Option<Self> {
         Some(Self {
             entry: LogIndex(from.try_get_u64_le().ok()?),
             position: OperationPosition::decode(&mut from).ok()?,
@@ -49,20 +49,20 @@ impl Value for HistoryStart {
     }
 }
 
-/// The contents of the file `erased-through`: the node's files obey the erasures up to this index.
+/// The contents of the file `erased-through`: the erasures up to this index are applied to the node's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct ErasedThrough(pub(crate) OperationIndex);
+pub(crate) struct ErasureWatermark(pub(crate) OperationIndex);
 
-impl Value for ErasedThrough {
+impl MetadataFileValue for ErasureWatermark {
     const FILE: FileName = FileName::named("erased-through");
     const MAGIC: &[u8; 8] = b"raftloge";
-    const CHANGE: OpId = OpId(u64::MAX - 2);
+    const WRITE_OP_ID: OpId = OpId(u64::MAX - 2);
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.0.0);
     }
 
-    fn get(mut from: &[u8]) -> Option<Self> {
+    fn decode(mut from: &[u8]) -> Option<Self> {
         Some(Self(OperationIndex(from.try_get_u64_le().ok()?)))
     }
 }

@@ -1,5 +1,5 @@
 //! How a node becomes a member of a cluster: it forms a cluster with its initial peers, is bootstrapped, or is invited by a leader.
-//! Until then it refuses all requests.
+//! Until then it rejects all requests.
 //!
 //! The log gets its first batch, then the identity file records the membership, and only then does the node act as a member.
 
@@ -12,30 +12,30 @@ use raftlog_storage::{Append, WalEvent};
 use raftlog_time::MonotonicTime;
 
 use super::api::{
-    BootstrapRefusal, ChangeRefusal, FromReplicator, Input, Output, ProposalRejection, Query, QueryRefusal,
-    ReplicatorEvent, SnapshotRefusal, StreamEnd, TransferRefusal,
+    BootstrapRejection, ChangeRefusal, FeedCloseReason, FromReplicator, LeaderTransferError, NodeInput,
+    NodeOutput, NodeQueryError, ProposalRejection, ReplicatorEvent, StateMachineQuery, TakeSnapshotError,
 };
-use super::joining::formation::Decision;
+use super::joining::formation::FormationDecision;
 use super::joining::{PendingMembership, is_same_cluster};
-use super::notice::Notice;
+use super::notice::NodeLogNotice;
 use super::open::start_member;
-use super::recovery::Recovered;
+use super::recovery::RecoveredNodeState;
 use super::store::FULL_DISK_RETRY_INTERVAL;
-use super::{Node, State};
+use super::{NodeCore, NodeMembershipPhase};
 
-impl Node {
-    pub(super) fn handle_joining(&mut self, now: MonotonicTime, input: Input) {
-        let State::Joining(joining) = &mut self.state else {
+impl NodeCore {
+    pub(super) fn handle_joining(&mut self, now: MonotonicTime, input: NodeInput) {
+        let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
         match input {
-            Input::Tick if joining.pending.is_none() && now >= joining.formation.due() => {
+            NodeInput::Tick if joining.pending.is_none() && now >= joining.formation.due() => {
                 for (node, address) in joining.formation.begin_round(now) {
-                    self.outputs.push(Output::AskPeer { node, address });
+                    self.outputs.push(NodeOutput::ProbePeer { node, address });
                 }
                 self.decide();
             }
-            Input::Tick if joining.pending.is_some() && now >= joining.retry_full_disk => {
+            NodeInput::Tick if joining.pending.is_some() && now >= joining.retry_full_disk => {
                 joining.retry_full_disk = now + FULL_DISK_RETRY_INTERVAL;
                 if std::mem::take(&mut joining.identity_waits) {
                     self.store_identity();
@@ -44,22 +44,22 @@ impl Node {
                     self.wal_event(now, event);
                 }
             }
-            Input::PeerReport { node, report } => {
+            NodeInput::PeerReport { node, report } => {
                 joining.formation.report(node, report);
                 self.decide();
             }
-            Input::Invited {
+            NodeInput::Invited {
                 cluster_id,
                 bootstrap,
                 level,
             } => self.invited(cluster_id, bootstrap, level),
-            request => refuse(request, &mut self.outputs),
+            request => reject(request, &mut self.outputs),
         }
     }
 
     /// A leader reports that this node is a member of its cluster.
     fn invited(&mut self, cluster: ClusterId, members: Vec<Member>, level: FeatureLevel) {
-        let State::Joining(joining) = &mut self.state else {
+        let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
         if joining.pending.is_some() || members.is_empty() {
@@ -71,9 +71,9 @@ impl Node {
         }
     }
 
-    /// The leader repeats its invitation, but a refusal is printed once.
+    /// The leader repeats its invitation, but a rejection is printed once.
     fn decline(&mut self, cluster: ClusterId, why: &str) {
-        let State::Joining(joining) = &mut self.state else {
+        let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
         let why = format!("cannot join cluster {cluster}: {why}");
@@ -85,26 +85,26 @@ impl Node {
 
     /// Forms or joins a cluster if the peers' reports allow it.
     fn decide(&mut self) {
-        let State::Joining(joining) = &mut self.state else {
+        let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
         if joining.pending.is_some() {
             return;
         }
         let pending = match joining.formation.decide() {
-            Decision::Wait => return,
-            Decision::Form(members) => PendingMembership {
-                forms: true,
+            FormationDecision::Wait => return,
+            FormationDecision::Form(members) => PendingMembership {
+                is_founder: true,
                 ..PendingMembership::of_formed(ClusterId::random(&mut self.random), members)
             },
-            Decision::Join(cluster, members) => PendingMembership::of_formed(cluster, members),
+            FormationDecision::Join(cluster, members) => PendingMembership::of_formed(cluster, members),
         };
         self.join(pending);
     }
 
     /// Begins to store a membership with the first batch of the log.
     fn join(&mut self, pending: PendingMembership) {
-        let State::Joining(joining) = &mut self.state else {
+        let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
         let mut state = Vec::new();
@@ -126,28 +126,28 @@ impl Node {
     ) {
         let own_id = self.identity.member;
         let result = match &mut self.state {
-            _ if to_member != own_id => Err(BootstrapRefusal::WrongMember(own_id)),
-            State::Joining(joining) => match joining.bootstrap(own_id, id, cluster, members) {
+            _ if to_member != own_id => Err(BootstrapRejection::WrongMember(own_id)),
+            NodeMembershipPhase::Joining(joining) => match joining.bootstrap(own_id, id, cluster, members) {
                 Ok(Some(pending)) => return self.join(pending),
                 Ok(None) => return,
-                Err(refusal) => Err(refusal),
+                Err(rejection) => Err(rejection),
             },
-            State::Member(member) => {
+            NodeMembershipPhase::Member(member) => {
                 let own_cluster = member.cluster();
                 let bootstrap = member.bootstrap().members();
                 if is_same_cluster(own_cluster, bootstrap, cluster, &members) {
                     Ok(())
                 } else {
-                    Err(BootstrapRefusal::AlreadyFormed(own_cluster))
+                    Err(BootstrapRejection::AlreadyFormed(own_cluster))
                 }
             }
         };
-        self.outputs.push(Output::Bootstrapped { id, result });
+        self.outputs.push(NodeOutput::Bootstrapped { id, result });
     }
 
     /// Takes an event of the log while the node joins a cluster.
     pub(super) fn joining_wal_event(&mut self, now: MonotonicTime, event: &WalEvent<LogEntry>) {
-        let State::Joining(joining) = &mut self.state else {
+        let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
         match (event, &joining.pending) {
@@ -170,8 +170,8 @@ impl Node {
     }
 
     /// The identity file had no space on the disk: it is written again later.
-    pub(super) fn identity_refused(&mut self, now: MonotonicTime, error: &str) {
-        if let State::Joining(joining) = &mut self.state {
+    pub(super) fn identity_write_failed(&mut self, now: MonotonicTime, error: &str) {
+        if let NodeMembershipPhase::Joining(joining) = &mut self.state {
             joining.identity_waits = true;
             joining.retry_full_disk = now + FULL_DISK_RETRY_INTERVAL;
         }
@@ -182,7 +182,7 @@ impl Node {
 
     /// The membership is on disk: the node acts as a member from now on.
     pub(super) fn joined(&mut self, now: MonotonicTime) {
-        let State::Joining(joining) = &mut self.state else {
+        let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
         let Some(pending) = joining.pending.take() else {
@@ -191,21 +191,22 @@ impl Node {
         let PendingMembership {
             cluster,
             members,
-            forms,
+            is_founder,
             requests,
         } = pending;
         let node = self.config.node;
         self.outputs
-            .push(Output::Notice(Notice::Formed { node, cluster }));
+            .push(NodeOutput::Notice(NodeLogNotice::Formed { node, cluster }));
         let responses = requests
             .into_iter()
-            .map(|id| Output::Bootstrapped { id, result: Ok(()) });
+            .map(|id| NodeOutput::Bootstrapped { id, result: Ok(()) });
         self.outputs.extend(responses);
         let bootstrap = Configuration::new(LogIndex(0), members);
-        if forms {
+        if is_founder {
             self.bootstrap_others(cluster, &bootstrap);
         }
-        let recovered = Recovered::new_member(bootstrap, self.config.bounds, &self.log_budget, &self.store);
+        let recovered =
+            RecoveredNodeState::new_member(bootstrap, self.config.limits, &self.log_budget, &self.store);
         let member = start_member(
             &self.config,
             &self.identity,
@@ -215,13 +216,13 @@ impl Node {
             &self.random,
             now,
         );
-        self.state = State::Member(Box::new(member));
+        self.state = NodeMembershipPhase::Member(Box::new(member));
     }
 
     fn bootstrap_others(&mut self, cluster_id: ClusterId, bootstrap: &Configuration) {
         let own_id = self.identity.member;
         for member in bootstrap.members().iter().filter(|member| member.id != own_id) {
-            self.outputs.push(Output::SendBootstrap {
+            self.outputs.push(NodeOutput::SendBootstrap {
                 node: member.node,
                 address: member.peer_address.clone(),
                 cluster_id,
@@ -232,40 +233,45 @@ impl Node {
     }
 }
 
-/// Refuses a request that only a member of a cluster can serve. Other inputs are ignored.
-fn refuse(input: Input, outputs: &mut Vec<Output>) {
+/// Rejects a request that only a member of a cluster can serve. Other inputs are ignored.
+fn reject(input: NodeInput, outputs: &mut Vec<NodeOutput>) {
     let leader = None;
-    let refusal = match input {
-        Input::Submit(request) => {
-            outputs.extend(request.proposals.into_iter().map(|proposal| Output::Answer {
-                id: proposal.id,
-                result: Err(ProposalRejection::NotLeader { leader: None }),
-            }));
+    let rejection = match input {
+        NodeInput::Submit(request) => {
+            outputs.extend(
+                request
+                    .proposals
+                    .into_iter()
+                    .map(|proposal| NodeOutput::ProposalResponse {
+                        id: proposal.id,
+                        result: Err(ProposalRejection::NotLeader { leader: None }),
+                    }),
+            );
             return;
         }
-        Input::TakeSnapshot { id, .. } => Output::SnapshotTaken {
+        NodeInput::TakeSnapshot { id, .. } => NodeOutput::SnapshotTaken {
             id,
-            result: Err(SnapshotRefusal::Unformed),
+            result: Err(TakeSnapshotError::Unformed),
         },
-        Input::AskCommitIndex { id } => Output::CommitIndex { id, index: None },
-        Input::ReadSnapshot { id, .. } => Output::SnapshotRead { id, data: None },
-        Input::TransferLeadership { id, .. } => Output::Transferred {
+        NodeInput::RequestCommitIndex { id } => NodeOutput::CommitIndex { id, index: None },
+        NodeInput::ReadSnapshot { id, .. } => NodeOutput::SnapshotRead { id, data: None },
+        NodeInput::TransferLeadership { id, .. } => NodeOutput::Transferred {
             id,
-            result: Err(TransferRefusal::NotLeader { leader }),
+            result: Err(LeaderTransferError::NotLeader { leader }),
         },
-        Input::ChangeMembership(change) => Output::MembershipChanged {
+        NodeInput::ChangeMembership(change) => NodeOutput::MembershipChanged {
             id: change.id,
             result: Err(ChangeRefusal::NotLeader { leader }),
         },
-        Input::Query(Query { id, .. }) => Output::QueryAnswered {
+        NodeInput::Query(StateMachineQuery { id, .. }) => NodeOutput::QueryResponse {
             id,
-            result: Err(QueryRefusal::NoLeader { leader }),
+            result: Err(NodeQueryError::NoLeader { leader }),
         },
-        Input::Replicator(ReplicatorEvent::Received(FromReplicator::Position(_))) => {
+        NodeInput::Replicator(ReplicatorEvent::Received(FromReplicator::Position(_))) => {
             let why = "this node belongs to no cluster yet".to_owned();
-            Output::EndReplicatorStream(StreamEnd::Close { why })
+            NodeOutput::EndReplicatorStream(FeedCloseReason::Close { why })
         }
         _ => return,
     };
-    outputs.push(refusal);
+    outputs.push(rejection);
 }

@@ -1,13 +1,14 @@
 //! The pure core of a node: it connects consensus, log, formation and the feed of the replicator. It has no I/O, clock or threads. The
 //! runtime drives it in production, the simulator in tests.
-//! In this crate, *consensus* is the node's [`Replica`]. The *replicator* is the process next to the node that executes committed
+//! In this crate, *consensus* is the node's [`RaftReplica`]. The *replicator* is the process next to the node that executes committed
 //! operations, and the *feed* is the stream of operations to it.
 //!
-//! [`Node::handle`] takes an event, [`Node::outputs`] returns the actions for the caller, and [`Node::deadline`] is when the
-//! next [`Input::Tick`] is due.
+//! [`NodeCore::handle`] takes an event, [`NodeCore::outputs`] returns the actions for the caller, and [`NodeCore::deadline`] is when the
+//! next [`NodeInput::Tick`] is due.
 
 mod api;
 mod cluster_member;
+mod divergence;
 mod feed;
 mod force_new_cluster;
 mod headroom;
@@ -16,12 +17,11 @@ mod join;
 mod joining;
 mod log_budget;
 mod log_size;
+mod metadata_file;
 mod notice;
 mod open;
 mod recovery;
-mod result_comparison;
 mod saved_snapshot;
-mod small_file;
 mod snapshot;
 mod status;
 mod store;
@@ -38,58 +38,59 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
-    AppendCondition, BootstrapRefusal, Bounds, Change, ChangeRefusal, CheckpointCounts, CommittedProposal,
-    CommittedTable, Compared, ConditionUse, ConsumerUse, CopyRequest, Disks, ElectedBy,
-    ExecutorQueryRejection, FromReplicator, HistoryOffer, HistoryState, Input, InstallSnapshot,
-    InstallSnapshotResponse, KeyUse, Leader, LeadershipUpdate, MemberProgress, MembershipChange, NodeConfig,
-    OperationPosition, Outline, Output, ParentCluster, PeerReport, Proposal, ProposalBatch,
-    ProposalRejection, ProposalStreamId, Query, QueryRefusal, QueryRejectionKind, QueryResult, ReadCounts,
-    ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, ReplicatorView,
-    RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId,
-    SnapshotPart, SnapshotPolicy, SnapshotRefusal, Soundness, Standing, StateSnapshot, Status, StreamEnd,
-    SubjectLookupId, SubjectLookupResponse, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
-    Unreachable,
+    AppendCondition, AppendConditionStats, BootstrapRejection, Change, ChangeRefusal, CheckpointCounts,
+    CommittedConsumerTable, CommittedProposal, CompletedSnapshot, ConsumerTableStats, DiskProblems,
+    DivergenceVerdict, ElectedBy, ExecutorQueryRejection, FeedCloseReason, FromReplicator,
+    HistoryCopyRequest, HistoryOffer, HistoryState, IdempotencyKeyStats, InstallSnapshot,
+    InstallSnapshotResponse, InstallSnapshotStatus, Leader, LeaderTransferError, LeaderTransferResponse,
+    LeadershipUpdate, LogRetentionStatus, MemberProgress, MembershipChange, NodeConfig, NodeCoreStatus,
+    NodeInput, NodeLimits, NodeOutput, NodeQueryError, NodeRole, NodeSoftState, NodeStatusSummary,
+    ObservedReplicatorStatus, OperationPosition, ParentCluster, PeerFormationState, Proposal, ProposalBatch,
+    ProposalRejection, ProposalStreamId, QueryRejectionKind, QueryResult, ReadCounts, ReplicatorEvent,
+    ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, RequestId, SessionStats, SnapshotChunk,
+    SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineHealth, StateMachineQuery,
+    StateSnapshot, SubjectLookupId, SubjectLookupResponse, TakeSnapshotError, ToReplicator, UnreachablePeer,
 };
 pub use cluster_member::HANDOVER_WAIT_MAX;
+pub use divergence::DivergenceDetector;
 pub use force_new_cluster::{MemberIdentity, OfflineMember};
 pub use history_file::HistoryStart;
-pub use notice::Notice;
-pub use result_comparison::ResultComparison;
+pub use notice::NodeLogNotice;
 pub use saved_snapshot::{SavedSnapshot, SavedSnapshotError};
 
 use cluster_member::{ClusterMember, NOT_REMOVED};
-use joining::Joining;
-use log_budget::LogBudget;
-use store::{Store, StoreEvent};
+use joining::ClusterJoinState;
+use log_budget::LogSizeBudget;
+use store::{NodeStorage, NodeStorageEvent};
 
 /// The ID of the operation that writes the identity file. The IDs of the log's operations count from 1.
 const STORE_IDENTITY: OpId = OpId(u64::MAX);
 
-/// One node.
+/// The deterministic core of one node.
 #[derive(Debug)]
-pub struct Node {
+pub struct NodeCore {
     config: NodeConfig,
     identity: Identity,
-    store: Store,
-    log_budget: LogBudget,
+    store: NodeStorage,
+    log_budget: LogSizeBudget,
     random: ChaCha8Rng,
-    state: State,
-    outputs: Vec<Output>,
+    state: NodeMembershipPhase,
+    outputs: Vec<NodeOutput>,
     /// Inputs of clients that wait for the feature level, or for the first responses to a new leader, in order. The runtime bounds the
     /// requests in progress.
-    deferred: Vec<Input>,
-    /// The time at which the deferred inputs stop waiting; [`Time::NEVER`] if they wait for an event, such as the commit of the level.
+    deferred: Vec<NodeInput>,
+    /// The time at which the deferred inputs stop waiting; [`MonotonicTime::NEVER`] if they wait for an event, such as the commit of the level.
     deferred_until: MonotonicTime,
     stopped: bool,
 }
 
 #[derive(Debug)]
-enum State {
-    Joining(Box<Joining>),
+enum NodeMembershipPhase {
+    Joining(Box<ClusterJoinState>),
     Member(Box<ClusterMember>),
 }
 
-impl Node {
+impl NodeCore {
     /// This node's member ID.
     pub fn member_id(&self) -> MemberId {
         self.identity.member
@@ -98,24 +99,24 @@ impl Node {
     /// The cluster that the node belongs to, once its membership is on disk.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         match &self.state {
-            State::Joining(_) => None,
-            State::Member(member) => Some(member.cluster()),
+            NodeMembershipPhase::Joining(_) => None,
+            NodeMembershipPhase::Member(member) => Some(member.cluster()),
         }
     }
 
     /// The node's consensus; `None` while the node belongs to no cluster.
     pub fn raft(&self) -> Option<&RaftReplica> {
         match &self.state {
-            State::Joining(_) => None,
-            State::Member(member) => Some(member.raft()),
+            NodeMembershipPhase::Joining(_) => None,
+            NodeMembershipPhase::Member(member) => Some(member.raft()),
         }
     }
 
     /// The consumers that this node knows to be committed; `None` while it belongs to no cluster.
-    pub fn committed_table(&self) -> Option<CommittedTable> {
+    pub fn committed_table(&self) -> Option<CommittedConsumerTable> {
         let cluster = self.cluster_id()?;
         let log = self.raft()?.log();
-        Some(CommittedTable {
+        Some(CommittedConsumerTable {
             cluster,
             table: log.state().committed_table(),
             revision: log.state().committed_table_revision(),
@@ -127,8 +128,8 @@ impl Node {
     /// operations that it lacks.
     pub fn last_snapshot_before(&self, time: UnixMicros) -> OperationIndex {
         match &self.state {
-            State::Joining(_) => OperationIndex(0),
-            State::Member(member) => member.last_snapshot_before(time),
+            NodeMembershipPhase::Joining(_) => OperationIndex(0),
+            NodeMembershipPhase::Member(member) => member.last_snapshot_before(time),
         }
     }
 
@@ -136,122 +137,129 @@ impl Node {
     /// cannot be used again.
     pub fn removed_by(&self) -> Option<LogIndex> {
         match &self.state {
-            State::Joining(_) => None,
-            State::Member(member) => member.removed_by(),
+            NodeMembershipPhase::Joining(_) => None,
+            NodeMembershipPhase::Member(member) => member.removed_by(),
         }
     }
 
-    /// When the next [`Input::Tick`] is due.
+    /// When the next [`NodeInput::Tick`] is due.
     pub fn deadline(&self) -> MonotonicTime {
         match &self.state {
-            State::Joining(joining) => joining.deadline(),
-            State::Member(member) => member.deadline().min(self.deferred_until),
+            NodeMembershipPhase::Joining(joining) => joining.deadline(),
+            NodeMembershipPhase::Member(member) => member.deadline().min(self.deferred_until),
         }
     }
 
     /// Whether the caller may pass the next [`FromReplicator::Snapshot`]: the disk has space in its queue.
-    pub fn takes_snapshot(&self) -> bool {
+    pub fn is_ready_for_chunk(&self) -> bool {
         match &self.state {
-            State::Joining(_) => true,
-            State::Member(member) => member.is_ready_for_chunk(),
+            NodeMembershipPhase::Joining(_) => true,
+            NodeMembershipPhase::Member(member) => member.is_ready_for_chunk(),
         }
     }
 
-    /// Takes an event. After [`Output::Stop`] all events are ignored.
-    pub fn handle(&mut self, now: MonotonicTime, input: Input) {
+    /// Takes an event. After [`NodeOutput::Stop`] all events are ignored.
+    pub fn handle(&mut self, now: MonotonicTime, input: NodeInput) {
         if self.stopped {
             return;
         }
         match input {
-            Input::Disk(STORE_IDENTITY, result) => self.identity_stored(now, result),
-            Input::Disk(id, result) => self.disk_done(now, id, result),
-            Input::Bootstrap {
+            NodeInput::Disk(STORE_IDENTITY, result) => self.identity_stored(now, result),
+            NodeInput::Disk(id, result) => self.disk_done(now, id, result),
+            NodeInput::Bootstrap {
                 id,
                 cluster_id,
                 to_member,
                 members,
             } => self.bootstrap(id, cluster_id, to_member, members),
             input => match &mut self.state {
-                State::Joining(_) => self.handle_joining(now, input),
-                State::Member(_) => self.handle_member(now, input),
+                NodeMembershipPhase::Joining(_) => self.handle_joining(now, input),
+                NodeMembershipPhase::Member(_) => self.handle_member(now, input),
             },
         }
     }
 
-    fn handle_member(&mut self, now: MonotonicTime, input: Input) {
-        let State::Member(member) = &mut self.state else {
+    fn handle_member(&mut self, now: MonotonicTime, input: NodeInput) {
+        let NodeMembershipPhase::Member(member) = &mut self.state else {
             return;
         };
         let store = &mut self.store;
         let outputs = &mut self.outputs;
         let is_deferred = || !self.deferred.is_empty() || member.raft().proposals_wait_until(now).is_some();
         match input {
-            Input::Submit(_) | Input::StreamClosed(_) if is_deferred() => {
+            NodeInput::Submit(_) | NodeInput::StreamClosed(_) if is_deferred() => {
                 self.deferred.push(input);
             }
-            Input::Submit(request) => member.raft_mut().submit(now, request),
-            Input::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),
-            Input::VolumeMeasured { bytes, free_bytes } => member.volume_measured(bytes, free_bytes, store),
-            Input::HistoryCopied { id, operations } => member.history_copied(id, operations, store),
-            Input::AcceptHistoryLoss => member.accept_history_loss(store, outputs),
-            Input::RaiseFeatureLevel => member.raft_mut().end_feature_level_delay(now),
-            Input::SubjectsFound { id, found } => member.raft_mut().subjects_found(now, id, found),
-            Input::Tick => {
+            NodeInput::Submit(request) => member.raft_mut().submit(now, request),
+            NodeInput::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),
+            NodeInput::VolumeMeasured { bytes, free_bytes } => {
+                member.volume_measured(bytes, free_bytes, store)
+            }
+            NodeInput::HistoryCopied { id, operations } => member.history_copied(id, operations, store),
+            NodeInput::AcceptHistoryLoss => member.accept_history_loss(store, outputs),
+            NodeInput::RaiseFeatureLevel => member.raft_mut().end_feature_level_delay(now),
+            NodeInput::SubjectsFound { id, found } => member.raft_mut().subjects_found(now, id, found),
+            NodeInput::Tick => {
                 if let Some(event) = member.tick(now, store, outputs) {
                     self.wal_event(now, event);
                 }
             }
-            Input::Message(message) => member.raft_mut().message(now, message),
-            Input::PeerStreamBroken(id) => {
+            NodeInput::Message(message) => member.raft_mut().message(now, message),
+            NodeInput::PeerStreamBroken(id) => {
                 member.raft_mut().peer_stream_broken(id);
                 member.snapshot_stream_broken(id);
             }
-            Input::InstallSnapshot(message) => {
+            NodeInput::InstallSnapshot(message) => {
                 if let Err(why) = member.snapshot_message(now, message, store, outputs) {
                     self.stop(why);
                 }
             }
-            Input::InstallSnapshotResponse(response) => member.snapshot_response(now, response, outputs),
-            Input::SnapshotStreamBroken(id) => member.snapshot_stream_broken(id),
-            Input::StreamClosed(stream) => member.raft_mut().stream_closed(stream),
-            Input::OperationHashed { id, hash } => member.raft_mut().first_copy_hashed(now, id, hash),
-            Input::ExecutionAwaited => member.execution_awaited(now),
-            Input::AskCommitIndex { id } => member.ask_commit_index(now, id, outputs),
-            Input::Stopping => member.prepare_stop(),
-            Input::TransferLeadership { id, target } => member.transfer_leadership(now, id, target, outputs),
-            Input::ChangeMembership(change) => member.raft_mut().change_membership(now, &change),
-            Input::AddressesChanged {
+            NodeInput::InstallSnapshotResponse(response) => member.snapshot_response(now, response, outputs),
+            NodeInput::SnapshotStreamBroken(id) => member.snapshot_stream_broken(id),
+            NodeInput::StreamClosed(stream) => member.raft_mut().stream_closed(stream),
+            NodeInput::OperationHashed { id, hash } => member.raft_mut().first_copy_hashed(now, id, hash),
+            NodeInput::ExecutionAwaited => member.execution_awaited(now),
+            NodeInput::RequestCommitIndex { id } => member.request_commit_index(now, id, outputs),
+            NodeInput::Stopping => member.prepare_stop(),
+            NodeInput::TransferLeadership { id, target } => {
+                member.transfer_leadership(now, id, target, outputs)
+            }
+            NodeInput::ChangeMembership(change) => member.raft_mut().change_membership(now, &change),
+            NodeInput::AddressesChanged {
                 member: id,
                 peer_address,
                 client_address,
             } => member
                 .raft_mut()
                 .change_addresses(now, id, &peer_address, &client_address),
-            Input::Removed { version } => member.removal_reported(version),
-            Input::TakeSnapshot { id, within } => member.take_snapshot(now, id, within),
-            Input::ReadSnapshot { id, snapshot, offset } => {
+            NodeInput::Removed { version } => member.removal_reported(version),
+            NodeInput::TakeSnapshot { id, within } => member.take_snapshot(now, id, within),
+            NodeInput::ReadSnapshot { id, snapshot, offset } => {
                 member.read_snapshot(id, snapshot, offset, store, outputs);
             }
-            Input::Query(query) => member.query(now, query, outputs),
-            Input::Replicator(event) => member.replicator_event(now, event, store, outputs),
-            Input::PeerReport { .. } | Input::Disk(..) | Input::Bootstrap { .. } | Input::Invited { .. } => {}
+            NodeInput::Query(query) => member.query(now, query, outputs),
+            NodeInput::Replicator(event) => member.replicator_event(now, event, store, outputs),
+            NodeInput::PeerReport { .. }
+            | NodeInput::Disk(..)
+            | NodeInput::Bootstrap { .. }
+            | NodeInput::Invited { .. } => {}
         }
     }
 
     /// Returns the actions for the caller. The more events came since the last call, the larger the batches.
-    pub fn outputs(&mut self, now: MonotonicTime) -> Vec<Output> {
+    pub fn outputs(&mut self, now: MonotonicTime) -> Vec<NodeOutput> {
         if !self.stopped {
             self.release_deferred(now);
-            if let State::Member(member) = &mut self.state
+            if let NodeMembershipPhase::Member(member) = &mut self.state
                 && let Err(why) = member.flush(now, &mut self.store, &mut self.outputs)
             {
                 self.stop(why);
             }
             self.store_removal(now);
             while let Some((id, op)) = self.store.next_op() {
-                match self.store.refusal(id, &op) {
+                match self.store.headroom_error(id, &op) {
                     Some(full) => self.disk_done(now, id, Err(full)),
-                    None => self.outputs.push(Output::Disk(id, op)),
+                    None => self.outputs.push(NodeOutput::Disk(id, op)),
                 }
             }
         }
@@ -272,7 +280,7 @@ impl Node {
 
     /// Records in the identity file that this member was removed, for the next start.
     fn store_removal(&mut self, now: MonotonicTime) {
-        if let State::Member(member) = &mut self.state
+        if let NodeMembershipPhase::Member(member) = &mut self.state
             && let Some(removed_by) = member.removal_to_store(now)
         {
             self.identity.removed_by = Some(removed_by).filter(|&version| version != NOT_REMOVED);
@@ -282,7 +290,7 @@ impl Node {
 
     fn store_identity(&mut self) {
         self.outputs
-            .push(Output::Disk(STORE_IDENTITY, self.identity.store()));
+            .push(NodeOutput::Disk(STORE_IDENTITY, self.identity.store()));
     }
 
     fn identity_stored(&mut self, now: MonotonicTime, result: Result<Outcome, DiskError>) {
@@ -292,10 +300,12 @@ impl Node {
             Err(error) => return self.stop(error),
         };
         match (&mut self.state, full) {
-            (State::Member(member), None) => member.removal_stored(),
-            (State::Member(member), Some(_)) => member.removal_not_stored(now),
-            (State::Joining(_), None) => self.joined(now),
-            (State::Joining(_), Some(error)) => self.identity_refused(now, &error.to_string()),
+            (NodeMembershipPhase::Member(member), None) => member.removal_stored(),
+            (NodeMembershipPhase::Member(member), Some(_)) => member.removal_not_stored(now),
+            (NodeMembershipPhase::Joining(_), None) => self.joined(now),
+            (NodeMembershipPhase::Joining(_), Some(error)) => {
+                self.identity_write_failed(now, &error.to_string())
+            }
         }
     }
 
@@ -304,8 +314,8 @@ impl Node {
             Ok(events) => {
                 for event in events {
                     match event {
-                        StoreEvent::Wal(event) => self.wal_event(now, event),
-                        StoreEvent::Snapshot(event) => self.snapshot_event(now, event),
+                        NodeStorageEvent::Wal(event) => self.wal_event(now, event),
+                        NodeStorageEvent::Snapshot(event) => self.snapshot_event(now, event),
                     }
                 }
             }
@@ -323,8 +333,8 @@ impl Node {
             }
         }
         match &mut self.state {
-            State::Member(member) => member.wal_event(now, event, &self.store),
-            State::Joining(_) => self.joining_wal_event(now, &event),
+            NodeMembershipPhase::Member(member) => member.wal_event(now, event, &self.store),
+            NodeMembershipPhase::Joining(_) => self.joining_wal_event(now, &event),
         }
     }
 
@@ -337,7 +347,7 @@ impl Node {
                 self.notice("has room on its disk for its snapshot".to_owned());
             }
         }
-        if let State::Member(member) = &mut self.state {
+        if let NodeMembershipPhase::Member(member) = &mut self.state {
             let transferred = member.transfer_event(now, &event, &mut self.store, &mut self.outputs);
             member.snapshot_event(now, event, &self.store, &mut self.outputs);
             if let Err(why) = transferred {
@@ -350,18 +360,18 @@ impl Node {
     fn notice(&mut self, line: String) {
         let node = self.config.node;
         self.outputs
-            .push(Output::Notice(Notice::Plain { node, what: line }));
+            .push(NodeOutput::Notice(NodeLogNotice::Info { node, what: line }));
     }
 
     /// Like [`Self::notice`], for a problem.
     fn warn(&mut self, line: String) {
         let node = self.config.node;
         self.outputs
-            .push(Output::Notice(Notice::Warning { node, what: line }));
+            .push(NodeOutput::Notice(NodeLogNotice::Warning { node, what: line }));
     }
 
     fn stop(&mut self, why: impl std::fmt::Display) {
         self.stopped = true;
-        self.outputs.push(Output::Stop(why.to_string()));
+        self.outputs.push(NodeOutput::Stop(why.to_string()));
     }
 }

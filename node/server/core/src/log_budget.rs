@@ -4,7 +4,7 @@ use raftlog_raft::ids::LogIndex;
 use raftlog_storage::{Disk, Op, OpenError, Outcome};
 
 use super::api::SnapshotPolicy;
-use super::log_size::LogSize;
+use super::log_size::LogSizeEstimator;
 
 /// By default, the log between two snapshots is at least this multiple of the size of the earlier snapshot. So writing the same state again
 /// costs a fixed part of writing the log, however large the state is.
@@ -21,7 +21,7 @@ const LOG_BYTES_PER_SNAPSHOT: u64 = 3;
 /// Entries in flight to one follower, and uncommitted entries, take at most this fraction of the bytes between two snapshots. The log
 /// can exceed its limit by that much before all members know that it is full.
 const IN_FLIGHT_PER_SNAPSHOT: u64 = 2;
-/// [`LogSize`] notes its running total this many times between two snapshots. Each note is called a mark, and has nothing to do with the
+/// [`LogSizeEstimator`] notes its running total this many times between two snapshots. Each note is called a mark, and has nothing to do with the
 /// execution mark.
 const MARKS_PER_SNAPSHOT: u64 = 16;
 /// Maximum bytes between two marks if the log is compared with the size of a snapshot, which may be far below the limit in bytes.
@@ -51,17 +51,19 @@ impl SnapshotInterval {
 
 /// Limits on the size of the log.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LogBudget {
+pub(super) struct LogSizeBudget {
     snapshot_interval: SnapshotInterval,
 }
 
-impl LogBudget {
+impl LogSizeBudget {
     pub(super) fn new(policy: SnapshotPolicy, volume_bytes: u64) -> Self {
         let by_volume = SNAPSHOT_BYTES_MAX.min(volume_bytes / SNAPSHOTS_PER_VOLUME);
         let bytes = policy.every_bytes.unwrap_or(by_volume).max(1);
         let (entries, bytes, size_multiple) = match policy.every_operations {
             0 => (u64::MAX, u64::MAX, 0),
-            SnapshotPolicy::OPERATIONS => (SnapshotPolicy::OPERATIONS, bytes, LOG_PER_SNAPSHOT_SIZE),
+            SnapshotPolicy::DEFAULT_OPERATIONS => {
+                (SnapshotPolicy::DEFAULT_OPERATIONS, bytes, LOG_PER_SNAPSHOT_SIZE)
+            }
             operations => (operations, bytes, 0),
         };
         Self {
@@ -104,11 +106,11 @@ impl LogBudget {
     }
 
     /// The size of an empty log whose first entry follows `base`.
-    pub(super) fn log_size(&self, base: LogIndex) -> LogSize {
+    pub(super) fn log_size(&self, base: LogIndex) -> LogSizeEstimator {
         let stride = self.snapshot_interval.bytes / MARKS_PER_SNAPSHOT;
         match self.snapshot_interval.size_multiple {
-            0 => LogSize::new(base, stride),
-            _ => LogSize::new(base, stride.min(FINE_STRIDE)),
+            0 => LogSizeEstimator::new(base, stride),
+            _ => LogSizeEstimator::new(base, stride.min(FINE_STRIDE)),
         }
     }
 }
@@ -129,7 +131,7 @@ mod tests {
             (Some(1000), 1 << 40, 3000),
             (Some(0), 0, 3),
         ] {
-            let log_budget = LogBudget::new(policy(every_bytes), volume);
+            let log_budget = LogSizeBudget::new(policy(every_bytes), volume);
             assert_eq!(log_budget.log_bytes_max(), log);
             let in_flight = usize::try_from(log / 6).unwrap().clamp(1, 16 << 20);
             assert_eq!(log_budget.in_flight_bytes_max(16 << 20), in_flight);
@@ -142,7 +144,7 @@ mod tests {
             every_operations: 0,
             every_bytes: Some(1000),
         };
-        let unlimited = LogBudget::new(never, 1 << 30);
+        let unlimited = LogSizeBudget::new(never, 1 << 30);
         assert_eq!(unlimited.log_bytes_max(), u64::MAX);
         assert_eq!(unlimited.in_flight_bytes_max(16 << 20), 16 << 20);
     }

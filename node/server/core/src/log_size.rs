@@ -13,7 +13,7 @@ use raftlog_raft::ids::LogIndex;
 /// Sums of entry weights and batch overhead, accurate to one stride. Truncated entries no longer count, although they stay on disk
 /// until their segment is removed: they are few, because each truncation takes an election.
 #[derive(Debug)]
-pub(super) struct LogSize {
+pub(super) struct LogSizeEstimator {
     /// Bytes between two marks.
     stride: u64,
     /// Sums up to and including an entry. The first mark is the base of the log.
@@ -21,19 +21,19 @@ pub(super) struct LogSize {
     total: u64,
     /// Batch overhead included in the total.
     overhead: u64,
-    last_checkpoint: LastCheckpoint,
+    last_checkpoint: LastConsumerCheckpoint,
 }
 
 /// The last checkpoint of consumers that the log holds.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct LastCheckpoint {
+pub(super) struct LastConsumerCheckpoint {
     /// No later entry is a checkpoint. 0 if the log holds none.
     pub(super) index: LogIndex,
     /// Its weight; 0 if that is unknown after a truncation.
     pub(super) bytes: u64,
 }
 
-impl LogSize {
+impl LogSizeEstimator {
     /// The size of an empty log whose first entry follows `base`.
     pub(super) fn new(base: LogIndex, stride: u64) -> Self {
         Self {
@@ -41,7 +41,7 @@ impl LogSize {
             marks: VecDeque::from([(base, 0)]),
             total: 0,
             overhead: 0,
-            last_checkpoint: LastCheckpoint::default(),
+            last_checkpoint: LastConsumerCheckpoint::default(),
         }
     }
 
@@ -50,7 +50,7 @@ impl LogSize {
         let bytes = entry.weight() as u64;
         self.total += bytes;
         if matches!(entry.payload, Payload::ConsumerCheckpoint(_)) {
-            self.last_checkpoint = LastCheckpoint { index, bytes };
+            self.last_checkpoint = LastConsumerCheckpoint { index, bytes };
         }
         let marked = self.marks.back().map_or(0, |(_, total)| *total);
         if self.total >= marked + self.stride {
@@ -84,7 +84,7 @@ impl LogSize {
     /// Entries from that index on were truncated.
     pub(super) fn truncate(&mut self, from: LogIndex) {
         if self.last_checkpoint.index >= from {
-            self.last_checkpoint = LastCheckpoint {
+            self.last_checkpoint = LastConsumerCheckpoint {
                 index: from.saturating_sub(1),
                 bytes: 0,
             };
@@ -101,7 +101,7 @@ impl LogSize {
     /// The log was replaced by a snapshot up to `base`, and is empty.
     pub(super) fn reset(&mut self, base: LogIndex) {
         self.marks = VecDeque::from([(base, self.total)]);
-        self.last_checkpoint = LastCheckpoint::default();
+        self.last_checkpoint = LastConsumerCheckpoint::default();
     }
 
     /// Entries up to and including `base` were compacted.
@@ -110,15 +110,15 @@ impl LogSize {
             self.marks.pop_front();
         }
         if self.last_checkpoint.index <= base {
-            self.last_checkpoint = LastCheckpoint::default();
+            self.last_checkpoint = LastConsumerCheckpoint::default();
         }
     }
 
-    pub(super) fn last_checkpoint(&self) -> LastCheckpoint {
+    pub(super) fn last_checkpoint(&self) -> LastConsumerCheckpoint {
         self.last_checkpoint
     }
 
-    /// Everything ever counted up to and including that entry, at most one stride too little.
+    /// The running total up to and including that entry. It may be up to one stride too low.
     fn through(&self, index: LogIndex) -> u64 {
         let beyond = self.marks.partition_point(|(mark, _)| *mark <= index);
         let before = beyond.checked_sub(1).and_then(|at| self.marks.get(at));
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn size_follows_append_compact_truncate_and_reset() {
         let weight = entry(LogIndex(1)).weight() as u64;
-        let mut size = LogSize::new(LogIndex(10), 2 * weight);
+        let mut size = LogSizeEstimator::new(LogIndex(10), 2 * weight);
         for index in 11..=30 {
             size.push(&entry(LogIndex(index)));
         }
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn batch_overhead_counts_once() {
         let weight = entry(LogIndex(1)).weight() as u64;
-        let mut size = LogSize::new(LogIndex(10), weight);
+        let mut size = LogSizeEstimator::new(LogIndex(10), weight);
         for index in 11..=20 {
             size.push(&entry(LogIndex(index)));
             size.set_overhead((index - 10) * 500);
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn size_found_on_disk_is_spread_evenly_over_the_entries() {
         let weight = entry(LogIndex(1)).weight() as u64;
-        let mut size = LogSize::new(LogIndex(10), 2 * weight);
+        let mut size = LogSizeEstimator::new(LogIndex(10), 2 * weight);
         for index in 11..=30 {
             size.push(&entry(LogIndex(index)));
         }
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(size.between(LogIndex(10), LogIndex(20)), 100 * weight);
         size.compact(LogIndex(20));
         assert_eq!(size.total(), 100 * weight);
-        let mut empty = LogSize::new(LogIndex(10), weight);
+        let mut empty = LogSizeEstimator::new(LogIndex(10), weight);
         empty.scale_to(500);
         assert_eq!(empty.total(), 0, "an empty log stays empty");
     }

@@ -9,7 +9,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 /// One event. Its `Display` is the whole line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Notice {
+pub enum NodeLogNotice {
     /// A data directory was used for the first time.
     NewMember {
         /// The reporting node.
@@ -52,7 +52,7 @@ pub enum Notice {
         what: String,
     },
     /// Any other event.
-    Plain {
+    Info {
         /// The reporting node.
         node: NodeNumber,
         /// The line without its beginning, "Node N".
@@ -60,7 +60,7 @@ pub enum Notice {
     },
 }
 
-impl Notice {
+impl NodeLogNotice {
     /// Whether an administrator should look into it.
     pub fn is_warning(&self) -> bool {
         matches!(
@@ -110,7 +110,7 @@ impl Notice {
     }
 }
 
-impl fmt::Display for Notice {
+impl fmt::Display for NodeLogNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NewMember { node, member } => write!(f, "Node {node} starts as new member {member}"),
@@ -124,7 +124,7 @@ impl fmt::Display for Notice {
                  caught up and this node leads, and consumers deliver them: unless that is wanted, stop it, and emit only for later operations"
             ),
             Self::Consensus(notice) => notice.fmt(f),
-            Self::Warning { node, what } | Self::Plain { node, what } => write!(f, "Node {node} {what}"),
+            Self::Warning { node, what } | Self::Info { node, what } => write!(f, "Node {node} {what}"),
         }
     }
 }

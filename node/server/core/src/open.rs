@@ -9,18 +9,18 @@ use raftlog_storage::{Disk, OpenError};
 use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
-use super::api::{Bounds, NodeConfig, Output};
-use super::cluster_member::{ClusterMember, Parts, Removal};
-use super::joining::Joining;
-use super::joining::formation::Formation;
-use super::log_budget::LogBudget;
-use super::notice::Notice;
-use super::recovery::{self, Recovered};
-use super::snapshot::Origin;
+use super::api::{NodeConfig, NodeLimits, NodeOutput};
+use super::cluster_member::{ClusterMember, MemberInitialState, MemberRemovalState};
+use super::joining::ClusterJoinState;
+use super::joining::formation::ClusterFormationState;
+use super::log_budget::LogSizeBudget;
+use super::notice::NodeLogNotice;
+use super::recovery::{self, RecoveredNodeState};
+use super::snapshot::SnapshotOrigin;
 use super::snapshot::builder::SnapshotBuilder;
-use super::{Node, State};
+use super::{NodeCore, NodeMembershipPhase};
 
-impl Node {
+impl NodeCore {
     /// Opens a data directory. An empty directory gets a new member ID.
     pub fn open(
         config: NodeConfig,
@@ -34,9 +34,9 @@ impl Node {
         }
         let is_new = found.is_none();
         let identity = found.unwrap_or_else(|| new_identity(&config, &mut random));
-        let log_budget = LogBudget::of_disk(config.snapshots, disk)?;
-        let settings = recovery::Settings {
-            bounds: config.bounds,
+        let log_budget = LogSizeBudget::of_disk(config.snapshots, disk)?;
+        let settings = recovery::NodeRecoveryConfig {
+            limits: config.limits,
             supports: config.supports,
             retain_all: Some(config.retain_all),
             planted: config.planted,
@@ -47,20 +47,20 @@ impl Node {
         if is_new {
             disk.execute(&identity.store())?;
             let member = identity.member;
-            outputs.push(Output::Notice(Notice::NewMember { node, member }));
+            outputs.push(NodeOutput::Notice(NodeLogNotice::NewMember { node, member }));
         }
         for corruption in &recovered.corruptions {
             let what = format!("goes on without a snapshot: {corruption}");
-            outputs.push(Output::Notice(Notice::Warning { node, what }));
+            outputs.push(NodeOutput::Notice(NodeLogNotice::Warning { node, what }));
             let lost = store.lost_history(corruption.index, &recovered.log);
-            outputs.extend(lost.map(|what| Output::Notice(Notice::Warning { node, what })));
+            outputs.extend(lost.map(|what| NodeOutput::Notice(NodeLogNotice::Warning { node, what })));
         }
         let state = match identity.cluster.filter(|_| identity.formed) {
             Some(cluster) => {
                 let member = start_member(&config, &identity, cluster, log_budget, recovered, &random, now);
-                State::Member(Box::new(member))
+                NodeMembershipPhase::Member(Box::new(member))
             }
-            None => State::Joining(Box::new(start_joining(&config, identity.member, now))),
+            None => NodeMembershipPhase::Joining(Box::new(start_joining(&config, identity.member, now))),
         };
         Ok(Self {
             config,
@@ -91,12 +91,12 @@ pub(super) fn start_member(
     config: &NodeConfig,
     identity: &Identity,
     cluster: ClusterId,
-    log_budget: LogBudget,
-    recovered: Recovered,
+    log_budget: LogSizeBudget,
+    recovered: RecoveredNodeState,
     random: &ChaCha8Rng,
     now: MonotonicTime,
 ) -> ClusterMember {
-    let Recovered {
+    let RecoveredNodeState {
         log,
         hard_state,
         history_start,
@@ -111,20 +111,20 @@ pub(super) fn start_member(
     let base = log.base().position.index;
     let raft_config = raft_config(config, log_budget, reserved_bytes, identity.member);
     let mut raft = RaftReplica::new(raft_config, hard_state, log, random.clone(), now);
-    raft.set_subjects_max(config.bounds.subjects_max);
+    raft.set_subjects_max(config.limits.subjects_max);
     raft.set_history_start(history_start);
     if suspect {
         raft.set_suspect();
     }
-    let origin = Origin {
+    let origin = SnapshotOrigin {
         cluster,
         member: identity.member,
     };
-    let parts = Parts {
+    let parts = MemberInitialState {
         cluster,
         bootstrap: Configuration::new(LogIndex(0), identity.bootstrap.clone()),
         was_listed,
-        removal: Removal::new(identity.removed_by),
+        removal: MemberRemovalState::new(identity.removed_by),
         earlier_appends: appends,
         log_budget,
         log_size,
@@ -139,13 +139,13 @@ pub(super) fn start_member(
     ClusterMember::new(raft, parts)
 }
 
-fn start_joining(config: &NodeConfig, id: MemberId, now: MonotonicTime) -> Joining {
+fn start_joining(config: &NodeConfig, id: MemberId, now: MonotonicTime) -> ClusterJoinState {
     let member = own_member(config, id);
-    let mut formation = Formation::new(member, config.initial_peers.clone(), now);
+    let mut formation = ClusterFormationState::new(member, config.initial_peers.clone(), now);
     if config.was_removed {
         formation.forbid_forming();
     }
-    Joining::new(formation)
+    ClusterJoinState::new(formation)
 }
 
 /// This node as an initial voter.
@@ -161,18 +161,18 @@ pub(super) fn own_member(config: &NodeConfig, id: MemberId) -> Member {
 
 fn raft_config(
     config: &NodeConfig,
-    log_budget: LogBudget,
+    log_budget: LogSizeBudget,
     reserved_bytes: u64,
     id: MemberId,
 ) -> raftlog_raft::Config {
-    let Bounds {
+    let NodeLimits {
         recent_bytes_max,
         append_bytes_max,
         in_flight_bytes_max,
         uncommitted_bytes_max,
         sessions_max: _,
         subjects_max: _,
-    } = config.bounds;
+    } = config.limits;
     let reserved_bytes = usize::try_from(reserved_bytes).unwrap_or(usize::MAX);
     raftlog_raft::Config {
         node: config.node,
@@ -182,7 +182,7 @@ fn raft_config(
         lease_reads: config.lease_reads,
         supports: config.supports,
         feature_level_delay: config.feature_level_delay,
-        founding_wait: config.founding_wait,
+        founding_wait: config.bootstrap_wait,
         recent_bytes_max,
         retain_all: config.retain_all,
         append_bytes_max,

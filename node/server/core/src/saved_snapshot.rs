@@ -3,7 +3,7 @@
 //!
 //! The directory is in the same state as after [`super::OfflineMember::force_new_cluster`]: its identity file records the old cluster and
 //! its last entry, and the next start appends the first entry of the new cluster. The log is empty and begins after the snapshot. The
-//! identity file is written last: until then the directory belongs to no node, and a node that finds a log in it refuses it.
+//! identity file is written last: until then the directory belongs to no node, and a node that finds a log in it rejects it.
 
 use std::path::Path;
 
@@ -22,9 +22,9 @@ use raftlog_time::UnixMicros;
 
 use super::api::OperationPosition;
 use super::force_new_cluster::{self, MemberIdentity};
-use super::snapshot::contents::{self, Contents};
+use super::snapshot::contents::{self, SnapshotContentsInfo};
 use super::snapshot::replicated_state::{self, ReplicatedStateError};
-use super::store::Store;
+use super::store::NodeStorage;
 
 /// A saved snapshot cannot be read or restored.
 #[derive(Debug, thiserror::Error)]
@@ -86,7 +86,7 @@ impl SavedSnapshot {
         file.check(seen)?;
         let manifest = file.manifest().clone();
         let unusable = |why| unusable(&file, why);
-        let contents = Contents::of(&manifest).map_err(|why| unusable(why.to_string()))?;
+        let contents = SnapshotContentsInfo::of(&manifest).map_err(|why| unusable(why.to_string()))?;
         let decoder = read_replicated_state(&file, contents)?;
         let replicated_state = replicated_state::decoded(&manifest, decoder, Supports::default()).map_err(
             |error| match error {
@@ -94,7 +94,7 @@ impl SavedSnapshot {
                 ReplicatedStateError::Unsupported(why) => unusable(why.to_string()),
             },
         )?;
-        let Contents {
+        let SnapshotContentsInfo {
             position,
             state_bytes,
             origin,
@@ -164,7 +164,7 @@ impl SavedSnapshot {
     }
 
     fn copy_to(&self, disk: &mut dyn Disk) -> Result<(), SavedSnapshotError> {
-        let failed = |refused: Refused| unusable(&self.file, refused.to_string());
+        let failed = |rejected: Refused| unusable(&self.file, rejected.to_string());
         let manifest = self.file.manifest();
         let (mut snapshots, _) = Snapshots::open(disk)?;
         let begun = snapshots.begin(manifest.clone(), DataLength::Announced);
@@ -191,7 +191,7 @@ fn unusable(file: &SnapshotFile, why: String) -> SavedSnapshotError {
 
 fn read_replicated_state(
     file: &SnapshotFile,
-    contents: Contents,
+    contents: SnapshotContentsInfo,
 ) -> Result<ReplicatedStateDecoder, FileError> {
     let mut decoder = ReplicatedStateDecoder::new(file.manifest().index);
     let mut offset = contents.state_bytes;
@@ -208,7 +208,7 @@ fn read_replicated_state(
 fn begin_log(disk: &mut dyn Disk, owner: MemberId) -> Result<(), OpenError> {
     let (wal, _) = Wal::<LogEntry>::open(disk, WalOptions::new(owner.get()), &mut |_| Ok(()))?;
     let (snapshots, _) = Snapshots::open(disk)?;
-    let mut store = Store::open(disk, wal, snapshots)?;
+    let mut store = NodeStorage::open(disk, wal, snapshots)?;
     let mut state = Vec::new();
     HardState::default().encode(&mut state);
     store.wal.append(Append {

@@ -6,45 +6,45 @@ use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_time::MonotonicTime;
 
 use super::api::{
-    ConditionUse, ConsumerUse, Disks, KeyUse, Outline, ReadCounts, ReplicatorView, RetainedLog, SessionUse,
-    Standing, Status,
+    AppendConditionStats, ConsumerTableStats, DiskProblems, IdempotencyKeyStats, LogRetentionStatus,
+    NodeCoreStatus, NodeSoftState, NodeStatusSummary, ObservedReplicatorStatus, ReadCounts, SessionStats,
 };
-use super::{Node, State};
+use super::{NodeCore, NodeMembershipPhase};
 
-impl Node {
-    /// The outline of the node's current status.
-    pub fn outline(&self, now: MonotonicTime) -> Outline {
+impl NodeCore {
+    /// The summary of the node's current status.
+    pub fn summary(&self, now: MonotonicTime) -> NodeStatusSummary {
         match &self.state {
-            State::Joining(joining) => Outline {
-                standing: Standing {
-                    disks: Disks {
+            NodeMembershipPhase::Joining(joining) => NodeStatusSummary {
+                soft_state: NodeSoftState {
+                    disks: DiskProblems {
                         full: self.store.wal.is_full_disk(),
-                        ..Disks::default()
+                        ..DiskProblems::default()
                     },
                     waiting_for: Some(joining.waiting_for()),
-                    ..Standing::default()
+                    ..NodeSoftState::default()
                 },
-                ..Outline::default()
+                ..NodeStatusSummary::default()
             },
-            State::Member(member) => member.outline(now),
+            NodeMembershipPhase::Member(member) => member.summary(now),
         }
     }
 
     /// The node's current status.
-    pub fn status(&self, now: MonotonicTime) -> Status {
-        let mut status = self.status_from(self.outline(now));
+    pub fn status(&self, now: MonotonicTime) -> NodeCoreStatus {
+        let mut status = self.status_from(self.summary(now));
         match &self.state {
-            State::Joining(_) => status.was_removed = self.config.was_removed,
-            State::Member(member) => member.fill_status(now, &self.store, &mut status),
+            NodeMembershipPhase::Joining(_) => status.was_removed = self.config.was_removed,
+            NodeMembershipPhase::Member(member) => member.fill_status(now, &self.store, &mut status),
         }
         status
     }
 
-    /// The fields that the outline lacks are as for a node without a cluster.
-    fn status_from(&self, outline: Outline) -> Status {
+    /// The fields that the summary lacks are as for a node without a cluster.
+    fn status_from(&self, outline: NodeStatusSummary) -> NodeCoreStatus {
         let wal = &self.store.wal;
-        let standing = outline.standing;
-        Status {
+        let standing = outline.soft_state;
+        NodeCoreStatus {
             cluster_id: standing.cluster_id,
             member_id: self.identity.member,
             node: self.config.node,
@@ -62,13 +62,13 @@ impl Node {
             commit_hash: None,
             feature_level: standing.feature_level,
             supports: self.config.supports,
-            feature_level_holdback: None,
-            is_founding: standing.is_founding,
+            feature_level_blocker: None,
+            is_bootstrapping: standing.is_bootstrapping,
             attributes_from: OperationIndex(0),
             attributes_hash: 0,
-            keys: KeyUse::default(),
-            conditions: ConditionUse::default(),
-            consumers: ConsumerUse::default(),
+            keys: IdempotencyKeyStats::default(),
+            conditions: AppendConditionStats::default(),
+            consumers: ConsumerTableStats::default(),
             ticks: 0,
             outputs: 0,
             log_time_offset_micros: None,
@@ -78,19 +78,19 @@ impl Node {
             is_member: standing.is_member,
             progress: Vec::new(),
             unreachable: Arc::default(),
-            replicator: ReplicatorView::default(),
-            soundness: standing.soundness,
+            replicator: ObservedReplicatorStatus::default(),
+            machine_health: standing.machine_health,
             elected_by: standing.elected_by,
             disks: standing.disks,
-            kept: RetainedLog {
+            retention: LogRetentionStatus {
                 retain_all: self.config.retain_all,
-                ..RetainedLog::default()
+                ..LogRetentionStatus::default()
             },
             snapshot_failure: None,
             waiting_for: standing.waiting_for,
             was_removed: false,
             reads: ReadCounts::default(),
-            sessions: SessionUse::default(),
+            sessions: SessionStats::default(),
             memory_bytes: 0,
             disk_bytes: wal.disk_bytes(),
             disk_segments: u64::try_from(wal.segments()).unwrap_or(u64::MAX),

@@ -10,37 +10,37 @@ use raftlog_raft::log::Base;
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots};
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
 
-use crate::headroom::Headroom;
-use crate::history_file::{ErasedThrough, HistoryStart};
-use crate::small_file::{SmallFile, Value as _};
-use crate::snapshot::contents::{self, Contents};
+use crate::headroom::ReplicatorDiskHeadroom;
+use crate::history_file::{ErasureWatermark, HistoryStart};
+use crate::metadata_file::{MetadataFile, MetadataFileValue as _};
+use crate::snapshot::contents::{self, SnapshotContentsInfo};
 
 /// The time between two attempts to write to a full disk.
 pub(super) const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The log and the snapshots.
 #[derive(Debug)]
-pub(super) struct Store {
+pub(super) struct NodeStorage {
     pub(super) wal: Wal<LogEntry>,
     pub(super) snapshots: Snapshots,
-    pub(super) history: SmallFile<HistoryStart>,
-    pub(super) erased: SmallFile<ErasedThrough>,
+    pub(super) history: MetadataFile<HistoryStart>,
+    pub(super) erased: MetadataFile<ErasureWatermark>,
     /// Present while the member moves its history, once the volume was measured.
-    pub(super) headroom: Option<Headroom>,
+    pub(super) headroom: Option<ReplicatorDiskHeadroom>,
 }
 
 /// An event of the log or of the snapshots, after an operation completed.
 #[derive(Debug)]
-pub(super) enum StoreEvent {
+pub(super) enum NodeStorageEvent {
     Wal(WalEvent<LogEntry>),
     Snapshot(SnapshotEvent),
 }
 
-fn contents_of(manifest: &Manifest) -> Option<(LogIndex, Contents)> {
-    Some((manifest.index, Contents::of(manifest).ok()?))
+fn contents_of(manifest: &Manifest) -> Option<(LogIndex, SnapshotContentsInfo)> {
+    Some((manifest.index, SnapshotContentsInfo::of(manifest).ok()?))
 }
 
-impl Store {
+impl NodeStorage {
     /// Joins the open log and snapshots of a disk, and reads its other files.
     pub(super) fn open(
         disk: &mut dyn Disk,
@@ -50,8 +50,8 @@ impl Store {
         Ok(Self {
             wal,
             snapshots,
-            history: SmallFile::open(disk)?,
-            erased: SmallFile::open(disk)?,
+            history: MetadataFile::open(disk)?,
+            erased: MetadataFile::open(disk)?,
             headroom: None,
         })
     }
@@ -65,7 +65,7 @@ impl Store {
             .or_else(|| self.erased.next_op())
     }
 
-    /// The files obey the erasures up to this index.
+    /// The erasures up to this index are applied to the files.
     pub(super) fn erased_through(&self) -> OperationIndex {
         self.erased.stored().unwrap_or_default().0
     }
@@ -75,8 +75,8 @@ impl Store {
         self.headroom.is_some_and(|headroom| headroom.is_reached)
     }
 
-    /// The result of an operation that would let the log grow into the [`Headroom`]. The log then acts as on a full disk.
-    pub(super) fn refusal(&self, id: OpId, op: &Op) -> Option<DiskError> {
+    /// The result of an operation that would let the log grow into the [`ReplicatorDiskHeadroom`]. The log then acts as on a full disk.
+    pub(super) fn headroom_error(&self, id: OpId, op: &Op) -> Option<DiskError> {
         let is_at_limit = self.wal.disk_bytes() >= self.headroom?.log_bytes_max;
         let grows_log = !Snapshots::is_own(id) && matches!(op, Op::Create { .. } | Op::Fill { .. });
         // An erasure needs a new segment, and then frees all others.
@@ -92,19 +92,19 @@ impl Store {
         &mut self,
         id: OpId,
         result: Result<Outcome, DiskError>,
-    ) -> Result<Vec<StoreEvent>, Fatal> {
-        if id == ErasedThrough::CHANGE {
+    ) -> Result<Vec<NodeStorageEvent>, Fatal> {
+        if id == ErasureWatermark::WRITE_OP_ID {
             self.erased.complete(result)?;
             Ok(Vec::new())
-        } else if id == HistoryStart::CHANGE {
+        } else if id == HistoryStart::WRITE_OP_ID {
             self.history.complete(result)?;
             Ok(Vec::new())
         } else if Snapshots::is_own(id) {
             let events = self.snapshots.complete(id, result)?;
-            Ok(events.into_iter().map(StoreEvent::Snapshot).collect())
+            Ok(events.into_iter().map(NodeStorageEvent::Snapshot).collect())
         } else {
             let events = self.wal.complete(id, result)?;
-            Ok(events.into_iter().map(StoreEvent::Wal).collect())
+            Ok(events.into_iter().map(NodeStorageEvent::Wal).collect())
         }
     }
 
@@ -124,12 +124,12 @@ impl Store {
     }
 
     /// The newest snapshot: the last entry that it covers, and its contents.
-    pub(super) fn newest_contents(&self) -> Option<(LogIndex, Contents)> {
+    pub(super) fn newest_contents(&self) -> Option<(LogIndex, SnapshotContentsInfo)> {
         self.snapshots.newest().and_then(contents_of)
     }
 
     /// The snapshot after which a whole log begins: the last entry that it covers, and its contents.
-    pub(super) fn first_contents(&self) -> Option<(LogIndex, Contents)> {
+    pub(super) fn first_contents(&self) -> Option<(LogIndex, SnapshotContentsInfo)> {
         self.snapshots.first().and_then(contents_of)
     }
 
@@ -154,7 +154,7 @@ impl Store {
         first.unwrap_or(*log.base())
     }
 
-    /// Like [`Store::history_start`], in the form that is recorded. `None` if no intact snapshot tells the position.
+    /// Like [`NodeStorage::history_start`], in the form that is recorded. `None` if no intact snapshot tells the position.
     pub(super) fn start_of_log(&self) -> Option<HistoryStart> {
         if self.wal.compacted_through() == LogIndex(0) {
             return Some(HistoryStart::default());

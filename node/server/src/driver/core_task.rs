@@ -39,8 +39,9 @@ use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::timings::NodeLatencyStats;
 use crate::wire::{self, RaftMessageEnvelope};
 use raftlog_core::{
-    FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, Node, Notice, Outline, Output,
-    ReplicatorEvent, RequestId, Status, StreamEnd, SubjectLookupId, ToReplicator,
+    FeedCloseReason, FromReplicator, InstallSnapshot, InstallSnapshotResponse, NodeCore, NodeCoreStatus,
+    NodeInput, NodeLogNotice, NodeOutput, NodeStatusSummary, ReplicatorEvent, RequestId, SubjectLookupId,
+    ToReplicator,
 };
 
 /// Maximum number of commands in a batch.
@@ -62,7 +63,7 @@ pub(crate) struct CoreIoHandles {
     pub(crate) hashes: OperationHashClient,
     pub(crate) copier: HistoryCopyClient,
     pub(crate) subjects: SubjectLookupClient,
-    pub(crate) published: watch::Sender<Arc<Status>>,
+    pub(crate) published: watch::Sender<Arc<NodeCoreStatus>>,
     pub(crate) leader_commit: SharedCommitIndex,
     pub(crate) timings: NodeLatencyStats,
     pub(crate) metrics: NodeMetrics,
@@ -71,11 +72,11 @@ pub(crate) struct CoreIoHandles {
 
 /// The task's state.
 pub(crate) struct NodeCoreTask {
-    node: Node,
+    node: NodeCore,
     io: CoreIoHandles,
     number: NodeNumber,
     /// The node's status summary after the last batch.
-    summary: Outline,
+    summary: NodeStatusSummary,
     /// The time at which a changed status was last published. `NodeCoreCommand::Status` resets it, so that its batch publishes at once.
     published_at: MonotonicTime,
     /// True if the last batch came too soon after `published_at` to be published, so that the published status may be out of date.
@@ -84,13 +85,13 @@ pub(crate) struct NodeCoreTask {
     /// The ID that was assigned last. The first ID is 1, so no request has `PLACEHOLDER_ID`.
     next_request: RequestId,
     /// The callers of [`NodeCoreCommand::Request`].
-    waiters: BTreeMap<RequestId, oneshot::Sender<Output>>,
+    waiters: BTreeMap<RequestId, oneshot::Sender<NodeOutput>>,
     requests: SubmitRequestTracker,
     admission: LogAdmissionQueue<NodeCoreCommand>,
     /// The trace contexts of requests that wait for a lookup of subjects.
     traced_lookups: BTreeMap<SubjectLookupId, Box<TraceContext>>,
     /// Inputs that resulted from carrying out outputs, for the next batch.
-    follow_up: Vec<Input>,
+    follow_up: Vec<NodeInput>,
     /// The streams for responses to AppendEntries.
     responses: RaftResponseStreams<v1::AppendEntriesResponse>,
     /// The streams for responses to InstallSnapshot.
@@ -99,7 +100,7 @@ pub(crate) struct NodeCoreTask {
     votes: BTreeMap<(MemberId, bool), oneshot::Sender<v1::RequestVoteResponse>>,
     /// The calls that wait for this node's running hash, by caller.
     comparisons: BTreeMap<MemberId, oneshot::Sender<v1::CompareHashResponse>>,
-    replicator: Option<mpsc::Sender<Result<ToReplicator, StreamEnd>>>,
+    replicator: Option<mpsc::Sender<Result<ToReplicator, FeedCloseReason>>>,
     /// Notified as soon as the node can take the next chunk of the replicator's snapshot.
     chunk_taken: Option<oneshot::Sender<()>>,
     stop_reason: Option<String>,
@@ -108,11 +109,11 @@ pub(crate) struct NodeCoreTask {
 }
 
 impl NodeCoreTask {
-    pub(crate) fn new(node: Node, io: CoreIoHandles) -> Self {
+    pub(crate) fn new(node: NodeCore, io: CoreIoHandles) -> Self {
         let status = Arc::clone(&io.published.borrow());
         io.metrics.observe_status(&status, &status);
         Self {
-            summary: node.outline(clock::now()),
+            summary: node.summary(clock::now()),
             node,
             io,
             number: status.node,
@@ -180,12 +181,12 @@ impl NodeCoreTask {
                 .set(u64::try_from(commands.len()).unwrap_or(u64::MAX));
             let now = clock::now();
             for (id, result) in done.drain(..) {
-                self.node.handle(now, Input::Disk(id, result));
+                self.node.handle(now, NodeInput::Disk(id, result));
             }
             let now = self.report_host(now);
             self.handle_commands(now, batch.drain(..));
             if now >= self.node.deadline() {
-                self.node.handle(now, Input::Tick);
+                self.node.handle(now, NodeInput::Tick);
             }
             self.process_outputs(now);
             if let Some(why) = self.stop_reason.take() {
@@ -205,9 +206,10 @@ impl NodeCoreTask {
         // the future.
         let wall_clock = clock::wall();
         let now = clock::now();
-        self.node.handle(now, Input::WallClock(wall_clock));
+        self.node.handle(now, NodeInput::WallClock(wall_clock));
         let VolumeSpace { bytes, free_bytes } = self.io.volume.space();
-        self.node.handle(now, Input::VolumeMeasured { bytes, free_bytes });
+        self.node
+            .handle(now, NodeInput::VolumeMeasured { bytes, free_bytes });
         if self.node.raft().is_some() {
             self.wall_clock_due = now + WALL_CLOCK_INTERVAL;
         }
@@ -241,7 +243,7 @@ impl NodeCoreTask {
                 Some(bytes) => self.admission.push(now, command, bytes),
                 // The core must not learn that a stream is closed while operations of that stream are still in the admission queue.
                 None if !self.admission.is_empty()
-                    && matches!(command, NodeCoreCommand::Input(Input::StreamClosed(_))) =>
+                    && matches!(command, NodeCoreCommand::Input(NodeInput::StreamClosed(_))) =>
                 {
                     self.admission.push(now, command, 0);
                 }
@@ -264,12 +266,12 @@ impl NodeCoreTask {
     fn handle_command(&mut self, now: MonotonicTime, command: NodeCoreCommand) {
         match command {
             NodeCoreCommand::Submit(submit) => self.submit(now, submit),
-            NodeCoreCommand::Input(input @ Input::SubjectsFound { id, .. }) => {
+            NodeCoreCommand::Input(input @ NodeInput::SubjectsFound { id, .. }) => {
                 let trace = self.traced_lookups.remove(&id);
                 self.handle_traced(now, input, trace);
             }
             NodeCoreCommand::Input(input) => {
-                if matches!(input, Input::Replicator(ReplicatorEvent::Closed)) {
+                if matches!(input, NodeInput::Replicator(ReplicatorEvent::Closed)) {
                     self.replicator = None;
                 }
                 self.node.handle(now, input);
@@ -290,7 +292,7 @@ impl NodeCoreTask {
                     self.votes.retain(|_, waiting| !waiting.is_closed());
                     self.votes.insert((message.from, request.pre_vote), answer);
                 }
-                self.node.handle(now, Input::Message(message));
+                self.node.handle(now, NodeInput::Message(message));
             }
             NodeCoreCommand::CompareHash {
                 message,
@@ -298,7 +300,7 @@ impl NodeCoreTask {
             } => {
                 self.comparisons.retain(|_, waiting| !waiting.is_closed());
                 self.comparisons.insert(message.from, answer);
-                self.node.handle(now, Input::Message(message));
+                self.node.handle(now, NodeInput::Message(message));
             }
             NodeCoreCommand::AppendStreamOpened { member, responses } => {
                 self.responses.open(member, responses)
@@ -308,12 +310,13 @@ impl NodeCoreTask {
             }
             NodeCoreCommand::ReplicatorOpened(sender) => {
                 self.replicator = Some(sender);
-                self.node.handle(now, Input::Replicator(ReplicatorEvent::Opened));
+                self.node
+                    .handle(now, NodeInput::Replicator(ReplicatorEvent::Opened));
             }
             NodeCoreCommand::ReplicatorSnapshot { chunk, taken } => {
                 self.chunk_taken = Some(taken);
                 let event = ReplicatorEvent::Received(FromReplicator::Snapshot(chunk));
-                self.node.handle(now, Input::Replicator(event));
+                self.node.handle(now, NodeInput::Replicator(event));
             }
             NodeCoreCommand::ConsumerTable(answer) => {
                 // The caller may have cancelled the request.
@@ -346,15 +349,15 @@ impl NodeCoreTask {
         }
         self.requests.begin(first, count, reservation, recipient);
         self.io.metrics.proposals.inc_by(count as u64);
-        self.handle_traced(now, Input::Submit(request), trace);
+        self.handle_traced(now, NodeInput::Submit(request), trace);
     }
 
     /// Passes on an input that may append the operations of a request with that trace context.
-    fn handle_traced(&mut self, now: MonotonicTime, input: Input, trace: Option<Box<TraceContext>>) {
+    fn handle_traced(&mut self, now: MonotonicTime, input: NodeInput, trace: Option<Box<TraceContext>>) {
         let Some(context) = trace else {
             return self.node.handle(now, input);
         };
-        let last_lookup = |node: &Node| node.raft().map(RaftReplica::last_lookup);
+        let last_lookup = |node: &NodeCore| node.raft().map(RaftReplica::last_lookup);
         let first = commits::next_index(&self.node);
         let earlier_lookup = last_lookup(&self.node);
         self.node.handle(now, input);
@@ -370,18 +373,18 @@ impl NodeCoreTask {
             self.node.handle(now, input);
         }
         let outputs = self.node.outputs(now);
-        let outline = self.node.outline(now);
+        let outline = self.node.summary(now);
         self.commits
             .observe(&self.summary, &outline, now, &self.io.metrics.commit_seconds);
         self.io.leader_commit.observe(&outline);
         self.io.timings.observe(&outline, self.commits.times, now);
-        self.io.peers.set_configuration(&outline.standing.configuration);
-        let is_urgent = outline.standing != self.summary.standing;
+        self.io.peers.set_configuration(&outline.soft_state.configuration);
+        let is_urgent = outline.soft_state != self.summary.soft_state;
         self.summary = outline;
         for output in outputs {
             self.process_output(output);
         }
-        if let Some(taken) = self.chunk_taken.take_if(|_| self.node.takes_snapshot()) {
+        if let Some(taken) = self.chunk_taken.take_if(|_| self.node.is_ready_for_chunk()) {
             // The stream may have ended.
             let _ = taken.send(());
         }
@@ -402,49 +405,49 @@ impl NodeCoreTask {
         }
     }
 
-    fn current_status(&self, now: MonotonicTime) -> Status {
-        Status {
+    fn current_status(&self, now: MonotonicTime) -> NodeCoreStatus {
+        NodeCoreStatus {
             unreachable: self.io.peers.unreachable(),
             ..self.node.status(now)
         }
     }
 
-    fn process_output(&mut self, output: Output) {
+    fn process_output(&mut self, output: NodeOutput) {
         match output {
-            Output::Disk(id, op) => {
+            NodeOutput::Disk(id, op) => {
                 self.io.metrics.queued_disk_ops.inc();
                 if self.io.disk.send((id, op)).is_err() {
                     self.stop_reason = Some("the disk thread ended; see the lines before".into());
                 }
             }
-            Output::Send(message) => self.send(message),
-            Output::LookUpSubjects {
+            NodeOutput::Send(message) => self.send(message),
+            NodeOutput::LookUpSubjects {
                 id,
                 through,
                 conditions,
             } => {
                 if !self.io.subjects.request(id, through, conditions) {
                     self.traced_lookups.remove(&id);
-                    self.follow_up.push(Input::SubjectsFound { id, found: None });
+                    self.follow_up.push(NodeInput::SubjectsFound { id, found: None });
                 }
             }
-            Output::InstallSnapshot(message) => self.install_snapshot(message),
-            Output::InstallSnapshotResponse(response) => self.respond_to_snapshot(response),
-            Output::Answer { id, result } => self.requests.complete(id, result),
-            Output::Transferred { id, .. }
-            | Output::MembershipChanged { id, .. }
-            | Output::SnapshotTaken { id, .. }
-            | Output::SnapshotRead { id, .. }
-            | Output::Bootstrapped { id, .. }
-            | Output::CommitIndex { id, .. }
-            | Output::QueryAnswered { id, .. } => {
+            NodeOutput::InstallSnapshot(message) => self.install_snapshot(message),
+            NodeOutput::InstallSnapshotResponse(response) => self.respond_to_snapshot(response),
+            NodeOutput::ProposalResponse { id, result } => self.requests.complete(id, result),
+            NodeOutput::Transferred { id, .. }
+            | NodeOutput::MembershipChanged { id, .. }
+            | NodeOutput::SnapshotTaken { id, .. }
+            | NodeOutput::SnapshotRead { id, .. }
+            | NodeOutput::Bootstrapped { id, .. }
+            | NodeOutput::CommitIndex { id, .. }
+            | NodeOutput::QueryResponse { id, .. } => {
                 if let Some(answer) = self.waiters.remove(&id) {
                     // The caller may have cancelled the request.
                     let _ = answer.send(output);
                 }
             }
-            Output::AskPeer { node, address } => self.io.formation.probe(node, address),
-            Output::SendBootstrap {
+            NodeOutput::ProbePeer { node, address } => self.io.formation.probe(node, address),
+            NodeOutput::SendBootstrap {
                 node,
                 address,
                 cluster_id,
@@ -455,16 +458,16 @@ impl NodeCoreTask {
                     .formation
                     .bootstrap(node, address, cluster_id, to_member, &members);
             }
-            Output::Replicator(message) => self.send_to_replicator(Ok(message)),
-            Output::CopyHistory(request) => self.io.copier.request(*request),
-            Output::HashOperation { id, index } => {
+            NodeOutput::Replicator(message) => self.send_to_replicator(Ok(message)),
+            NodeOutput::CopyHistory(request) => self.io.copier.request(*request),
+            NodeOutput::HashOperation { id, index } => {
                 if !self.io.hashes.request(id, index) {
-                    self.follow_up.push(Input::OperationHashed { id, hash: None });
+                    self.follow_up.push(NodeInput::OperationHashed { id, hash: None });
                 }
             }
-            Output::EndReplicatorStream(end) => self.send_to_replicator(Err(end)),
-            Output::Notice(notice) => {
-                if let Notice::SnapshotTaken { took, .. } = &notice {
+            NodeOutput::EndReplicatorStream(end) => self.send_to_replicator(Err(end)),
+            NodeOutput::Notice(notice) => {
+                if let NodeLogNotice::SnapshotTaken { took, .. } = &notice {
                     self.io.metrics.observe_snapshot(*took);
                 }
                 let term = notice.term().or(self.node.raft().map(|raft| raft.term()));
@@ -476,12 +479,12 @@ impl NodeCoreTask {
                     tracing::info!(term, peer = notice.peer(), index, "{notice}");
                 }
             }
-            Output::Stop(why) => self.stop_reason = Some(why),
+            NodeOutput::Stop(why) => self.stop_reason = Some(why),
         }
     }
 
     fn send(&mut self, message: ReplicaMessage) {
-        let Some(cluster) = self.summary.standing.cluster_id else {
+        let Some(cluster) = self.summary.soft_state.cluster_id else {
             return;
         };
         let ReplicaMessage {
@@ -501,7 +504,7 @@ impl NodeCoreTask {
             wall_clock,
         };
         let own = self.number;
-        let receiver = lines::member_name(&self.summary.standing.configuration, to);
+        let receiver = lines::member_name(&self.summary.soft_state.configuration, to);
         match body {
             ReplicaMessageBody::RequestVote(vote) => {
                 lines::sends_request_vote(own, receiver, term);
@@ -540,7 +543,7 @@ impl NodeCoreTask {
     }
 
     fn install_snapshot(&mut self, message: InstallSnapshot) {
-        let Some(cluster) = self.summary.standing.cluster_id else {
+        let Some(cluster) = self.summary.soft_state.cluster_id else {
             return;
         };
         let to = message.to;
@@ -553,7 +556,7 @@ impl NodeCoreTask {
     }
 
     fn respond_to_snapshot(&mut self, response: InstallSnapshotResponse) {
-        let Some(cluster) = self.summary.standing.cluster_id else {
+        let Some(cluster) = self.summary.soft_state.cluster_id else {
             return;
         };
         let to = response.to;
@@ -565,7 +568,7 @@ impl NodeCoreTask {
 
     /// The version of the committed configuration if it does not list `member`; 0 otherwise.
     fn removed_by(&self, member: MemberId) -> u64 {
-        let configuration = &self.summary.standing.configuration;
+        let configuration = &self.summary.soft_state.configuration;
         let committed = configuration.version <= self.summary.commit_log_index;
         if committed && configuration.member(member).is_none() {
             configuration.version.0
@@ -577,7 +580,7 @@ impl NodeCoreTask {
     fn send_to_peer(&mut self, to: MemberId, outgoing: OutgoingRaftRequest) {
         match self.io.peers.send(to, outgoing) {
             PeerSendOutcome::Queued | PeerSendOutcome::DroppedAgain => {}
-            PeerSendOutcome::Dropped => self.follow_up.push(Input::PeerStreamBroken(to)),
+            PeerSendOutcome::Dropped => self.follow_up.push(NodeInput::PeerStreamBroken(to)),
         }
     }
 
@@ -589,7 +592,7 @@ impl NodeCoreTask {
         }
     }
 
-    fn send_to_replicator(&mut self, message: Result<ToReplicator, StreamEnd>) {
+    fn send_to_replicator(&mut self, message: Result<ToReplicator, FeedCloseReason>) {
         let Some(sender) = &self.replicator else { return };
         if sender.try_send(message).is_err() {
             // Dropping the sender ends the stream, which the link reports as `Closed`.

@@ -14,7 +14,7 @@ use crate::handle::NodeCoreHandle;
 use crate::peers::connect::PeerDialer;
 use crate::peers::reach;
 use crate::wire;
-use raftlog_core::{Input, PeerReport};
+use raftlog_core::{NodeInput, PeerFormationState};
 
 /// Timeout of a call, including the connection attempt.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,11 +52,11 @@ impl ClusterFormationClient {
                         peer = node,
                         "asked Node {node} at {address} for its status: {why}"
                     );
-                    PeerReport::Unreachable
+                    PeerFormationState::Unreachable
                 }
-                Err(_) => PeerReport::Unreachable,
+                Err(_) => PeerFormationState::Unreachable,
             };
-            core.input(Input::PeerReport { node, report }).await;
+            core.input(NodeInput::PeerReport { node, report }).await;
         });
         if let Some(previous) = self.status_calls.insert(node, call) {
             previous.abort();
@@ -106,7 +106,7 @@ async fn connect(dialer: &PeerDialer, address: &str) -> anyhow::Result<Channel> 
     Ok(connection.channel)
 }
 
-async fn status_of(dialer: &PeerDialer, address: &str) -> anyhow::Result<PeerReport> {
+async fn status_of(dialer: &PeerDialer, address: &str) -> anyhow::Result<PeerFormationState> {
     let channel = connect(dialer, address).await?;
     let status = reach::status(channel).await?;
     Ok(wire::peer_report(status)?)

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use raftlog_core::{Outline, Role};
+use raftlog_core::{NodeRole, NodeStatusSummary};
 use raftlog_raft::ids::OperationIndex;
 
 /// No log gets this long.
@@ -22,8 +22,8 @@ impl Default for SharedCommitIndex {
 
 impl SharedCommitIndex {
     /// Takes the status summary after a batch of inputs, before any output of that batch is carried out.
-    pub(super) fn observe(&self, outline: &Outline) {
-        let leads = outline.standing.role == Role::Leader && outline.standing.leader_is_live;
+    pub(super) fn observe(&self, outline: &NodeStatusSummary) {
+        let leads = outline.soft_state.role == NodeRole::Leader && outline.soft_state.leader_is_live;
         let index = if leads { outline.commit_index.0 } else { UNKNOWN };
         self.0.store(index, Ordering::Release);
     }

@@ -10,7 +10,7 @@ use crate::grpc::cluster::ClusterService;
 use crate::grpc::origin::RequestOrigin;
 use crate::grpc::{forward, rejection};
 use crate::wire;
-use raftlog_core::{Input, Role};
+use raftlog_core::{NodeInput, NodeRole};
 
 /// Maximum time for the call, and the default if the caller sets no deadline.
 const RAISE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ impl ClusterService {
     ) -> Result<v1::RaiseFeatureLevelResponse, Status> {
         let status = self.core.published();
         match (&status.leader, status.role) {
-            (_, Role::Leader) => Ok(v1::RaiseFeatureLevelResponse {
+            (_, NodeRole::Leader) => Ok(v1::RaiseFeatureLevelResponse {
                 previous_level: wire::level_to_wire(status.feature_level),
                 level: self.raise_as_leader(status.feature_level).await?,
             }),
@@ -64,12 +64,12 @@ impl ClusterService {
         loop {
             watch.mark_unchanged();
             // The input is repeated in each round, because the delay begins again if a member has been away for a moment.
-            self.core.input(Input::RaiseFeatureLevel).await;
+            self.core.input(NodeInput::RaiseFeatureLevel).await;
             let status = self.core.status().await;
             if status.feature_level > previous || status.feature_level >= Some(status.supports.max()) {
                 return Ok(wire::level_to_wire(status.feature_level));
             }
-            match status.feature_level_holdback {
+            match status.feature_level_blocker {
                 Some(blocker) if blocker.node().is_some() => return Err(blocked_error(blocker)),
                 Some(_) if watch.changed().await.is_ok() => {}
                 _ => {

@@ -43,7 +43,7 @@ impl OperationsService {
         let own = self.core.status().await;
         let wait = match route {
             RequestRoute::ThisNode => own
-                .feature_level_holdback
+                .feature_level_blocker
                 .filter(|&blocker| own.feature_level < Some(needed) && blocker != Holdback::Raising)
                 .map(blocker_to_wire),
             RequestRoute::Leader(leader) => {
@@ -61,7 +61,7 @@ impl OperationsService {
             }
         };
         // The leader of a new cluster does not reject such a call, but lets it wait for the level.
-        let wait = wait.filter(|_| !own.is_founding);
+        let wait = wait.filter(|_| !own.is_bootstrapping);
         Ok(wait.map(|wait| MissingFeatureLevel::new(wait, own.feature_level, own.last_index)))
     }
 }

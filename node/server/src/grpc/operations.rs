@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raftlog_access::AccessGuard;
-use raftlog_core::{Input, Leader, Role};
+use raftlog_core::{Leader, NodeInput, NodeRole};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::NotExecutedReason;
 use tokio::sync::{oneshot, watch};
@@ -56,7 +56,7 @@ impl OperationsService {
     pub(crate) fn route(&self, is_forwarded: bool) -> Result<RequestRoute, Status> {
         let status = self.core.published();
         match (&status.leader, status.role) {
-            (_, Role::Leader) => Ok(RequestRoute::ThisNode),
+            (_, NodeRole::Leader) => Ok(RequestRoute::ThisNode),
             (Some(leader), _) if !is_forwarded && leader.member_id != status.member_id => {
                 Ok(RequestRoute::Leader(leader.clone()))
             }
@@ -147,7 +147,7 @@ impl OperationsService {
 
     /// Waits until this node's replicator has executed the operation `index`.
     pub(crate) async fn wait_until_executed(&self, index: OperationIndex) -> Result<(), Status> {
-        self.core.input(Input::ExecutionAwaited).await;
+        self.core.input(NodeInput::ExecutionAwaited).await;
         let mut executed = self.executed.clone();
         match executed.wait_for(|&executed| executed >= index).await {
             Ok(_) => Ok(()),

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use raftlog_access::Permission;
-use raftlog_core::{Leader, Role};
+use raftlog_core::{Leader, NodeRole};
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME};
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
@@ -71,7 +71,7 @@ impl ClusterService {
                 ParkedCallTarget::Replicator(mut client, mut message) => {
                     // A follower's replicator may be asked for its copy of the list. The leader's replicator has the cluster's own list, so
                     // it is asked as if no node were chosen.
-                    if self.core.published().role == Role::Leader {
+                    if self.core.published().role == NodeRole::Leader {
                         message.node = NO_NODE;
                     }
                     replicator_response(client.list_own_parked(message).await)

@@ -14,7 +14,7 @@ use crate::grpc::operations::OperationsService;
 use crate::grpc::query_forward::QueryForwardOutcome;
 use crate::grpc::rejection;
 use crate::telemetry::metrics::InFlightCallGuard;
-use raftlog_core::{Query, QueryResult, Soundness};
+use raftlog_core::{QueryResult, StateMachineHealth, StateMachineQuery};
 
 /// Timeout of a query if the caller sets no deadline.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);
@@ -48,11 +48,11 @@ impl OperationsService {
         let until = deadline(timeout);
         let arrival = self.core.published();
         let mut own = pin!(self.query_executor(request, until));
-        if arrival.soundness == Soundness::NoStateMachine {
+        if arrival.machine_health == StateMachineHealth::NoStateMachine {
             return own.await;
         }
         let mut own_response = None;
-        if arrival.soundness.answers() {
+        if arrival.machine_health.serves_queries() {
             let other = async {
                 self.wait_for_own_machine(arrival.commit_index, until).await;
                 self.forward_query(request, until).await
@@ -62,7 +62,8 @@ impl OperationsService {
                 QueryForwardOutcome::Responded(response) = other => return response,
             };
             // The state machine may have disconnected, or have turned out to be diverged, in the meantime.
-            if self.core.published().soundness.answers() && !response.as_ref().is_err_and(is_busy) {
+            if self.core.published().machine_health.serves_queries() && !response.as_ref().is_err_and(is_busy)
+            {
                 return response;
             }
             own_response = Some(response);
@@ -70,7 +71,9 @@ impl OperationsService {
         match self.forward_query(request, until).await {
             QueryForwardOutcome::Responded(response) => response,
             QueryForwardOutcome::Failed(status) => Err(status),
-            QueryForwardOutcome::Unreachable if self.core.published().soundness == Soundness::Differs => {
+            QueryForwardOutcome::Unreachable
+                if self.core.published().machine_health == StateMachineHealth::Diverged =>
+            {
                 let message = "this node's state machine differs from the others, which it cannot reach; query another node";
                 Err(error::status(Code::Unavailable, reason::NO_REPLICATOR, message))
             }
@@ -87,7 +90,7 @@ impl OperationsService {
         let own_time = until.saturating_duration_since(Instant::now()) / OWN_TIME_DIVISOR;
         sleep(HEDGE_DELAY.min(own_time)).await;
         let own = self.core.published();
-        if own.soundness.answers() && own.replicator.progress.executed_index >= committed {
+        if own.machine_health.serves_queries() && own.replicator.progress.executed_index >= committed {
             sleep(own_time.saturating_sub(HEDGE_DELAY)).await;
         }
     }
@@ -104,7 +107,7 @@ impl OperationsService {
         timeout: Option<Duration>,
     ) -> Result<QueryResponse, Status> {
         check(&request.query)?;
-        let is_sound = || self.core.published().soundness.answers();
+        let is_sound = || self.core.published().machine_health.serves_queries();
         if is_sound() {
             let response = self.query_executor(request, deadline(timeout)).await;
             if is_sound() {
@@ -116,7 +119,7 @@ impl OperationsService {
     }
 
     async fn query_executor(&self, request: &QueryRequest, until: Instant) -> Result<QueryResponse, Status> {
-        let query = Query {
+        let query = StateMachineQuery {
             id: crate::handle::PLACEHOLDER_ID,
             query: request.query.clone(),
             allow_stale: request.allow_stale,

@@ -103,7 +103,7 @@ impl QueryForwarder {
 
     async fn query_member(
         &self,
-        own: &raftlog_core::Status,
+        own: &raftlog_core::NodeCoreStatus,
         member: &Member,
         query: &QueryRequest,
         limit: Duration,

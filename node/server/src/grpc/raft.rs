@@ -24,7 +24,7 @@ use crate::replicator::member_history::HistoryRequestRouter;
 use crate::telemetry::lines;
 use crate::telemetry::metrics::{ErrorReasonLabel, NodeMetrics};
 use crate::wire;
-use raftlog_core::Input;
+use raftlog_core::NodeInput;
 
 /// Maximum number of responses queued for a leader.
 const QUEUED_RESPONSES_MAX: usize = 256;
@@ -105,7 +105,7 @@ impl RaftService {
             let level =
                 wire::level_from_wire(request.header.as_ref()).map_err(|error| self.malformed(error))?;
             self.core
-                .input(Input::Invited {
+                .input(NodeInput::Invited {
                     cluster_id,
                     bootstrap,
                     level,
@@ -135,7 +135,7 @@ impl RaftService {
         raftlog_trace::operations::receive(&request.traces);
         let message =
             wire::append_entries_from_wire(from, to, request).map_err(|error| self.malformed(error))?;
-        self.core.input(Input::Message(message)).await;
+        self.core.input(NodeInput::Message(message)).await;
         Ok(from)
     }
 
@@ -169,7 +169,7 @@ impl RaftService {
                 .await;
         }
         self.metrics.snapshot_bytes_received.inc_by(bytes);
-        self.core.input(Input::InstallSnapshot(message)).await;
+        self.core.input(NodeInput::InstallSnapshot(message)).await;
         Ok(())
     }
 
@@ -299,7 +299,7 @@ impl Raft for RaftService {
         let (from, to) = self.check(request.header.as_ref())?;
         let message =
             wire::timeout_now_from_wire(from, to, &request).map_err(|error| self.malformed(error))?;
-        self.core.input(Input::Message(message)).await;
+        self.core.input(NodeInput::Message(message)).await;
         Ok(Response::new(v1::TimeoutNowResponse {}))
     }
 
@@ -385,7 +385,7 @@ impl Raft for RaftService {
             } = announced;
             self.addresses.announced(from, peer_address.clone());
             self.core
-                .input(Input::AddressesChanged {
+                .input(NodeInput::AddressesChanged {
                     member: from,
                     peer_address,
                     client_address,

@@ -11,8 +11,8 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use raftlog_core::{
-    BootstrapRefusal, ChangeRefusal, ExecutorQueryRejection, Leader, ProposalRejection, QueryRefusal,
-    QueryRejectionKind, ReplicatorView, SnapshotRefusal, TransferRefusal,
+    BootstrapRejection, ChangeRefusal, ExecutorQueryRejection, Leader, LeaderTransferError, NodeQueryError,
+    ObservedReplicatorStatus, ProposalRejection, QueryRejectionKind, TakeSnapshotError,
 };
 
 /// The error for a proposal that failed.
@@ -171,21 +171,25 @@ pub(crate) fn maybe_executed(index: OperationIndex, why: &str) -> Status {
 }
 
 /// The error for a submission that is committed at `index` and was not executed before the caller's deadline.
-pub(crate) fn not_executed_in_time(index: OperationIndex, name: &str, replicator: &ReplicatorView) -> Status {
+pub(crate) fn not_executed_in_time(
+    index: OperationIndex,
+    name: &str,
+    replicator: &ObservedReplicatorStatus,
+) -> Status {
     let why = execution_blocker(name, replicator);
     let message = format!("operation {index} is committed, but was not executed in time: {why}");
     error::committed_not_executed(Code::DeadlineExceeded, index.0, message)
 }
 
 /// Why the replicator `name` has not executed an operation yet.
-pub(crate) fn execution_blocker(name: &str, replicator: &ReplicatorView) -> String {
+pub(crate) fn execution_blocker(name: &str, replicator: &ObservedReplicatorStatus) -> String {
     let executed = replicator.progress.executed_index;
     execution_failure(name, replicator)
         .unwrap_or_else(|| format!("the leader's replicator {name} has executed operations up to {executed}"))
 }
 
 /// Why the replicator `name` executes nothing; `None` if it is merely behind, as far as it tells.
-pub(crate) fn execution_failure(name: &str, replicator: &ReplicatorView) -> Option<String> {
+pub(crate) fn execution_failure(name: &str, replicator: &ObservedReplicatorStatus) -> Option<String> {
     if !replicator.connected {
         return Some(format!("the leader's replicator {name} is not connected"));
     }
@@ -210,15 +214,15 @@ pub(crate) fn execution_failure(name: &str, replicator: &ReplicatorView) -> Opti
 }
 
 /// The error for a query that failed. Queries change nothing, so clients can repeat them at any node.
-pub(crate) fn query(rejection: QueryRefusal) -> Status {
+pub(crate) fn query(rejection: NodeQueryError) -> Status {
     let late = |reason, message: String| error::status(Code::DeadlineExceeded, reason, message);
     match rejection {
-        QueryRefusal::NoLeader { leader: None } => error::status(
+        NodeQueryError::NoLeader { leader: None } => error::status(
             Code::Unavailable,
             reason::NO_LEADER,
             "no leader is known that could confirm the read; try again later, or set allow_stale",
         ),
-        QueryRefusal::NoLeader { leader: Some(leader) } => error::status(
+        NodeQueryError::NoLeader { leader: Some(leader) } => error::status(
             Code::Unavailable,
             reason::NO_LEADER,
             format!(
@@ -226,17 +230,17 @@ pub(crate) fn query(rejection: QueryRefusal) -> Status {
                 leader.node, leader.client_address
             ),
         ),
-        QueryRefusal::Backpressure => backpressure(),
-        QueryRefusal::NoReplicator => error::status(
+        NodeQueryError::Backpressure => backpressure(),
+        NodeQueryError::NoReplicator => error::status(
             Code::Unavailable,
             reason::NO_REPLICATOR,
             "this node's replicator is not connected, or has disconnected; query another node",
         ),
-        QueryRefusal::NotReadInTime => late(
+        NodeQueryError::NotReadInTime => late(
             reason::NO_LEADER,
             "the leader did not confirm the read in time; try again later, or set allow_stale".to_owned(),
         ),
-        QueryRefusal::NotExecutedInTime { index, executed } => {
+        NodeQueryError::NotExecutedInTime { index, executed } => {
             let executed = executed.map_or("unknown".to_owned(), |executed| executed.to_string());
             let message = format!(
                 "this node's replicator did not execute operation {index} in time (last executed: {executed}); query another node, or set \
@@ -244,11 +248,11 @@ pub(crate) fn query(rejection: QueryRefusal) -> Status {
             );
             late(reason::NOT_EXECUTED, message)
         }
-        QueryRefusal::NotAnsweredInTime => late(
+        NodeQueryError::NotAnsweredInTime => late(
             reason::NOT_EXECUTED,
             "this node's replicator did not answer in time; query another node".to_owned(),
         ),
-        QueryRefusal::Executor(rejected) => rejected_by_executor(rejected),
+        NodeQueryError::Executor(rejected) => rejected_by_executor(rejected),
     }
 }
 
@@ -285,13 +289,13 @@ pub(crate) fn no_leader(leader: Option<&Leader>) -> Status {
 }
 
 /// The error for a leadership transfer that failed.
-pub(crate) fn transfer(rejection: TransferRefusal) -> Status {
+pub(crate) fn transfer(rejection: LeaderTransferError) -> Status {
     match rejection {
-        TransferRefusal::NotLeader { leader } => no_leader(leader.as_ref()),
-        TransferRefusal::BadTarget(why) => {
+        LeaderTransferError::NotLeader { leader } => no_leader(leader.as_ref()),
+        LeaderTransferError::BadTarget(why) => {
             error::status(Code::FailedPrecondition, reason::TRANSFER_FAILED, why)
         }
-        TransferRefusal::Failed(why) => error::status(Code::Aborted, reason::TRANSFER_FAILED, why),
+        LeaderTransferError::Failed(why) => error::status(Code::Aborted, reason::TRANSFER_FAILED, why),
     }
 }
 
@@ -342,26 +346,26 @@ pub(crate) fn invalid_change(why: impl Display) -> Status {
 }
 
 /// The error for a snapshot that was not taken.
-pub(crate) fn snapshot(rejection: SnapshotRefusal) -> Status {
+pub(crate) fn snapshot(rejection: TakeSnapshotError) -> Status {
     let (code, why) = match rejection {
-        SnapshotRefusal::Busy => return backpressure(),
-        SnapshotRefusal::Unformed => {
+        TakeSnapshotError::Busy => return backpressure(),
+        TakeSnapshotError::Unformed => {
             let why = "this node does not belong to a cluster yet; ask a node that does";
             return error::status(Code::FailedPrecondition, reason::UNFORMED, why);
         }
-        SnapshotRefusal::NoReplicator => (
+        TakeSnapshotError::NoReplicator => (
             Code::Unavailable,
             "this node's replicator is not connected, or is still catching up; check it, or ask another node".to_owned(),
         ),
-        SnapshotRefusal::NothingExecuted => (
+        TakeSnapshotError::NothingExecuted => (
             Code::FailedPrecondition,
             "this node's replicator has executed no operation yet; submit an operation first".to_owned(),
         ),
-        SnapshotRefusal::Failed(why) => (
+        TakeSnapshotError::Failed(why) => (
             Code::Unavailable,
             format!("the snapshot failed: {why}; solve that and try again, or ask another node"),
         ),
-        SnapshotRefusal::TimedOut => (
+        TakeSnapshotError::TimedOut => (
             Code::DeadlineExceeded,
             "the snapshot was not on disk in time; check that the disk is not full, and set a longer deadline"
                 .to_owned(),
@@ -390,19 +394,19 @@ pub(crate) fn replaced(why: &str) -> Status {
 }
 
 /// The error for a Bootstrap that was rejected.
-pub(crate) fn bootstrap(rejection: BootstrapRefusal) -> Status {
+pub(crate) fn bootstrap(rejection: BootstrapRejection) -> Status {
     match rejection {
-        BootstrapRefusal::AlreadyFormed(cluster) => error::status(
+        BootstrapRejection::AlreadyFormed(cluster) => error::status(
             Code::FailedPrecondition,
             reason::ALREADY_FORMED,
             format!("this node already belongs to cluster {cluster}"),
         ),
-        BootstrapRefusal::WrongMember(own) => error::status(
+        BootstrapRejection::WrongMember(own) => error::status(
             Code::FailedPrecondition,
             reason::WRONG_MEMBER,
             format!("the request is for another member; this node is member {own}"),
         ),
-        BootstrapRefusal::Invalid(why) => invalid(why),
+        BootstrapRejection::Invalid(why) => invalid(why),
     }
 }
 
@@ -465,7 +469,7 @@ mod tests {
                 executed_index: OperationIndex(6),
                 ..Default::default()
             };
-            let replicator = ReplicatorView {
+            let replicator = ObservedReplicatorStatus {
                 connected,
                 progress,
                 executor,
@@ -547,18 +551,38 @@ mod tests {
 
     #[test]
     fn snapshot_refusals_have_their_codes_and_reasons() {
-        use SnapshotRefusal as Refusal;
+        use TakeSnapshotError;
         for (rejection, code, reason) in [
-            (Refusal::Unformed, Code::FailedPrecondition, reason::UNFORMED),
-            (Refusal::Busy, Code::ResourceExhausted, reason::BACKPRESSURE),
-            (Refusal::NoReplicator, Code::Unavailable, reason::NO_SNAPSHOT),
             (
-                Refusal::NothingExecuted,
+                TakeSnapshotError::Unformed,
+                Code::FailedPrecondition,
+                reason::UNFORMED,
+            ),
+            (
+                TakeSnapshotError::Busy,
+                Code::ResourceExhausted,
+                reason::BACKPRESSURE,
+            ),
+            (
+                TakeSnapshotError::NoReplicator,
+                Code::Unavailable,
+                reason::NO_SNAPSHOT,
+            ),
+            (
+                TakeSnapshotError::NothingExecuted,
                 Code::FailedPrecondition,
                 reason::NO_SNAPSHOT,
             ),
-            (Refusal::Failed("so"), Code::Unavailable, reason::NO_SNAPSHOT),
-            (Refusal::TimedOut, Code::DeadlineExceeded, reason::NO_SNAPSHOT),
+            (
+                TakeSnapshotError::Failed("so"),
+                Code::Unavailable,
+                reason::NO_SNAPSHOT,
+            ),
+            (
+                TakeSnapshotError::TimedOut,
+                Code::DeadlineExceeded,
+                reason::NO_SNAPSHOT,
+            ),
         ] {
             let status = snapshot(rejection);
             assert_eq!(status.code(), code, "{rejection:?}");
@@ -573,7 +597,7 @@ mod tests {
 
     #[test]
     fn query_refusals_have_their_codes_and_reasons() {
-        use QueryRefusal as Refusal;
+        use NodeQueryError;
         let leader = Leader {
             member_id: raftlog_raft::ids::MemberId::new(1).unwrap(),
             node: 1,
@@ -581,30 +605,38 @@ mod tests {
         };
         let executor = |why| {
             let message = "no".to_owned();
-            Refusal::Executor(ExecutorQueryRejection { why, message })
+            NodeQueryError::Executor(ExecutorQueryRejection { why, message })
         };
-        let late = |executed| Refusal::NotExecutedInTime {
+        let late = |executed| NodeQueryError::NotExecutedInTime {
             index: OperationIndex(9),
             executed,
         };
         for (rejection, code, reason) in [
             (
-                Refusal::NoLeader { leader: None },
+                NodeQueryError::NoLeader { leader: None },
                 Code::Unavailable,
                 reason::NO_LEADER,
             ),
             (
-                Refusal::NoLeader { leader: Some(leader) },
+                NodeQueryError::NoLeader { leader: Some(leader) },
                 Code::Unavailable,
                 reason::NO_LEADER,
             ),
             (
-                Refusal::Backpressure,
+                NodeQueryError::Backpressure,
                 Code::ResourceExhausted,
                 reason::BACKPRESSURE,
             ),
-            (Refusal::NoReplicator, Code::Unavailable, reason::NO_REPLICATOR),
-            (Refusal::NotReadInTime, Code::DeadlineExceeded, reason::NO_LEADER),
+            (
+                NodeQueryError::NoReplicator,
+                Code::Unavailable,
+                reason::NO_REPLICATOR,
+            ),
+            (
+                NodeQueryError::NotReadInTime,
+                Code::DeadlineExceeded,
+                reason::NO_LEADER,
+            ),
             (
                 late(Some(OperationIndex(4))),
                 Code::DeadlineExceeded,
@@ -612,7 +644,7 @@ mod tests {
             ),
             (late(None), Code::DeadlineExceeded, reason::NOT_EXECUTED),
             (
-                Refusal::NotAnsweredInTime,
+                NodeQueryError::NotAnsweredInTime,
                 Code::DeadlineExceeded,
                 reason::NOT_EXECUTED,
             ),

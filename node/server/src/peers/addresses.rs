@@ -8,7 +8,7 @@ use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 
 use crate::peers::connect::PeerDialer;
-use raftlog_core::Unreachable;
+use raftlog_core::UnreachablePeer;
 
 /// Maximum length of the reason why a member cannot be reached.
 const REASON_CHARS_MAX: usize = 300;
@@ -30,7 +30,7 @@ struct AddressBookState {
     /// The latest configuration. A link or a lookup may still report a member that it does not list.
     configuration: Option<Configuration>,
     /// The members with a failure in the order of their node numbers, for the status.
-    unreachable: Arc<[Unreachable]>,
+    unreachable: Arc<[UnreachablePeer]>,
 }
 
 #[derive(Debug, Default)]
@@ -38,9 +38,9 @@ struct PeerReachability {
     /// The address that the member has announced.
     announced: Option<String>,
     /// Why no connection to the member works.
-    connection_failure: Option<Unreachable>,
+    connection_failure: Option<UnreachablePeer>,
     /// Why the name in its address cannot be resolved.
-    dns_failure: Option<Unreachable>,
+    dns_failure: Option<UnreachablePeer>,
 }
 
 impl PeerAddressBook {
@@ -115,7 +115,7 @@ impl PeerAddressBook {
     }
 
     /// The members that this node fails to reach, or whose names cannot be resolved.
-    pub(crate) fn unreachable(&self) -> Arc<[Unreachable]> {
+    pub(crate) fn unreachable(&self) -> Arc<[UnreachablePeer]> {
         Arc::clone(&self.state().unreachable)
     }
 
@@ -135,7 +135,7 @@ impl AddressBookState {
         let failures = self.members.values();
         let failures =
             failures.filter_map(|known| known.connection_failure.as_ref().or(known.dns_failure.as_ref()));
-        let mut unreachable: Vec<Unreachable> = failures.cloned().collect();
+        let mut unreachable: Vec<UnreachablePeer> = failures.cloned().collect();
         if let Some(configuration) = &self.configuration {
             unreachable.retain(|failure| configuration.member(failure.member_id).is_some());
         }
@@ -144,8 +144,8 @@ impl AddressBookState {
     }
 }
 
-fn unreachable(member: &Member, why: &str) -> Unreachable {
-    Unreachable {
+fn unreachable(member: &Member, why: &str) -> UnreachablePeer {
+    UnreachablePeer {
         member_id: member.id,
         node: member.node,
         peer_address: member.peer_address.clone(),

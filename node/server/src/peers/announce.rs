@@ -18,7 +18,7 @@ use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::reach::reach;
 use crate::wire;
-use raftlog_core::{Input, Role, Status};
+use raftlog_core::{NodeCoreStatus, NodeInput, NodeRole};
 
 /// Time until the first repetition, which doubles after each.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -63,9 +63,9 @@ impl AddressAnnouncer {
                 self.log_move(listed);
             }
             let is_accepted = self.announce(&status, &mut reported).await;
-            if is_accepted && self.core.published().role == Role::Leader {
+            if is_accepted && self.core.published().role == NodeRole::Leader {
                 self.core
-                    .input(Input::AddressesChanged {
+                    .input(NodeInput::AddressesChanged {
                         member: status.member_id,
                         peer_address: self.config.peer_address.clone(),
                         client_address: self.config.client_address.clone(),
@@ -75,7 +75,7 @@ impl AddressAnnouncer {
             let repeat_at = Instant::now() + intervals.fail();
             // The announcement is repeated at once after a change of the leader, which may not know the addresses, or of the configuration,
             // because a leader makes one change at a time.
-            let listing = |status: &Status| {
+            let listing = |status: &NodeCoreStatus| {
                 let leader = status.leader.as_ref().map(|leader| leader.member_id);
                 (status.configuration.version, leader)
             };
@@ -91,7 +91,7 @@ impl AddressAnnouncer {
     }
 
     /// This node as the configuration lists it, if that is at other addresses than its flags say.
-    fn listed<'a>(&self, status: &'a Status) -> Option<&'a Member> {
+    fn listed<'a>(&self, status: &'a NodeCoreStatus) -> Option<&'a Member> {
         let listed = status.configuration.member(status.member_id)?;
         self.config.has_moved_from(listed).then_some(listed)
     }
@@ -113,7 +113,7 @@ impl AddressAnnouncer {
 
     /// Announces the addresses to all other members. Returns whether at least one of them has found this node there, or whether no other
     /// voter exists. Each rejection is reported once.
-    async fn announce(&self, status: &Status, reported: &mut BTreeMap<NodeNumber, String>) -> bool {
+    async fn announce(&self, status: &NodeCoreStatus, reported: &mut BTreeMap<NodeNumber, String>) -> bool {
         let Some(cluster) = status.cluster_id else {
             return false;
         };

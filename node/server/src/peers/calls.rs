@@ -10,10 +10,10 @@ use tonic::transport::Channel;
 
 use crate::peers::header;
 use crate::wire;
-use raftlog_core::Input;
+use raftlog_core::NodeInput;
 
 /// The inputs for the core that follow from a call, or the reason why the connection is broken.
-pub(super) type PeerRpcResult = anyhow::Result<Vec<Input>>;
+pub(super) type PeerRpcResult = anyhow::Result<Vec<NodeInput>>;
 
 pub(super) async fn request_vote(
     mut client: RaftClient<Channel>,
@@ -30,10 +30,10 @@ pub(super) async fn request_vote(
     let (from, to) = sender_and_receiver(&request_header, response.header.as_ref())
         .context("a vote of another member or cluster")?;
     let vote = wire::vote_from_wire(from, to, &response)?;
-    let mut inputs = vec![Input::Message(vote)];
+    let mut inputs = vec![NodeInput::Message(vote)];
     if response.removed_by > 0 {
         let version = LogIndex(response.removed_by);
-        inputs.push(Input::Removed { version });
+        inputs.push(NodeInput::Removed { version });
     }
     Ok(inputs)
 }
@@ -64,7 +64,7 @@ pub(super) async fn compare_hash(
     let (from, to) = sender_and_receiver(&request_header, response.header.as_ref())
         .context("a hash of another member or cluster")?;
     let compared = wire::compared_from_wire(from, to, &response)?;
-    Ok(vec![Input::Message(compared)])
+    Ok(vec![NodeInput::Message(compared)])
 }
 
 /// Sender and receiver of a response, if it comes from the member and the cluster to which the request was sent.

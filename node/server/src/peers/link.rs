@@ -24,7 +24,7 @@ use crate::peers::snapshot_stream::{self, PeerSnapshotStream};
 use crate::peers::{header, reach};
 use crate::telemetry::metrics::{NodeMetrics, PeerLabel};
 use crate::wire;
-use raftlog_core::Input;
+use raftlog_core::NodeInput;
 
 /// Maximum number of concurrent unary calls to a peer: votes are requested one at a time.
 const CALLS_MAX: usize = 4;
@@ -104,7 +104,7 @@ impl PeerLinkTask {
             };
             // Queued messages were meant for the broken connection.
             while queue.try_recv().is_ok() {}
-            self.core.input(Input::PeerStreamBroken(self.peer.id)).await;
+            self.core.input(NodeInput::PeerStreamBroken(self.peer.id)).await;
             if let Some(why) = why {
                 self.metrics.peer_breaks.get_or_create(&self.label()).inc();
                 tracing::debug!(
@@ -323,7 +323,7 @@ impl PeerLinkTask {
             .context("a response of another member or cluster")?;
         let message = wire::append_response_from_wire(from, own.member_id, response);
         self.responded(backoff);
-        self.core.input(Input::Message(message?)).await;
+        self.core.input(NodeInput::Message(message?)).await;
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::link::{OutgoingRaftRequest, PeerLinkTask};
 use crate::telemetry::metrics::{NodeMetrics, PeerLabel};
-use raftlog_core::Unreachable;
+use raftlog_core::UnreachablePeer;
 
 /// Maximum number of messages queued for a peer. The node bounds the bytes of entries in flight; this bounds the rest.
 const QUEUED_MESSAGES_MAX: usize = 256;
@@ -137,7 +137,7 @@ impl PeerOutbox {
     }
 
     /// The members that this node fails to reach.
-    pub(crate) fn unreachable(&self) -> Arc<[Unreachable]> {
+    pub(crate) fn unreachable(&self) -> Arc<[UnreachablePeer]> {
         self.addresses.unreachable()
     }
 

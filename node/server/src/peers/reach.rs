@@ -16,7 +16,7 @@ use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::connect::PeerDialer;
 use crate::wire::AnnouncedAddresses;
-use raftlog_core::Status;
+use raftlog_core::NodeCoreStatus;
 
 /// An address is tried alone for a quarter of the timeout. Then the next address is tried as well.
 const HEAD_START_PART: u32 = 4;
@@ -114,7 +114,7 @@ pub(crate) async fn verify(
 fn check_announcement(
     before: Option<&v1::NodeStatus>,
     now: &v1::NodeStatus,
-    own: &Status,
+    own: &NodeCoreStatus,
     member: &Member,
     announced: &AnnouncedAddresses,
 ) -> anyhow::Result<()> {
@@ -145,7 +145,7 @@ fn check_announcement(
 }
 
 /// Checks that the process with the status `found` at `address` is the member that this node looks for.
-fn check(found: &v1::NodeStatus, own: &Status, member: &Member, address: &str) -> anyhow::Result<()> {
+fn check(found: &v1::NodeStatus, own: &NodeCoreStatus, member: &Member, address: &str) -> anyhow::Result<()> {
     let is_member = found.member_id == member.id.get();
     // A new member learns of its cluster from the leader.
     let is_elsewhere = found.cluster_id != 0 && found.cluster_id != own.cluster_id.map_or(0, ClusterId::get);

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use crate::handle::NodeCoreHandle;
 use crate::peers::header;
 use crate::wire;
-use raftlog_core::Input;
+use raftlog_core::NodeInput;
 
 /// Maximum number of messages queued for the connection: more than the node has in flight to a follower.
 const QUEUED_MESSAGES_MAX: usize = 32;
@@ -99,7 +99,7 @@ impl SnapshotResponseReader {
         if let Err(why) = self.receive(client, outgoing, timeout).await {
             tracing::debug!("snapshot to member {}: {why}", self.peer);
         }
-        self.core.input(Input::SnapshotStreamBroken(self.peer)).await;
+        self.core.input(NodeInput::SnapshotStreamBroken(self.peer)).await;
     }
 
     async fn receive(
@@ -126,7 +126,9 @@ impl SnapshotResponseReader {
                 .filter(|&from| from == self.peer)
                 .context("a response of another member or cluster")?;
             let response = wire::snapshot_response_from_wire(from, own.member_id, response)?;
-            self.core.input(Input::InstallSnapshotResponse(response)).await;
+            self.core
+                .input(NodeInput::InstallSnapshotResponse(response))
+                .await;
         }
     }
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftlog_access::AccessGuard;
-use raftlog_core::{Compared, Input, ReplicatorEvent, ResultComparison, Soundness, Status};
+use raftlog_core::{
+    DivergenceDetector, DivergenceVerdict, NodeCoreStatus, NodeInput, ReplicatorEvent, StateMachineHealth,
+};
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::membership::Member;
 use raftlog_replicate_log::relayed::UNCHECKED;
@@ -58,17 +60,18 @@ impl DivergenceCheckTask {
     /// Runs until it is aborted.
     pub(crate) async fn run(self: Arc<Self>, file: DivergenceVerdictFile) {
         let minority_at = file.load(self.core.published().cluster_id).await;
-        let mut comparison = ResultComparison::resume(minority_at);
-        let mut told = Compared {
+        let mut comparison = DivergenceDetector::resume(minority_at);
+        let mut told = DivergenceVerdict {
             minority_at,
-            ..Compared::default()
+            ..DivergenceVerdict::default()
         };
         self.report_to_core(told).await;
         let mut published = self.core.watch();
-        let activity = |status: &Status| (status.soundness, status.replicator.progress.executed_index);
+        let activity =
+            |status: &NodeCoreStatus| (status.machine_health, status.replicator.progress.executed_index);
         loop {
             let own = self.core.published();
-            if own.soundness == Soundness::NoStateMachine {
+            if own.machine_health == StateMachineHealth::NoStateMachine {
                 sleep(IDLE_PAUSE).await;
                 continue;
             }
@@ -100,18 +103,18 @@ impl DivergenceCheckTask {
         }
     }
 
-    async fn report_to_core(&self, compared: Compared) {
+    async fn report_to_core(&self, compared: DivergenceVerdict) {
         let event = ReplicatorEvent::Compared(compared);
-        self.core.input(Input::Replicator(event)).await;
+        self.core.input(NodeInput::Replicator(event)).await;
     }
 
     /// Fetches the next results from all members and compares them. Returns `None` if this node's replicator does not respond.
     async fn round(
         &self,
-        own: &Status,
-        before: Compared,
-        comparison: &mut ResultComparison,
-    ) -> Option<Compared> {
+        own: &NodeCoreStatus,
+        before: DivergenceVerdict,
+        comparison: &mut DivergenceDetector,
+    ) -> Option<DivergenceVerdict> {
         let from_index = comparison.next_index();
         let state = self.own_results(from_index, u64::MAX).await?;
         let members = own.configuration.members();
@@ -132,22 +135,22 @@ impl DivergenceCheckTask {
         let has_quorum = own
             .configuration
             .is_quorum(|id| id == own.member_id || responses.contains_key(&id));
-        let no_other_is_sound =
-            (has_quorum || before.no_other_is_sound) && !responses.values().any(|response| response.flawless);
+        let no_other_is_healthy = (has_quorum || before.no_other_is_healthy)
+            && !responses.values().any(|response| response.flawless);
         let states = responses
             .into_iter()
             .filter_map(|(id, response)| Some((id, response.state?)))
             .collect();
         comparison.round(&state, &states, members.len());
-        Some(Compared {
+        Some(DivergenceVerdict {
             minority_at: comparison.minority_at(),
-            no_other_is_sound,
+            no_other_is_healthy,
         })
     }
 
     async fn fetch_results(
         &self,
-        own: &Status,
+        own: &NodeCoreStatus,
         member: &Member,
         from_index: u64,
         to_index: u64,
@@ -177,7 +180,7 @@ impl DivergenceCheckTask {
     pub(crate) async fn respond(&self, request: &v1::ReadResultsRequest) -> v1::ReadResultsResponse {
         v1::ReadResultsResponse {
             state: self.own_results(request.from_index, request.to_index).await,
-            flawless: self.core.published().soundness == Soundness::Sound,
+            flawless: self.core.published().machine_health == StateMachineHealth::Healthy,
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use raftlog_core::{CopyRequest, Input};
+use raftlog_core::{HistoryCopyRequest, NodeInput};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, history_answer, history_question, raft_client::RaftClient};
 use raftlog_raft::ids::MemberId;
@@ -42,7 +42,7 @@ impl HistoryCopyClient {
     }
 
     /// Starts a task that passes the response to the core.
-    pub(crate) fn request(&self, request: CopyRequest) {
+    pub(crate) fn request(&self, request: HistoryCopyRequest) {
         let copier = self.clone();
         tokio::spawn(async move {
             let operations = copier.fetch(&request).await.unwrap_or_else(|error| {
@@ -51,7 +51,7 @@ impl HistoryCopyClient {
             });
             copier
                 .core
-                .input(Input::HistoryCopied {
+                .input(NodeInput::HistoryCopied {
                     id: request.id,
                     operations,
                 })
@@ -59,8 +59,8 @@ impl HistoryCopyClient {
         });
     }
 
-    fn failed(&self, request: &CopyRequest, error: &anyhow::Error) {
-        let CopyRequest { source, first, .. } = request;
+    fn failed(&self, request: &HistoryCopyRequest, error: &anyhow::Error) {
+        let HistoryCopyRequest { source, first, .. } = request;
         // Another node may listen at the member's old address, and only a new connection resolves the name again.
         self.connections.forget(source.id);
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
@@ -79,7 +79,7 @@ impl HistoryCopyClient {
         }
     }
 
-    async fn fetch(&self, request: &CopyRequest) -> anyhow::Result<CopiedOperations> {
+    async fn fetch(&self, request: &HistoryCopyRequest) -> anyhow::Result<CopiedOperations> {
         let call = self.connections.for_call(&self.core.published(), &request.source);
         let (channel, header) = call.context("its address is invalid")?;
         let question = v1::HistoryQuestion {

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use raftlog_core::{Input, RequestId};
+use raftlog_core::{NodeInput, RequestId};
 use raftlog_proto::HASHED_OPERATIONS_MAX;
 use raftlog_proto::v1::HashOperationsRequest;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
@@ -68,7 +68,7 @@ async fn serve_requests(
             let hash = hashes.as_ref().and_then(|hashes| hashes.get(&index.0)).copied();
             metrics.history_lookups.inc();
             metrics.history_misses.inc_by(hash.is_none().into());
-            core.input(Input::OperationHashed { id, hash }).await;
+            core.input(NodeInput::OperationHashed { id, hash }).await;
         }
     }
 }

@@ -31,7 +31,7 @@ use crate::replicator::member_history::HistoryRequestRouter;
 use crate::replicator::results::{ExecutionResultWaiters, OperationExecutionOutcome};
 use crate::telemetry::lines::{RateLimitedRequestLogs, ReplicatorFeedLogLine};
 use crate::telemetry::metrics::NodeMetrics;
-use raftlog_core::{Input, ReplicatorEvent, StreamEnd, ToReplicator};
+use raftlog_core::{FeedCloseReason, NodeInput, ReplicatorEvent, ToReplicator};
 
 /// Maximum number of messages queued for the replicator; the node bounds their bytes.
 const QUEUED_MESSAGES_MAX: usize = 256;
@@ -89,7 +89,9 @@ impl ReplicatorLinkTask {
             };
             self.connected.send_replace(None);
             self.upstream.close();
-            self.core.input(Input::Replicator(ReplicatorEvent::Closed)).await;
+            self.core
+                .input(NodeInput::Replicator(ReplicatorEvent::Closed))
+                .await;
             let was_connected = backoff.failures() == 0;
             let (why, wait) = match end {
                 ReplicatorDisconnectReason::Broken(why) => {
@@ -192,7 +194,7 @@ impl ReplicatorLinkTask {
 
     async fn pump(
         &self,
-        mut messages: mpsc::Receiver<Result<ToReplicator, StreamEnd>>,
+        mut messages: mpsc::Receiver<Result<ToReplicator, FeedCloseReason>>,
         requests: mpsc::Sender<v1::ReplicateLogRequest>,
         responses: Response<Streaming<v1::ReplicateLogResponse>>,
         backoff: &mut ExponentialBackoff,
@@ -210,20 +212,20 @@ impl ReplicatorLinkTask {
                         let event = event_when_taken(&request);
                         permit.send(request);
                         if let Some(event) = event {
-                            self.core.input(Input::Replicator(event)).await;
+                            self.core.input(NodeInput::Replicator(event)).await;
                         }
                     }
                     _ => return ReplicatorDisconnectReason::Broken("the stream ended".into()),
                 },
                 () = self.results.wanted(), if waiting.is_none() => {
-                    self.core.input(Input::ExecutionAwaited).await;
+                    self.core.input(NodeInput::ExecutionAwaited).await;
                     let indexes = self.results.take_unrequested();
                     waiting = (!indexes.is_empty()).then(|| ToReplicator::ResultsWanted { indexes }.encode());
                 }
                 message = messages.recv(), if waiting.is_none() => match message {
                     Some(Ok(message)) => waiting = Some(self.request(message, accepts_packed)),
-                    Some(Err(StreamEnd::StartOver { why })) => return ReplicatorDisconnectReason::Broken(why),
-                    Some(Err(StreamEnd::Close { why })) => return ReplicatorDisconnectReason::Rejected(why),
+                    Some(Err(FeedCloseReason::Restart { why })) => return ReplicatorDisconnectReason::Broken(why),
+                    Some(Err(FeedCloseReason::Close { why })) => return ReplicatorDisconnectReason::Rejected(why),
                     // The core drops its end if the queue is full.
                     None => return ReplicatorDisconnectReason::Broken("the replicator reads too slowly; reconnecting".into()),
                 },
@@ -236,7 +238,7 @@ impl ReplicatorLinkTask {
                         }
                         if let Some(ReplicatorMessage::Progress(progress)) = &response.message && progress.watched != is_watched {
                             is_watched = progress.watched;
-                            self.core.input(Input::Replicator(ReplicatorEvent::Watched(is_watched))).await;
+                            self.core.input(NodeInput::Replicator(ReplicatorEvent::Watched(is_watched))).await;
                         }
                         match self.handle_response(response).await {
                             Ok(untaken) => chunk = untaken,
@@ -324,7 +326,7 @@ impl ReplicatorLinkTask {
             _ => {}
         }
         self.core
-            .input(Input::Replicator(ReplicatorEvent::Received(message)))
+            .input(NodeInput::Replicator(ReplicatorEvent::Received(message)))
             .await;
         Ok(None)
     }

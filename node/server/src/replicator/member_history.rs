@@ -162,7 +162,7 @@ impl HistoryRequestRouter {
     /// Completes the replicator's response about the erasure with this index.
     async fn add_own_files(&self, index: u64, erasure: &mut v1::MemberErasure) -> Result<(), Status> {
         let status = self.core.status().await;
-        erasure.erased_through = erasure.erased_through.min(status.kept.erased_through.0);
+        erasure.erased_through = erasure.erased_through.min(status.retention.erased_through.0);
         let directory = self.data_dir.clone();
         let left_over = tokio::task::spawn_blocking(move || quarantine::check_none(&directory)).await;
         if let Err(why) = left_over.map_err(|_| unavailable())? {

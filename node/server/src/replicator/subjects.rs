@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::{AppendCondition, Input, SubjectLookupId, SubjectLookupResponse};
+use raftlog_core::{AppendCondition, NodeInput, SubjectLookupId, SubjectLookupResponse};
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 use tokio::sync::{mpsc, watch};
@@ -87,7 +87,7 @@ async fn serve_lookups(
         let reply = |id, found: Option<SubjectLookupResponse>| {
             metrics.subject_lookups.inc();
             metrics.subject_lookup_failures.inc_by(found.is_none().into());
-            core.input(Input::SubjectsFound { id, found })
+            core.input(NodeInput::SubjectsFound { id, found })
         };
         reply_in_time(waiting, search, reply).await;
     }

@@ -7,7 +7,7 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::MonotonicTime;
 use raftlog_trace::{Kind, Span, TraceContext, operations};
 
-use raftlog_core::{Node, Outline, Role};
+use raftlog_core::{NodeCore, NodeRole, NodeStatusSummary};
 
 use super::timings::CommitLatencyTotals;
 
@@ -22,7 +22,7 @@ pub(crate) struct CommitLatencyTracker {
 }
 
 /// The index that the next operation in the log will have.
-pub(crate) fn next_index(node: &Node) -> OperationIndex {
+pub(crate) fn next_index(node: &NodeCore) -> OperationIndex {
     node.raft().map_or(OperationIndex(0), |raft| {
         raft.log().replicated_state().operation_index
     }) + 1
@@ -31,7 +31,7 @@ pub(crate) fn next_index(node: &Node) -> OperationIndex {
 impl CommitLatencyTracker {
     /// Traces the operations from `first` on, which a request has just appended. Rejected and repeated requests append none. Call it
     /// before the node's outputs are carried out, so that every message with these operations has their context.
-    pub(crate) fn trace(&mut self, node: &Node, first: OperationIndex, parent: &TraceContext) {
+    pub(crate) fn trace(&mut self, node: &NodeCore, first: OperationIndex, parent: &TraceContext) {
         let next = next_index(node);
         if next > first
             && let Some(raft) = node.raft()
@@ -49,13 +49,13 @@ impl CommitLatencyTracker {
     /// Takes the status summaries before and after a batch of inputs, and the time of the batch.
     pub(crate) fn observe(
         &mut self,
-        before: &Outline,
-        after: &Outline,
+        before: &NodeStatusSummary,
+        after: &NodeStatusSummary,
         now: MonotonicTime,
         seconds: &Histogram,
     ) {
-        let leads = after.standing.role == Role::Leader;
-        if !leads || after.standing.term != before.standing.term {
+        let leads = after.soft_state.role == NodeRole::Leader;
+        if !leads || after.soft_state.term != before.soft_state.term {
             self.batches.clear();
         } else if after.last_index > before.last_index {
             self.batches.push_back((after.last_index, now));
@@ -65,12 +65,12 @@ impl CommitLatencyTracker {
             self.times.batches += 1;
             self.times.total += now - appended;
         }
-        let is_pending = |term, last| leads && term == after.standing.term && last > after.commit_index;
+        let is_pending = |term, last| leads && term == after.soft_state.term && last > after.commit_index;
         while let Some((term, last, span)) = self
             .spans
             .pop_front_if(|(term, last, _)| !is_pending(*term, *last))
         {
-            if term == after.standing.term && last <= after.commit_index {
+            if term == after.soft_state.term && last <= after.commit_index {
                 span.succeed();
             } else {
                 span.fail("leadership was lost: the next leader may still commit the operation");

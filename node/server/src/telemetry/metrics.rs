@@ -17,7 +17,7 @@ use raftlog_raft::ids::NodeNumber;
 use raftlog_storage::Op;
 use raftlog_time::UnixMicros;
 
-use raftlog_core::{HistoryState, Role, Status};
+use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole};
 
 /// An unsigned gauge.
 pub(crate) type UnsignedGauge = Gauge<u64, AtomicU64>;
@@ -277,8 +277,8 @@ impl NodeMetrics {
     }
 
     /// Sets the gauges that only a scrape needs, so that they cost nothing per batch, and ages advance on an idle cluster.
-    pub(crate) fn observe_for_scrape(&self, status: &Status, wall_clock: UnixMicros) {
-        let member = status.feature_level_holdback.and_then(Holdback::node);
+    pub(crate) fn observe_for_scrape(&self, status: &NodeCoreStatus, wall_clock: UnixMicros) {
+        let member = status.feature_level_blocker.and_then(Holdback::node);
         self.feature_level_held_back.set(member.is_some().into());
         self.clock_offset_seconds.clear();
         for member in &status.progress {
@@ -295,7 +295,7 @@ impl NodeMetrics {
             .oldest_time
             .map(|used| keys.oldest_age.max(wall_clock - used).min(KEY_AGE_MAX));
         self.idempotency_keys.set(keys.count);
-        self.idempotency_keys_spared.set(keys.spared);
+        self.idempotency_keys_spared.set(keys.retained);
         self.idempotency_key_oldest_age_seconds
             .set(age.unwrap_or_default().as_secs_f64());
         let consumers = status.consumers;
@@ -307,8 +307,8 @@ impl NodeMetrics {
         self.observe_history(status);
     }
 
-    fn observe_history(&self, status: &Status) {
-        let state = status.kept.history;
+    fn observe_history(&self, status: &NodeCoreStatus) {
+        let state = status.retention.history;
         let is_intact = status.is_member && matches!(state, HistoryState::InLog | HistoryState::InReplicator);
         let is_damaged = status
             .replicator
@@ -323,7 +323,7 @@ impl NodeMetrics {
         self.last_erasure.set(erasure.last.0);
         self.erased_through.set(status.erased_through().0);
         self.pending_erasures.set(erasure.pending);
-        self.history_first_index.set(status.kept.first_index.0);
+        self.history_first_index.set(status.retention.first_index.0);
         self.history_intact.set(is_intact.into());
         self.history_incomplete.set((is_damaged || is_lacking).into());
         self.history_copy_remaining.set(match state {
@@ -353,16 +353,16 @@ impl NodeMetrics {
     }
 
     /// Sets the gauges from a status, and counts elections, leader changes and reads since the previous status.
-    pub(crate) fn observe_status(&self, before: &Status, now: &Status) {
+    pub(crate) fn observe_status(&self, before: &NodeCoreStatus, now: &NodeCoreStatus) {
         self.term.set(now.term.0);
         let level = now.feature_level.map_or(0, |level| level.get().into());
         self.feature_level.set(level);
         self.feature_level_supported.set(now.supports.max().get().into());
-        self.is_leader.set(u64::from(now.role == Role::Leader));
+        self.is_leader.set(u64::from(now.role == NodeRole::Leader));
         self.has_live_leader.set(u64::from(now.leader_is_live));
         let unreachable = u64::try_from(now.unreachable.len()).unwrap_or(u64::MAX);
         self.unreachable_members.set(unreachable);
-        let is_copying = matches!(now.kept.history, HistoryState::Copying { .. });
+        let is_copying = matches!(now.retention.history, HistoryState::Copying { .. });
         self.replicator_connected
             .set(u64::from(now.replicator.connected || is_copying));
         self.commit_index.set(now.commit_index.0);
@@ -375,13 +375,13 @@ impl NodeMetrics {
         self.disk_bytes.set(now.disk_bytes);
         self.disk_segments.set(now.disk_segments);
         self.pending_bytes.set(now.pending_bytes);
-        self.log_bytes.set(now.kept.log_bytes);
-        self.log_full.set(u64::from(now.kept.log_full));
-        self.log_first_index.set(now.kept.log_first_index.0);
-        self.retain_all.set(u64::from(now.kept.retain_all));
-        self.unverified_bytes.set(now.kept.unverified_bytes);
-        self.snapshot_index.set(now.kept.snapshot_index.0);
-        self.snapshot_bytes.set(now.kept.snapshot_bytes);
+        self.log_bytes.set(now.retention.log_bytes);
+        self.log_full.set(u64::from(now.retention.log_full));
+        self.log_first_index.set(now.retention.log_first_index.0);
+        self.retain_all.set(u64::from(now.retention.retain_all));
+        self.unverified_bytes.set(now.retention.unverified_bytes);
+        self.snapshot_index.set(now.retention.snapshot_index.0);
+        self.snapshot_bytes.set(now.retention.snapshot_bytes);
         self.sessions.set(now.sessions.count);
         self.outputs_appended.set(now.outputs);
         self.outputs_queued
@@ -401,15 +401,15 @@ impl NodeMetrics {
             (&self.consumer_checkpoints, now.consumers.checkpoints.appended),
             (&self.consumer_checkpoint_bytes, now.consumers.checkpoints.bytes),
             (&self.sessions_evicted, now.sessions.evicted),
-            (&self.session_answers_forgotten, now.sessions.answers_forgotten),
+            (&self.session_answers_forgotten, now.sessions.responses_forgotten),
         ] {
             counter.inc_by(count.saturating_sub(counter.get()));
         }
-        let is_candidate = |status: &Status| status.role == Role::Candidate;
+        let is_candidate = |status: &NodeCoreStatus| status.role == NodeRole::Candidate;
         if is_candidate(now) && (!is_candidate(before) || before.term != now.term) {
             self.elections.inc();
         }
-        let leader = |status: &Status| {
+        let leader = |status: &NodeCoreStatus| {
             status
                 .leader
                 .as_ref()
@@ -420,8 +420,8 @@ impl NodeMetrics {
         }
     }
 
-    fn observe_followers(&self, before: &Status, now: &Status) {
-        let nodes = |status: &Status| {
+    fn observe_followers(&self, before: &NodeCoreStatus, now: &NodeCoreStatus) {
+        let nodes = |status: &NodeCoreStatus| {
             status
                 .progress
                 .iter()
@@ -444,8 +444,8 @@ impl NodeMetrics {
         }
     }
 
-    fn observe_snapshot_failures(&self, before: &Status, now: &Status) {
-        let attempts = |status: &Status| {
+    fn observe_snapshot_failures(&self, before: &NodeCoreStatus, now: &NodeCoreStatus) {
+        let attempts = |status: &NodeCoreStatus| {
             status
                 .snapshot_failure
                 .as_ref()
@@ -531,14 +531,14 @@ mod tests {
         let mut registry = prometheus_client::registry::Registry::default();
         let metrics = NodeMetrics::default();
         metrics.register(&mut registry);
-        let scrape = |status: &Status| {
+        let scrape = |status: &NodeCoreStatus| {
             metrics.observe_for_scrape(status, UnixMicros(9_000_000));
             let mut text = String::new();
             prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
             text
         };
         let mut leads = follower();
-        leads.feature_level_holdback = Some(Holdback::OldNode(4));
+        leads.feature_level_blocker = Some(Holdback::OldNode(4));
         leads.progress = vec![catching_up()];
         leads.progress[0].clock_offset_micros = Some(-1_500_000);
         leads.keys.oldest_time = Some(UnixMicros(2_000_000));
@@ -551,7 +551,7 @@ mod tests {
             assert!(text.contains(&format!("\nraftlog_node_{line}\n")), "{text}");
         }
         let mut waits = follower();
-        waits.feature_level_holdback = Some(Holdback::Delay(Duration::from_secs(1)));
+        waits.feature_level_blocker = Some(Holdback::Delay(Duration::from_secs(1)));
         let text = scrape(&waits);
         assert!(
             text.contains("held_back 0\n") && !text.contains("clock_offset_seconds{"),
@@ -566,15 +566,15 @@ mod tests {
         metrics.register(&mut registry);
         let follows = follower();
         let mut stands = follower();
-        stands.role = Role::Candidate;
+        stands.role = NodeRole::Candidate;
         stands.term = Term(4);
         stands.leader = None;
         let mut leads = follower();
-        leads.role = Role::Leader;
+        leads.role = NodeRole::Leader;
         leads.term = Term(4);
         leads.reads.by_lease = 3;
         leads.sessions.evicted = 2;
-        leads.sessions.answers_forgotten = 5;
+        leads.sessions.responses_forgotten = 5;
         leads.snapshot_failure = Some(snapshot_failure());
         leads.progress = vec![catching_up()];
         for pair in [&follows, &stands, &stands, &leads, &leads].windows(2) {

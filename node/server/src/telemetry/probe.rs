@@ -37,7 +37,7 @@ use crate::lifecycle::ShutdownTokens;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::readiness::readiness;
 use crate::wire;
-use raftlog_core::Status;
+use raftlog_core::NodeCoreStatus;
 
 /// Serves the health, metrics and status endpoints of a node.
 pub(crate) struct NodeProbe {
@@ -65,8 +65,8 @@ impl NodeProbe {
     }
 
     /// The published status. With `is_hidden`, it lacks the message of a failed snapshot, which may quote operations.
-    fn published(&self, is_hidden: bool) -> Status {
-        let mut status = Status::clone(&self.core.published());
+    fn published(&self, is_hidden: bool) -> NodeCoreStatus {
+        let mut status = NodeCoreStatus::clone(&self.core.published());
         if let Some(failure) = status.snapshot_failure.as_mut().filter(|_| is_hidden) {
             HIDDEN.clone_into(&mut failure.message);
         }
@@ -98,7 +98,7 @@ impl HealthProbe for NodeProbe {
     }
 }
 
-fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &ProbeResult) -> Value {
+fn to_json(status: &NodeCoreStatus, space: VolumeSpace, replicator: &str, ready: &ProbeResult) -> Value {
     let members = status.configuration.members().iter().map(|member| {
         json!({
             "node": member.node,
@@ -183,12 +183,12 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &ProbeR
         },
         "ready": ready.is_ok,
         "reason": ready.why,
-        "first_index": status.kept.first_index,
-        "snapshot_index": status.kept.snapshot_index,
-        "snapshot_bytes": status.kept.snapshot_bytes,
+        "first_index": status.retention.first_index,
+        "snapshot_index": status.retention.snapshot_index,
+        "snapshot_bytes": status.retention.snapshot_bytes,
         "snapshot_failure": snapshot_failure,
-        "log_bytes": status.kept.log_bytes,
-        "log_full": status.kept.log_full,
+        "log_bytes": status.retention.log_bytes,
+        "log_full": status.retention.log_full,
         "sessions": status.sessions.count,
         "session_bytes": status.sessions.bytes,
         "disk_full": status.disks.full,
@@ -201,14 +201,14 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &ProbeR
         "version": raftlog_version::VERSION,
         "git_commit": raftlog_version::COMMIT,
     });
-    value["feature_level_wait"] = status.feature_level_holdback.map(wait_to_json).into();
+    value["feature_level_wait"] = status.feature_level_blocker.map(wait_to_json).into();
     value["attributes_from"] = status.attributes_from.0.into();
     value["attributes_hash"] = format!("{:016x}", status.attributes_hash).into();
     value["idempotency_keys"] = status.keys.count.into();
     value["log_time_offset_micros"] = status.log_time_offset_micros.into();
     value["history"] = json!(wire::history_to_wire(status).map(HistoryStatusJson::from));
-    value["retain_all"] = status.kept.retain_all.into();
-    value["unverified_bytes"] = status.kept.unverified_bytes.into();
+    value["retain_all"] = status.retention.retain_all.into();
+    value["unverified_bytes"] = status.retention.unverified_bytes.into();
     value
 }
 

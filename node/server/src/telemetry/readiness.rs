@@ -6,13 +6,15 @@ use std::fmt::Write as _;
 use raftlog_proto::v1::{NotReadyKind, NotReadyReason};
 use raftlog_telemetry::http::ProbeResult;
 
-use raftlog_core::{HistoryState, MemberProgress, Role, SnapshotFailure, Status, Unreachable};
+use raftlog_core::{
+    HistoryState, MemberProgress, NodeCoreStatus, NodeRole, SnapshotFailure, UnreachablePeer,
+};
 
 /// Maximum number of unreachable members in the reason.
 const UNREACHABLE_SHOWN_MAX: usize = 8;
 
 /// Whether the node is ready, with the reason in one line.
-pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) -> ProbeResult {
+pub(crate) fn readiness(status: &NodeCoreStatus, replicator_name: &str, stopping: bool) -> ProbeResult {
     let missing = not_ready_reasons(status, replicator_name, stopping);
     let unreachable = unreachable(status);
     if !missing.is_empty() {
@@ -25,7 +27,7 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
         };
     }
     let leader = match (&status.leader, status.role) {
-        (_, Role::Leader) => "leads".to_owned(),
+        (_, NodeRole::Leader) => "leads".to_owned(),
         (Some(leader), _) => format!("follows Leader {}", leader.node),
         (None, _) => "has a leader".to_owned(),
     };
@@ -48,10 +50,10 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
 }
 
 /// The members that this node fails to reach, which do not affect readiness.
-fn unreachable(status: &Status) -> String {
+fn unreachable(status: &NodeCoreStatus) -> String {
     let mut text = String::new();
     for member in status.unreachable.iter().take(UNREACHABLE_SHOWN_MAX) {
-        let Unreachable {
+        let UnreachablePeer {
             node,
             peer_address,
             why,
@@ -66,7 +68,7 @@ fn unreachable(status: &Status) -> String {
     text
 }
 
-fn full_disk(status: &Status) -> Option<&'static str> {
+fn full_disk(status: &NodeCoreStatus) -> Option<&'static str> {
     if status.replicator.retain_all && status.replicator.connected && status.replicator.progress.disk_full {
         Some("its replicator's disk is full")
     } else {
@@ -75,7 +77,7 @@ fn full_disk(status: &Status) -> Option<&'static str> {
 }
 
 /// Problems with disks, which do not affect readiness.
-fn disk_problems(status: &Status) -> String {
+fn disk_problems(status: &NodeCoreStatus) -> String {
     let mut problems = String::new();
     match (full_disk(status), status.disks.stalled) {
         (Some(full), true) => _ = write!(problems, "; {full}, and its writes wait"),
@@ -92,9 +94,9 @@ fn disk_problems(status: &Status) -> String {
 }
 
 /// Why the log is longer than usual, which does not affect readiness.
-fn log_problems(status: &Status) -> String {
+fn log_problems(status: &NodeCoreStatus) -> String {
     let mut problems = String::new();
-    if status.kept.log_full {
+    if status.retention.log_full {
         problems.push_str("; its log is full");
     }
     if let Some(SnapshotFailure { message, attempts }) = &status.snapshot_failure {
@@ -134,7 +136,7 @@ fn log_problems(status: &Status) -> String {
 
 /// The conditions for readiness that are not met.
 pub(crate) fn not_ready_reasons(
-    status: &Status,
+    status: &NodeCoreStatus,
     replicator_name: &str,
     stopping: bool,
 ) -> Vec<NotReadyReason> {
@@ -161,7 +163,7 @@ pub(crate) fn not_ready_reasons(
         Some(waiting) => add(NotReadyKind::Recovering, waiting),
         None => {}
     }
-    if status.is_founding {
+    if status.is_bootstrapping {
         add(
             NotReadyKind::Unformed,
             "the new cluster waits a moment for all members and their replicators, to start with the highest feature level",
@@ -177,7 +179,7 @@ pub(crate) fn not_ready_reasons(
         add(NotReadyKind::NoLeader, &no_leader(status));
     }
     // During a copy the replicator is there, and `waiting` has the reason.
-    if !status.replicator.connected && !matches!(status.kept.history, HistoryState::Copying { .. }) {
+    if !status.replicator.connected && !matches!(status.retention.history, HistoryState::Copying { .. }) {
         add(
             NotReadyKind::ReplicatorDisconnected,
             &format!("its replicator {replicator_name} is not connected"),
@@ -186,9 +188,11 @@ pub(crate) fn not_ready_reasons(
     reasons
 }
 
-fn no_leader(status: &Status) -> String {
+fn no_leader(status: &NodeCoreStatus) -> String {
     match (status.role, &status.leader) {
-        (Role::Leader, _) => "leads, but a majority has not responded within the election timeout".to_owned(),
+        (NodeRole::Leader, _) => {
+            "leads, but a majority has not responded within the election timeout".to_owned()
+        }
         (_, Some(leader)) => format!(
             "has not heard from Leader {} within the election timeout",
             leader.node
@@ -206,14 +210,14 @@ pub(crate) mod tests {
     use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 
     use super::*;
-    use raftlog_core::{Leader, ReadCounts, ReplicatorProgress, ReplicatorView};
+    use raftlog_core::{Leader, ObservedReplicatorStatus, ReadCounts, ReplicatorProgress};
 
-    pub(crate) fn follower() -> Status {
-        Status {
+    pub(crate) fn follower() -> NodeCoreStatus {
+        NodeCoreStatus {
             cluster_id: ClusterId::new(1),
             member_id: MemberId::new(1).unwrap(),
             node: 1,
-            role: Role::Follower,
+            role: NodeRole::Follower,
             term: Term(3),
             leader: Some(Leader {
                 member_id: MemberId::new(2).unwrap(),
@@ -237,8 +241,8 @@ pub(crate) mod tests {
             is_member: true,
             progress: Vec::new(),
             unreachable: Arc::default(),
-            soundness: raftlog_core::Soundness::NoStateMachine,
-            replicator: ReplicatorView {
+            machine_health: raftlog_core::StateMachineHealth::NoStateMachine,
+            replicator: ObservedReplicatorStatus {
                 connected: true,
                 progress: ReplicatorProgress {
                     executed_index: OperationIndex(5),
@@ -250,24 +254,24 @@ pub(crate) mod tests {
                 feature_level: Some(FeatureLevel::LATEST),
                 retain_all: false,
             },
-            feature_level_holdback: None,
-            is_founding: false,
+            feature_level_blocker: None,
+            is_bootstrapping: false,
             attributes_from: OperationIndex(0),
             attributes_hash: 0,
-            keys: raftlog_core::KeyUse::default(),
-            conditions: raftlog_core::ConditionUse::default(),
-            consumers: raftlog_core::ConsumerUse::default(),
+            keys: raftlog_core::IdempotencyKeyStats::default(),
+            conditions: raftlog_core::AppendConditionStats::default(),
+            consumers: raftlog_core::ConsumerTableStats::default(),
             ticks: 0,
             outputs: 0,
             log_time_offset_micros: None,
             elected_by: None,
-            disks: raftlog_core::Disks::default(),
-            kept: raftlog_core::RetainedLog::default(),
+            disks: raftlog_core::DiskProblems::default(),
+            retention: raftlog_core::LogRetentionStatus::default(),
             snapshot_failure: None,
             waiting_for: None,
             was_removed: false,
             reads: ReadCounts::default(),
-            sessions: raftlog_core::SessionUse::default(),
+            sessions: raftlog_core::SessionStats::default(),
             memory_bytes: 0,
             disk_bytes: 0,
             disk_segments: 0,
@@ -302,8 +306,8 @@ pub(crate) mod tests {
         }
     }
 
-    pub(crate) fn unreachable_member() -> Unreachable {
-        Unreachable {
+    pub(crate) fn unreachable_member() -> UnreachablePeer {
+        UnreachablePeer {
             member_id: MemberId::new(3).unwrap(),
             node: 3,
             peer_address: "c:5001".into(),
@@ -311,7 +315,7 @@ pub(crate) mod tests {
         }
     }
 
-    fn with(change: impl FnOnce(&mut Status)) -> Status {
+    fn with(change: impl FnOnce(&mut NodeCoreStatus)) -> NodeCoreStatus {
         let mut status = follower();
         change(&mut status);
         status
@@ -321,7 +325,7 @@ pub(crate) mod tests {
     fn node_is_ready_while_all_conditions_are_met() {
         for (status, ready, says) in [
             (follower(), true, "follows Leader 2 in term 3"),
-            (with(|s| s.role = Role::Leader), true, "leads in term 3"),
+            (with(|s| s.role = NodeRole::Leader), true, "leads in term 3"),
             (
                 with(|s| s.leader_is_live = false),
                 false,
@@ -333,7 +337,7 @@ pub(crate) mod tests {
                 "no leader is known in term 3",
             ),
             (
-                with(|s| (s.role, s.leader_is_live) = (Role::Leader, false)),
+                with(|s| (s.role, s.leader_is_live) = (NodeRole::Leader, false)),
                 false,
                 "a majority has not responded",
             ),
@@ -348,7 +352,7 @@ pub(crate) mod tests {
                 "q4node1 is not connected",
             ),
             (
-                with(|s| (s.cluster_id, s.role) = (None, Role::Unformed)),
+                with(|s| (s.cluster_id, s.role) = (None, NodeRole::Unformed)),
                 false,
                 "does not belong to a cluster yet",
             ),
@@ -369,7 +373,7 @@ pub(crate) mod tests {
                 true,
                 "submissions are refused",
             ),
-            (with(|s| s.kept.log_full = true), true, "its log is full"),
+            (with(|s| s.retention.log_full = true), true, "its log is full"),
             (
                 with(|s| s.snapshot_failure = Some(snapshot_failure())),
                 true,
@@ -420,7 +424,7 @@ pub(crate) mod tests {
         let waits =
             |was_removed| with(|s| (s.waiting_for, s.was_removed) = (Some("waits".into()), was_removed));
         let alone = with(|s| (s.is_member, s.leader_is_live, s.replicator.connected) = (false, false, false));
-        let unformed = Status {
+        let unformed = NodeCoreStatus {
             cluster_id: None,
             ..waits(true)
         };
@@ -449,14 +453,14 @@ pub(crate) mod tests {
     /// Released versions of `raftctl explain` split the reason at "; " and match these phrases. The tests of the core pin "was removed".
     #[test]
     fn phrases_that_released_raftctl_matches_stay() {
-        let why = |change: fn(&mut Status)| {
+        let why = |change: fn(&mut NodeCoreStatus)| {
             let mut status = with(|s| s.leader_is_live = false);
             change(&mut status);
             readiness(&status, "q4node1", false).why
         };
         assert!(why(|_| {}).starts_with("not ready: has not heard from Leader"));
         assert!(why(|s| s.leader = None).contains("no leader is known"));
-        assert!(why(|s| s.role = Role::Leader).contains("a majority has not responded"));
+        assert!(why(|s| s.role = NodeRole::Leader).contains("a majority has not responded"));
         assert!(
             why(|s| s.replicator.connected = false).ends_with("; its replicator q4node1 is not connected")
         );

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use raftlog_core::Outline;
+use raftlog_core::NodeStatusSummary;
 use raftlog_proto::v1::ExecutionBacklog;
 use raftlog_time::MonotonicTime;
 
@@ -27,9 +27,14 @@ impl NodeLatencyStats {
     }
 
     /// Takes the status summary after a batch of inputs.
-    pub(crate) fn observe(&self, outline: &Outline, commits: CommitLatencyTotals, now: MonotonicTime) {
+    pub(crate) fn observe(
+        &self,
+        outline: &NodeStatusSummary,
+        commits: CommitLatencyTotals,
+        now: MonotonicTime,
+    ) {
         let executed = outline
-            .standing
+            .soft_state
             .replicator_connected
             .then_some(outline.executed_index);
         let (times, backlog) = &mut *self.measured();

@@ -7,14 +7,17 @@ use tokio::time::Instant;
 
 use crate::PROGRAM;
 use crate::config::NodeServerConfig;
-use raftlog_core::Status;
+use raftlog_core::NodeCoreStatus;
 use raftlog_process::systemd::{JournalPriority, print_to_stderr};
 
 /// Time for nodes that start together to form a cluster, before the first report and between reports.
 const FORMATION_GRACE: Duration = Duration::from_secs(5);
 
 /// Reports each reason, until the node belongs to a cluster.
-pub(crate) async fn report(config: &NodeServerConfig, mut status: watch::Receiver<std::sync::Arc<Status>>) {
+pub(crate) async fn report(
+    config: &NodeServerConfig,
+    mut status: watch::Receiver<std::sync::Arc<NodeCoreStatus>>,
+) {
     let mut report_at = Instant::now();
     if !config.peers.is_empty() {
         report_at += FORMATION_GRACE;

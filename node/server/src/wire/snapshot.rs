@@ -11,7 +11,7 @@ use super::member::{configuration_from_wire, configuration_to_wire};
 use super::raft::term;
 use super::{MalformedMessageError, header};
 use raftlog_core::{
-    HistoryOffer, HistoryStart, InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId,
+    HistoryOffer, HistoryStart, InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, SnapshotId,
     SnapshotPart,
 };
 
@@ -145,18 +145,18 @@ pub(crate) fn snapshot_response_to_wire(
     cluster: ClusterId,
     response: InstallSnapshotResponse,
 ) -> v1::InstallSnapshotResponse {
-    let answer = match response.answer {
-        SnapshotAnswer::GoOnAt(offset) => Answer::GoOnAt(offset),
-        SnapshotAnswer::Received(bytes) => Answer::Received(bytes),
-        SnapshotAnswer::Installed => Answer::Installed(Installed {}),
-        SnapshotAnswer::Refused(why) => Answer::Refused(Refused { why }),
+    let status = match response.status {
+        InstallSnapshotStatus::ResumeAt(offset) => Answer::GoOnAt(offset),
+        InstallSnapshotStatus::Received(bytes) => Answer::Received(bytes),
+        InstallSnapshotStatus::Installed => Answer::Installed(Installed {}),
+        InstallSnapshotStatus::Rejected(why) => Answer::Refused(Refused { why }),
     };
     v1::InstallSnapshotResponse {
         header: Some(header(cluster, response.from, response.to)),
         term: response.term.0,
         last_log_index: response.id.index.0,
         crc: response.id.crc,
-        answer: Some(answer),
+        answer: Some(status),
     }
 }
 
@@ -165,11 +165,13 @@ pub(crate) fn snapshot_response_from_wire(
     to: MemberId,
     response: v1::InstallSnapshotResponse,
 ) -> Result<InstallSnapshotResponse, MalformedMessageError> {
-    let answer = match response.answer.ok_or(MalformedMessageError("answer"))? {
-        Answer::GoOnAt(offset) => SnapshotAnswer::GoOnAt(offset),
-        Answer::Received(bytes) => SnapshotAnswer::Received(bytes),
-        Answer::Installed(Installed {}) => SnapshotAnswer::Installed,
-        Answer::Refused(Refused { why }) if why.len() <= REASON_BYTES_MAX => SnapshotAnswer::Refused(why),
+    let status = match response.answer.ok_or(MalformedMessageError("answer"))? {
+        Answer::GoOnAt(offset) => InstallSnapshotStatus::ResumeAt(offset),
+        Answer::Received(bytes) => InstallSnapshotStatus::Received(bytes),
+        Answer::Installed(Installed {}) => InstallSnapshotStatus::Installed,
+        Answer::Refused(Refused { why }) if why.len() <= REASON_BYTES_MAX => {
+            InstallSnapshotStatus::Rejected(why)
+        }
         Answer::Refused(_) => return Err(MalformedMessageError("why: length")),
     };
     Ok(InstallSnapshotResponse {
@@ -177,7 +179,7 @@ pub(crate) fn snapshot_response_from_wire(
         to,
         term: Term(response.term),
         id: id(response.last_log_index, response.crc)?,
-        answer,
+        status,
     })
 }
 
@@ -249,11 +251,11 @@ mod tests {
     #[test]
     fn responses_round_trip() {
         let (cluster, from, to) = ids();
-        for answer in [
-            SnapshotAnswer::GoOnAt(0),
-            SnapshotAnswer::Received(0),
-            SnapshotAnswer::Installed,
-            SnapshotAnswer::Refused("why".into()),
+        for status in [
+            InstallSnapshotStatus::ResumeAt(0),
+            InstallSnapshotStatus::Received(0),
+            InstallSnapshotStatus::Installed,
+            InstallSnapshotStatus::Rejected("why".into()),
         ] {
             let term = TERM;
             let id = SnapshotId::of(&manifest());
@@ -262,7 +264,7 @@ mod tests {
                 to,
                 term: Term(term),
                 id,
-                answer,
+                status,
             };
             let bytes = snapshot_response_to_wire(cluster, response.clone()).encode_to_vec();
             let wire = v1::InstallSnapshotResponse::decode(bytes.as_slice()).unwrap();

@@ -12,11 +12,11 @@ use super::raft::level_to_wire;
 use crate::config::NodeServerConfig;
 use crate::handle::NodeCoreHandle;
 use crate::telemetry::readiness;
-use raftlog_core::{HistoryState, PeerReport, Role, Status};
+use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole, PeerFormationState};
 
 /// Converts a status, and adds the values that the core does not have: names, addresses, readiness, timings and the space of the volume.
 pub(crate) fn status_to_wire(
-    status: &Status,
+    status: &NodeCoreStatus,
     core: &NodeCoreHandle,
     config: &NodeServerConfig,
     stopping: bool,
@@ -97,12 +97,12 @@ pub(crate) fn status_to_wire(
         lacks_room: status.disks.lack_space,
         committed_batches: commits.batches,
         commit_microseconds: commits.total.as_micros().try_into().unwrap_or(u64::MAX),
-        first_index: status.kept.first_index.0,
-        retain_all: status.kept.retain_all,
-        snapshot_index: status.kept.snapshot_index.0,
-        snapshot_bytes: status.kept.snapshot_bytes,
+        first_index: status.retention.first_index.0,
+        retain_all: status.retention.retain_all,
+        snapshot_index: status.retention.snapshot_index.0,
+        snapshot_bytes: status.retention.snapshot_bytes,
         snapshot_failure,
-        log_full: status.kept.log_full,
+        log_full: status.retention.log_full,
         peer_address: config.peer_address.clone(),
         client_address: config.client_address.clone(),
         disk_stalled: status.disks.stalled,
@@ -120,7 +120,7 @@ pub(crate) fn status_to_wire(
         certificate_expires: security.expires().unwrap_or_default(),
         access_rules: guard.has_rules(),
         security_problem: guard.problem().unwrap_or_default(),
-        feature_level_wait: status.feature_level_holdback.map(blocker_to_wire),
+        feature_level_wait: status.feature_level_blocker.map(blocker_to_wire),
         attributes_from: status.attributes_from.0,
         attributes_hash: status.attributes_hash,
         log_time_offset_micros: status.log_time_offset_micros,
@@ -129,8 +129,8 @@ pub(crate) fn status_to_wire(
 }
 
 /// The member's history; `None` if it drops old operations.
-pub(crate) fn history_to_wire(status: &Status) -> Option<v1::HistoryStatus> {
-    let state = match status.kept.history {
+pub(crate) fn history_to_wire(status: &NodeCoreStatus) -> Option<v1::HistoryStatus> {
+    let state = match status.retention.history {
         HistoryState::NotKept => return None,
         HistoryState::InLog => v1::HistoryState::InLog,
         HistoryState::InReplicator => v1::HistoryState::InReplicator,
@@ -153,11 +153,11 @@ pub(crate) fn history_to_wire(status: &Status) -> Option<v1::HistoryStatus> {
             .map(Into::into),
         copied_through: 0,
         copy_target: 0,
-        node_first_index: status.kept.log_first_index.0,
+        node_first_index: status.retention.log_first_index.0,
         node_log_bytes: status.disk_bytes,
         erased_through: status.erased_through().0,
     };
-    if let HistoryState::Copying { reached, target, .. } = status.kept.history {
+    if let HistoryState::Copying { reached, target, .. } = status.retention.history {
         history.copied_through = reached.0;
         history.copy_target = target.0;
     }
@@ -184,32 +184,32 @@ pub(crate) fn blocker_to_wire(blocker: Holdback) -> v1::FeatureLevelWait {
     }
 }
 
-fn role_to_wire(role: Role) -> v1::Role {
+fn role_to_wire(role: NodeRole) -> v1::Role {
     match role {
-        Role::Unformed => v1::Role::Unformed,
-        Role::Follower => v1::Role::Follower,
-        Role::PreCandidate => v1::Role::PreCandidate,
-        Role::Candidate => v1::Role::Candidate,
-        Role::Leader => v1::Role::Leader,
-        Role::Learner => v1::Role::Learner,
+        NodeRole::Unformed => v1::Role::Unformed,
+        NodeRole::Follower => v1::Role::Follower,
+        NodeRole::PreCandidate => v1::Role::PreCandidate,
+        NodeRole::Candidate => v1::Role::Candidate,
+        NodeRole::Leader => v1::Role::Leader,
+        NodeRole::Learner => v1::Role::Learner,
     }
 }
 
 /// The part of a peer's status that formation needs.
-pub(crate) fn peer_report(status: v1::NodeStatus) -> Result<PeerReport, MalformedMessageError> {
+pub(crate) fn peer_report(status: v1::NodeStatus) -> Result<PeerFormationState, MalformedMessageError> {
     let member_id = MemberId::new(status.member_id).ok_or(MalformedMessageError("status: member_id"))?;
     let Some(cluster_id) = ClusterId::new(status.cluster_id) else {
         if status.was_removed {
-            return Ok(PeerReport::WasRemoved);
+            return Ok(PeerFormationState::WasRemoved);
         }
-        return Ok(PeerReport::Unformed {
+        return Ok(PeerFormationState::Unformed {
             member_id,
             peer_address: status.peer_address,
             client_address: status.client_address,
         });
     };
     let configuration = configuration_from_wire(status.configuration.unwrap_or_default())?;
-    Ok(PeerReport::Formed {
+    Ok(PeerFormationState::Formed {
         cluster_id,
         member_ids: configuration.members().iter().map(|member| member.id).collect(),
         bootstrap: members_from_wire(status.bootstrap.unwrap_or_default().members)?,
@@ -229,7 +229,7 @@ mod tests {
             ..Default::default()
         };
         let member_id = MemberId::new(7).unwrap();
-        let expected = PeerReport::Unformed {
+        let expected = PeerFormationState::Unformed {
             member_id,
             peer_address: "p:1".into(),
             client_address: "c:1".into(),
@@ -239,7 +239,7 @@ mod tests {
             was_removed: true,
             ..unformed.clone()
         };
-        assert_eq!(peer_report(removed), Ok(PeerReport::WasRemoved));
+        assert_eq!(peer_report(removed), Ok(PeerFormationState::WasRemoved));
         let member = v1::Member {
             member_id: 7,
             node: 1,
@@ -258,7 +258,7 @@ mod tests {
             bootstrap: Some(configuration),
             ..unformed.clone()
         };
-        let Ok(PeerReport::Formed {
+        let Ok(PeerFormationState::Formed {
             cluster_id,
             member_ids,
             bootstrap,

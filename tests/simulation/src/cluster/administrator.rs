@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::{Change, HistoryState, Input, MembershipChange};
+use raftlog_core::{Change, HistoryState, MembershipChange, NodeInput};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_raft::membership::Configuration;
@@ -149,7 +149,7 @@ impl Cluster {
     /// The command goes to every member, because it must have no effect on one that has lost nothing.
     fn accept_loss(&mut self) {
         for number in self.numbers() {
-            self.command(number, Input::AcceptHistoryLoss);
+            self.command(number, NodeInput::AcceptHistoryLoss);
         }
         if self.numbers().all(|number| !self.has_lost_history(number)) {
             self.count(Seen::LossAccepted);
@@ -165,7 +165,7 @@ impl Cluster {
                 .member
                 .and_then(|member| self.invariants.known_level(member));
             if level < Some(FeatureLevel::CHUNKS) {
-                self.command(leader, Input::RaiseFeatureLevel);
+                self.command(leader, NodeInput::RaiseFeatureLevel);
             } else {
                 self.count(Seen::RaisedWithHistory);
                 self.continue_replacement();
@@ -188,7 +188,7 @@ impl Cluster {
                 force: false,
                 dry_run: false,
             };
-            self.command(leader, Input::ChangeMembership(change));
+            self.command(leader, NodeInput::ChangeMembership(change));
         } else if configuration
             .members()
             .iter()
@@ -257,7 +257,7 @@ impl Cluster {
         self.empty_replicator(number);
     }
 
-    pub(super) fn command(&mut self, number: NodeNumber, input: Input) {
+    pub(super) fn command(&mut self, number: NodeNumber, input: NodeInput) {
         let now = self.shown(number);
         let pod = self.pod(number);
         if let (Some(process), None) = (&mut pod.node, &pod.suspended) {

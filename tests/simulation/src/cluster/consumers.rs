@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_consumers::{
     ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
 };
-use raftlog_core::Input;
+use raftlog_core::NodeInput;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
@@ -265,7 +265,7 @@ impl Cluster {
         let process = self.pod(number).node.as_mut()?;
         process
             .node
-            .handle(now, Input::VolumeMeasured { bytes, free_bytes });
+            .handle(now, NodeInput::VolumeMeasured { bytes, free_bytes });
         self.settle(number);
         Some(())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_core::CopyRequest;
+use raftlog_core::HistoryCopyRequest;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, LogOperation};
 use raftlog_replicator::core::{FetchId, ReplicatorCoreEvent};
@@ -30,7 +30,7 @@ pub(super) struct Copies {
 }
 
 impl Cluster {
-    pub(super) fn request_copy(&mut self, by: NodeNumber, request: CopyRequest) {
+    pub(super) fn request_copy(&mut self, by: NodeNumber, request: HistoryCopyRequest) {
         let life = self.pods[&by].node_life;
         // The node ignores this failure if the answer comes first, and the answer otherwise.
         let failure = Happening::Copied(request.id, CopiedOperations::default());

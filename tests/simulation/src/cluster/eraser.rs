@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftlog_application::entry::SubmissionOperations;
-use raftlog_core::{Input, Proposal, ProposalBatch};
+use raftlog_core::{NodeInput, Proposal, ProposalBatch};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
@@ -106,7 +106,7 @@ impl Cluster {
             needs_attributes: true,
             ..ProposalBatch::of([proposal])
         };
-        self.command(leader, Input::Submit(request));
+        self.command(leader, NodeInput::Submit(request));
     }
 
     fn any_erasure(&mut self, commit: u64) -> ErasureSelection {

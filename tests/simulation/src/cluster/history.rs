@@ -115,7 +115,7 @@ impl Cluster {
 
     pub(super) fn history_state(&self, number: NodeNumber) -> Option<HistoryState> {
         let process = self.pods[&number].node.as_ref()?;
-        Some(process.node.status(self.shown(number)).kept.history)
+        Some(process.node.status(self.shown(number)).retention.history)
     }
 
     /// Whether a pod reports the history that its flags call for.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftlog_application::entry::ContentHash;
-use raftlog_core::{Input, RequestId, SubjectLookupId, SubjectLookupResponse};
+use raftlog_core::{NodeInput, RequestId, SubjectLookupId, SubjectLookupResponse};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 
 use super::Cluster;
@@ -76,7 +76,7 @@ impl Cluster {
         if let Some(process) = &mut self.pod(number).node {
             let lookups = |raft: &raftlog_application::RaftReplica| raft.condition_counts().1;
             let before = process.node.raft().map(lookups);
-            process.node.handle(now, Input::SubjectsFound { id, found });
+            process.node.handle(now, NodeInput::SubjectsFound { id, found });
             if before > Some(0) && process.node.raft().map(lookups) == before {
                 self.count(Seen::LookupOvertaken);
             }
@@ -109,7 +109,7 @@ impl Cluster {
         }
         let now = self.shown(number);
         if let Some(process) = &mut self.pod(number).node {
-            process.node.handle(now, Input::OperationHashed { id, hash });
+            process.node.handle(now, NodeInput::OperationHashed { id, hash });
         }
     }
 }

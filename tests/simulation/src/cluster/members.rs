@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftlog_application::RaftReplica;
-use raftlog_core::{Change, Input, MembershipChange};
+use raftlog_core::{Change, MembershipChange, NodeInput};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 use rand::RngExt;
@@ -44,7 +44,7 @@ impl Cluster {
         };
         let now = self.shown(receiver);
         if let Some(process) = &mut self.pod(receiver).node {
-            process.node.handle(now, Input::ChangeMembership(change));
+            process.node.handle(now, NodeInput::ChangeMembership(change));
             self.count(Seen::ChangeAsked);
             self.settle(receiver);
             self.disturb_change(receiver);

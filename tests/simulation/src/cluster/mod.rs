@@ -457,7 +457,7 @@ impl Cluster {
                         status.role,
                         status.term,
                         status.commit_index,
-                        status.kept.history,
+                        status.retention.history,
                         status.waiting_for.unwrap_or_default()
                     )
                 });

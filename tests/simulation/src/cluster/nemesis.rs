@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::Input;
+use raftlog_core::NodeInput;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
@@ -396,7 +396,7 @@ impl Cluster {
     pub(super) fn request_transfer(&mut self, leader: NodeNumber, target: Option<NodeNumber>) {
         let now = self.shown(leader);
         if let Some(process) = &mut self.pod(leader).node {
-            let transfer = Input::TransferLeadership { id: 0, target };
+            let transfer = NodeInput::TransferLeadership { id: 0, target };
             process.node.handle(now, transfer);
             self.count(Seen::TransferAsked);
             self.settle(leader);

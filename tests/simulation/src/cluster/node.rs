@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaMessage, ReplicaMessageBody};
 use raftlog_core::{
-    Input, Notice, Output, PeerReport, Proposal, Query, ReplicatorEvent, RequestId, StreamEnd,
+    FeedCloseReason, NodeInput, NodeLogNotice, NodeOutput, PeerFormationState, Proposal, ReplicatorEvent,
+    RequestId, StateMachineQuery,
 };
 use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
 use raftlog_raft::feature::FeatureLevel;
@@ -49,7 +50,7 @@ impl Cluster {
             Happening::Tick => {
                 process.tick_at = MonotonicTime::NEVER;
                 if node.deadline() <= now {
-                    node.handle(now, Input::Tick);
+                    node.handle(now, NodeInput::Tick);
                 }
                 self.observe_disk(number);
                 self.observe_bounds(number);
@@ -61,7 +62,7 @@ impl Cluster {
                 cluster,
                 message,
             } if node.cluster_id() == Some(cluster) && node.member_id() == message.to => {
-                self.receive(number, from, epoch, Input::Message(message));
+                self.receive(number, from, epoch, NodeInput::Message(message));
             }
             Happening::Snapshot {
                 from,
@@ -79,7 +80,7 @@ impl Cluster {
                 self.invite(number, cluster, message.level);
             }
             Happening::Removed(member, version) if node.member_id() == member => {
-                node.handle(now, Input::Removed { version });
+                node.handle(now, NodeInput::Removed { version });
                 self.count(Seen::ToldOfRemoval);
             }
             Happening::LinkBroken(other) => {
@@ -87,17 +88,17 @@ impl Cluster {
                 let ids: Vec<_> = ids.map(|(&id, _)| id).collect();
                 if let Some(process) = &mut self.pod(number).node {
                     for id in ids {
-                        process.node.handle(now, Input::PeerStreamBroken(id));
+                        process.node.handle(now, NodeInput::PeerStreamBroken(id));
                     }
                 }
             }
             Happening::Disk => self.node_disk_done(number),
             Happening::StatusRequest { by, life } => self.send_status(number, by, life),
             Happening::StatusResponse(peer, report) => {
-                node.handle(now, Input::PeerReport { node: peer, report });
+                node.handle(now, NodeInput::PeerReport { node: peer, report });
             }
             Happening::Bootstrap(cluster_id, to_member, members) => {
-                let bootstrap = Input::Bootstrap {
+                let bootstrap = NodeInput::Bootstrap {
                     id: 0,
                     cluster_id,
                     to_member,
@@ -109,24 +110,26 @@ impl Cluster {
                 if let Some(event) = self.pod(number).stream.to_node.pop_front()
                     && let Some(process) = &mut self.pod(number).node
                 {
-                    process.node.handle(now, Input::Replicator(event));
+                    process.node.handle(now, NodeInput::Replicator(event));
                 }
             }
             Happening::CopyRequested(call) => self.copy_requested(number, *call),
-            Happening::Copied(id, operations) => node.handle(now, Input::HistoryCopied { id, operations }),
+            Happening::Copied(id, operations) => {
+                node.handle(now, NodeInput::HistoryCopied { id, operations })
+            }
             Happening::Connect => self.connect(number),
             Happening::Submit(id) => self.submit(number, id),
             Happening::Append(ids) => self.append(number, &ids),
             Happening::LookUp(lookup) => self.look_up(number, lookup),
             Happening::Found(id, found) => self.subjects_found(number, id, found),
             Happening::Read(id) => {
-                let query = Query {
+                let query = StateMachineQuery {
                     id,
                     query: Bytes::from_static(b"last"),
                     allow_stale: false,
                     until: now + QUERY_WAIT,
                 };
-                node.handle(now, Input::Query(query));
+                node.handle(now, NodeInput::Query(query));
             }
             _ => {}
         }
@@ -141,7 +144,7 @@ impl Cluster {
         if let Some(process) = &mut pod.node
             && pod.supports.max() >= FeatureLevel::ATTRIBUTES
         {
-            process.node.handle(now, Input::WallClock(wall_clock));
+            process.node.handle(now, NodeInput::WallClock(wall_clock));
         }
     }
 
@@ -153,7 +156,7 @@ impl Cluster {
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(
                 now,
-                Input::Invited {
+                NodeInput::Invited {
                     cluster_id,
                     bootstrap,
                     level,
@@ -162,13 +165,13 @@ impl Cluster {
         }
     }
 
-    fn receive(&mut self, number: NodeNumber, from: NodeNumber, epoch: u64, input: Input) {
+    fn receive(&mut self, number: NodeNumber, from: NodeNumber, epoch: u64, input: NodeInput) {
         let now = self.shown(number);
         if !self.network.is_current(from, number, epoch) {
             return self.count(Seen::MessageLost);
         }
         self.count(Seen::MessageDelivered);
-        if let Input::Message(message) = &input
+        if let NodeInput::Message(message) = &input
             && matches!(message.body, ReplicaMessageBody::RequestVote(_))
         {
             self.report_removal(number, from, message.from);
@@ -188,7 +191,7 @@ impl Cluster {
         match pod.node_disk.complete(now, &mut self.random) {
             Completion::Done(id, result) => {
                 if let Some(process) = &mut pod.node {
-                    process.node.handle(shown, Input::Disk(id, result));
+                    process.node.handle(shown, NodeInput::Disk(id, result));
                 }
             }
             Completion::Later(at) => {
@@ -208,9 +211,10 @@ impl Cluster {
             })
         });
         if let (Some(proposal), Some(process)) = (proposal, &mut self.pod(number).node) {
-            process
-                .node
-                .handle(now, Input::Submit(raftlog_core::ProposalBatch::of([proposal])));
+            process.node.handle(
+                now,
+                NodeInput::Submit(raftlog_core::ProposalBatch::of([proposal])),
+            );
         }
     }
 
@@ -220,7 +224,7 @@ impl Cluster {
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(
                 now,
-                Input::Submit(raftlog_core::ProposalBatch {
+                NodeInput::Submit(raftlog_core::ProposalBatch {
                     needs_attributes: true,
                     ..raftlog_core::ProposalBatch::of(request)
                 }),
@@ -228,9 +232,9 @@ impl Cluster {
         }
     }
 
-    pub(super) fn carry_out(&mut self, number: NodeNumber, output: Output) {
+    pub(super) fn carry_out(&mut self, number: NodeNumber, output: NodeOutput) {
         match output {
-            Output::Disk(id, op) => {
+            NodeOutput::Disk(id, op) => {
                 match &op {
                     Op::Read { .. } | Op::Scan { .. } => self.count(Seen::EntriesReadBack),
                     Op::Create { file, .. } if !file.to_string().starts_with("map-") => {
@@ -248,24 +252,24 @@ impl Cluster {
                 let target = Target::Node(number, Some(pod.node_life));
                 self.agenda.add(at, target, Happening::Disk);
             }
-            Output::Send(message) => self.send(number, &message),
-            Output::InstallSnapshot(piece) => self.send_snapshot(number, &SnapshotMessage::Piece(piece)),
-            Output::InstallSnapshotResponse(answer) => {
+            NodeOutput::Send(message) => self.send(number, &message),
+            NodeOutput::InstallSnapshot(piece) => self.send_snapshot(number, &SnapshotMessage::Piece(piece)),
+            NodeOutput::InstallSnapshotResponse(answer) => {
                 self.send_snapshot(number, &SnapshotMessage::Answer(answer));
             }
-            Output::Answer { id, result } => self.send_response(id, result),
-            Output::Transferred { result, .. } => self.count(match result {
+            NodeOutput::ProposalResponse { id, result } => self.send_response(id, result),
+            NodeOutput::Transferred { result, .. } => self.count(match result {
                 Ok(_) => Seen::TransferDone,
                 Err(_) => Seen::TransferRefused,
             }),
-            Output::QueryAnswered { id, result } => {
+            NodeOutput::QueryResponse { id, result } => {
                 self.read_ready(id, result.ok().map(|answer| answer.index), Seen::ReadByNode);
             }
-            Output::AskPeer { node, .. } => {
+            NodeOutput::ProbePeer { node, .. } => {
                 let life = self.pods[&number].node_life;
                 self.transmit(number, node, None, Happening::StatusRequest { by: number, life });
             }
-            Output::SendBootstrap {
+            NodeOutput::SendBootstrap {
                 node,
                 cluster_id,
                 to_member,
@@ -277,8 +281,8 @@ impl Cluster {
                 None,
                 Happening::Bootstrap(cluster_id, to_member, members),
             ),
-            Output::Replicator(message) => self.send_to_replicator(number, message),
-            Output::LookUpSubjects {
+            NodeOutput::Replicator(message) => self.send_to_replicator(number, message),
+            NodeOutput::LookUpSubjects {
                 id,
                 through,
                 conditions,
@@ -294,20 +298,20 @@ impl Cluster {
                     },
                 );
             }
-            Output::CopyHistory(request) => self.request_copy(number, *request),
-            Output::HashOperation { id, index } => self.hash_submission(number, id, index),
-            Output::EndReplicatorStream(end) => self.end_replicator_stream(number, &end),
-            Output::Notice(notice) => self.notice(number, &notice),
-            Output::Stop(why) => self.node_stops(number, &why),
-            Output::MembershipChanged { result, .. } => self.count(match result {
+            NodeOutput::CopyHistory(request) => self.request_copy(number, *request),
+            NodeOutput::HashOperation { id, index } => self.hash_submission(number, id, index),
+            NodeOutput::EndReplicatorStream(end) => self.end_replicator_stream(number, &end),
+            NodeOutput::Notice(notice) => self.notice(number, &notice),
+            NodeOutput::Stop(why) => self.node_stops(number, &why),
+            NodeOutput::MembershipChanged { result, .. } => self.count(match result {
                 Ok(_) => Seen::ChangeDone,
                 Err(_) => Seen::ChangeRefused,
             }),
             // The simulation sends no such requests.
-            Output::Bootstrapped { .. }
-            | Output::CommitIndex { .. }
-            | Output::SnapshotTaken { .. }
-            | Output::SnapshotRead { .. } => {}
+            NodeOutput::Bootstrapped { .. }
+            | NodeOutput::CommitIndex { .. }
+            | NodeOutput::SnapshotTaken { .. }
+            | NodeOutput::SnapshotRead { .. } => {}
         }
     }
 
@@ -437,7 +441,7 @@ impl Cluster {
         };
         let status = process.node.status(now);
         let report = match (status.cluster_id, &status.bootstrap) {
-            (Some(cluster_id), Some(bootstrap)) => PeerReport::Formed {
+            (Some(cluster_id), Some(bootstrap)) => PeerFormationState::Formed {
                 cluster_id,
                 member_ids: status
                     .configuration
@@ -447,8 +451,8 @@ impl Cluster {
                     .collect(),
                 bootstrap: bootstrap.members().to_vec(),
             },
-            _ if status.was_removed => PeerReport::WasRemoved,
-            _ => PeerReport::Unformed {
+            _ if status.was_removed => PeerFormationState::WasRemoved,
+            _ => PeerFormationState::Unformed {
                 member_id: status.member_id,
                 peer_address: address(number),
                 client_address: address(number),
@@ -457,19 +461,19 @@ impl Cluster {
         self.transmit(number, by, Some(life), Happening::StatusResponse(number, report));
     }
 
-    fn end_replicator_stream(&mut self, number: NodeNumber, end: &StreamEnd) {
+    fn end_replicator_stream(&mut self, number: NodeNumber, end: &FeedCloseReason) {
         match end {
-            StreamEnd::StartOver { .. } => {
+            FeedCloseReason::Restart { .. } => {
                 self.count(Seen::StartedOver);
                 self.close_stream(number);
             }
-            StreamEnd::Close { .. } if self.pods[&number].forged.is_some() => self.close_stream(number),
-            StreamEnd::Close { .. } if self.has_outdated_replicator(number) => {
+            FeedCloseReason::Close { .. } if self.pods[&number].forged.is_some() => self.close_stream(number),
+            FeedCloseReason::Close { .. } if self.has_outdated_replicator(number) => {
                 self.count(Seen::ReplicatorTooOld);
                 self.close_stream(number);
                 self.upgrade_soon(number);
             }
-            StreamEnd::Close { why } => {
+            FeedCloseReason::Close { why } => {
                 let what = format!("node {number} closes the stream to its replicator: {why}");
                 self.judge(violation("node and replicator agree", what));
             }
@@ -573,15 +577,15 @@ impl Cluster {
         }
     }
 
-    fn notice(&mut self, number: NodeNumber, notice: &Notice) {
+    fn notice(&mut self, number: NodeNumber, notice: &NodeLogNotice) {
         self.tell(|| notice.to_string());
         match notice {
-            Notice::Formed { cluster, .. } => {
+            NodeLogNotice::Formed { cluster, .. } => {
                 self.count(Seen::ClusterFormed);
                 self.judge_cluster(number, *cluster);
             }
-            Notice::SnapshotTaken { .. } => self.count(Seen::SnapshotTaken),
-            Notice::Consensus(ConsensusNotice::BecameLeader { by, .. }) => {
+            NodeLogNotice::SnapshotTaken { .. } => self.count(Seen::SnapshotTaken),
+            NodeLogNotice::Consensus(ConsensusNotice::BecameLeader { by, .. }) => {
                 self.count(match by {
                     ElectedBy::Election => Seen::Elected,
                     ElectedBy::Transfer => Seen::ElectedByTransfer,
@@ -589,8 +593,8 @@ impl Cluster {
                 self.judge_leases(number);
                 self.leader_elected(number);
             }
-            Notice::Consensus(ConsensusNotice::CampaignStarted { .. }) => self.count(Seen::Campaigned),
-            Notice::Consensus(ConsensusNotice::SteppedDown { why, .. }) => {
+            NodeLogNotice::Consensus(ConsensusNotice::CampaignStarted { .. }) => self.count(Seen::Campaigned),
+            NodeLogNotice::Consensus(ConsensusNotice::SteppedDown { why, .. }) => {
                 self.count(Seen::SteppedDown);
                 if why.contains("disk") {
                     self.count(Seen::SteppedDownByDisk);
@@ -598,7 +602,7 @@ impl Cluster {
                     self.count(Seen::SteppedDownByQuorum);
                 }
             }
-            Notice::Consensus(ConsensusNotice::TransferStarted { why: Some(why), .. }) => {
+            NodeLogNotice::Consensus(ConsensusNotice::TransferStarted { why: Some(why), .. }) => {
                 if why.contains("disk") {
                     self.count(Seen::MadeWayForDisk);
                 } else if why.starts_with("its own replicator") {
@@ -607,15 +611,15 @@ impl Cluster {
                     self.count(Seen::LeaderRemoved);
                 }
             }
-            Notice::Consensus(ConsensusNotice::DiskStalled { .. }) => self.count(Seen::StallNoticed),
-            Notice::Consensus(ConsensusNotice::FeatureLevelRaised { .. }) => self.raised_level(number),
-            Notice::Consensus(ConsensusNotice::FeatureLevelUnsupported { .. }) => {
+            NodeLogNotice::Consensus(ConsensusNotice::DiskStalled { .. }) => self.count(Seen::StallNoticed),
+            NodeLogNotice::Consensus(ConsensusNotice::FeatureLevelRaised { .. }) => self.raised_level(number),
+            NodeLogNotice::Consensus(ConsensusNotice::FeatureLevelUnsupported { .. }) => {
                 self.count(Seen::LeftBehind);
                 self.upgrade_soon(number);
             }
             // A new node of the earlier version does not join a cluster of the later version.
-            Notice::Warning { what, .. } if self.is_too_old(number, what) => self.upgrade_soon(number),
-            Notice::Consensus(ConsensusNotice::EntriesRejected { .. })
+            NodeLogNotice::Warning { what, .. } if self.is_too_old(number, what) => self.upgrade_soon(number),
+            NodeLogNotice::Consensus(ConsensusNotice::EntriesRejected { .. })
                 if self.pods[&number].forged.is_none() =>
             {
                 self.judge(violation("log matching", notice.to_string()));

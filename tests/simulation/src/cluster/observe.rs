@@ -12,7 +12,7 @@ use raftlog_raft::RoleName;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, Term};
 use raftlog_time::UnixMicros;
 
-use raftlog_core::Bounds;
+use raftlog_core::NodeLimits;
 
 use super::Cluster;
 use crate::coverage::Seen;
@@ -179,7 +179,7 @@ impl Cluster {
             pending,
             PENDING_DISK_OPERATIONS_MAX,
         ));
-        let Bounds {
+        let NodeLimits {
             recent_bytes_max,
             uncommitted_bytes_max,
             sessions_max,
@@ -205,7 +205,7 @@ impl Cluster {
         if !is_limited || self.options.faults.contains_key(&Fault::Membership) {
             return;
         }
-        let found = process.node.status(self.shown(number)).kept.log_bytes;
+        let found = process.node.status(self.shown(number)).retention.log_bytes;
         let operation = (self.options.entry_bytes_max() + ENTRY_OVERHEAD_BYTES) as u64;
         let in_transit = (every / ENTRY_BYTES_MIN + 2) * operation;
         let limit = every * LOG_PER_SNAPSHOT + in_transit + raft.term().0 * TERM_BYTES;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::{Input, Node, NodeConfig, ReadCounts, ReplicatorEvent, SnapshotPolicy};
+use raftlog_core::{NodeConfig, NodeCore, NodeInput, ReadCounts, ReplicatorEvent, SnapshotPolicy};
 use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorKind};
 use raftlog_history::LogConfig;
 use raftlog_raft::feature::FeatureLevel;
@@ -66,7 +66,7 @@ impl Cluster {
         let pod = self.pod(number);
         let corruption = pod.node_disk.corruption;
         let forged = pod.forged.is_some();
-        match Node::open(config, &mut pod.node_disk.content, now, random) {
+        match NodeCore::open(config, &mut pod.node_disk.content, now, random) {
             Ok(node) => {
                 if let Some(version) = node.removed_by() {
                     return self.moves_aside(number, version);
@@ -156,10 +156,10 @@ impl Cluster {
             },
             lease_reads: self.options.lease_reads,
             supports: self.pods[&number].supports,
-            bounds: self.options.bounds,
+            limits: self.options.bounds,
             planted: self.options.planted,
             feature_level_delay: self.options.feature_level_delay,
-            founding_wait: self.options.founding_wait,
+            bootstrap_wait: self.options.founding_wait,
             retain_all: self.pods[&number].retaining.contains(&Process::Node),
         }
     }
@@ -353,7 +353,7 @@ impl Cluster {
             if let Some(process) = &mut pod.node {
                 process
                     .node
-                    .handle(now, Input::Replicator(ReplicatorEvent::Closed));
+                    .handle(now, NodeInput::Replicator(ReplicatorEvent::Closed));
             }
             if let Some(replicator) = &mut pod.replicator {
                 replicator.handle(ReplicatorCoreEvent::NodeClosed { stream });
@@ -403,7 +403,7 @@ impl Cluster {
         pod.stream.id = Some(stream);
         process
             .node
-            .handle(now, Input::Replicator(ReplicatorEvent::Opened));
+            .handle(now, NodeInput::Replicator(ReplicatorEvent::Opened));
         replicator.handle(ReplicatorCoreEvent::NodeOpened { stream, hello });
     }
 

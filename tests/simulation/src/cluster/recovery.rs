@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use raftlog_core::{Input, Node, NodeConfig, OfflineMember, Output, ReplicatorEvent};
+use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorEvent};
 use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{ForkExecutionPolicy, HistoryForkPoint, keep_shared};
 use raftlog_raft::feature::Supports;
@@ -42,7 +42,7 @@ pub(super) struct Survivor {
 
 /// The recovered node and its replicator. Their disks take no time, and the executor does nothing.
 struct Pair {
-    node: Node,
+    node: NodeCore,
     node_disk: MemoryDisk,
     config: ReplicatorCoreConfig,
     replicator: ReplicatorCore,
@@ -90,7 +90,7 @@ impl Cluster {
         };
         let config = self.replicator_config(number);
         let mut pair = Pair {
-            node: Node::open(
+            node: NodeCore::open(
                 node_config,
                 &mut node_disk,
                 self.now,
@@ -212,7 +212,7 @@ impl Pair {
                 return Ok(());
             }
         }
-        let history = self.node.status(self.now).kept.history;
+        let history = self.node.status(self.now).retention.history;
         bail!(
             "the node has {last} operations and reports {history:?}, and the replicator {:?}",
             self.replicator.progress()
@@ -239,14 +239,14 @@ impl Pair {
 
     fn run_round(&mut self) -> anyhow::Result<()> {
         self.now = self.now + ROUND;
-        self.node.handle(self.now, Input::Tick);
+        self.node.handle(self.now, NodeInput::Tick);
         self.carry_out_outputs()?;
         self.carry_out_effects()
     }
 
     fn connect(&mut self) {
         self.node
-            .handle(self.now, Input::Replicator(ReplicatorEvent::Closed));
+            .handle(self.now, NodeInput::Replicator(ReplicatorEvent::Closed));
         self.replicator
             .handle(ReplicatorCoreEvent::NodeClosed { stream: self.stream });
         self.stream = ReplicatorStreamId(self.stream.0 + 1);
@@ -258,7 +258,7 @@ impl Pair {
             protocol_version: PROTOCOL_VERSION,
         };
         self.node
-            .handle(self.now, Input::Replicator(ReplicatorEvent::Opened));
+            .handle(self.now, NodeInput::Replicator(ReplicatorEvent::Opened));
         self.replicator.handle(ReplicatorCoreEvent::NodeOpened {
             stream: self.stream,
             hello,
@@ -269,16 +269,16 @@ impl Pair {
         let stream = self.stream;
         for output in self.node.outputs(self.now) {
             match output {
-                Output::Disk(id, op) => self
+                NodeOutput::Disk(id, op) => self
                     .node
-                    .handle(self.now, Input::Disk(id, self.node_disk.execute(&op))),
-                Output::Replicator(message) => {
+                    .handle(self.now, NodeInput::Disk(id, self.node_disk.execute(&op))),
+                NodeOutput::Replicator(message) => {
                     let message = ToReplicator::decode(message.encode())?;
                     self.replicator
                         .handle(ReplicatorCoreEvent::Received { stream, message });
                 }
-                Output::EndReplicatorStream(_) => self.connect(),
-                Output::Stop(why) => bail!("the node stops: {why}"),
+                NodeOutput::EndReplicatorStream(_) => self.connect(),
+                NodeOutput::Stop(why) => bail!("the node stops: {why}"),
                 _ => {}
             }
         }
@@ -335,8 +335,10 @@ impl Pair {
 
     fn say(&mut self, stream: ReplicatorStreamId, message: FromReplicator) {
         if stream == self.stream {
-            self.node
-                .handle(self.now, Input::Replicator(ReplicatorEvent::Received(message)));
+            self.node.handle(
+                self.now,
+                NodeInput::Replicator(ReplicatorEvent::Received(message)),
+            );
         }
     }
 

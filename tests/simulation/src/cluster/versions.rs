@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::Input;
+use raftlog_core::NodeInput;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::Member;
@@ -71,7 +71,7 @@ impl Cluster {
     fn end_level_delay(&mut self, number: NodeNumber) {
         let now = self.shown(number);
         if let Some(process) = &mut self.pod(number).node {
-            process.node.handle(now, Input::RaiseFeatureLevel);
+            process.node.handle(now, NodeInput::RaiseFeatureLevel);
             self.settle(number);
         }
     }

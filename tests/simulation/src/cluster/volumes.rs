@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::Input;
+use raftlog_core::NodeInput;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_storage::sealed_segment_bytes;
 
@@ -47,7 +47,7 @@ impl Cluster {
 
     fn has_shortest_log(&self, number: NodeNumber) -> bool {
         self.pods[&number].node.as_ref().is_some_and(|process| {
-            let newest = process.node.status(self.shown(number)).kept.snapshot_index;
+            let newest = process.node.status(self.shown(number)).retention.snapshot_index;
             process
                 .node
                 .raft()
@@ -74,7 +74,7 @@ impl Cluster {
             let free_bytes = pod.node_disk.free_bytes();
             process
                 .node
-                .handle(now, Input::VolumeMeasured { bytes, free_bytes });
+                .handle(now, NodeInput::VolumeMeasured { bytes, free_bytes });
         }
     }
 }

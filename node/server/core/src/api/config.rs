@@ -29,18 +29,18 @@ pub struct NodeConfig {
     pub election_timeout_max: Duration,
     /// Time between two heartbeats to a follower.
     pub heartbeat_interval: Duration,
-    /// As leader, the node answers reads by its lease.
+    /// As leader, the node serves reads under its leader lease.
     pub lease_reads: bool,
     /// The feature levels that the node supports. Binaries use those of this version.
     pub supports: Supports,
     /// How long all members have to support a higher feature level before this node raises it as leader.
     pub feature_level_delay: Duration,
     /// How long clients of a new cluster wait for its replicators, so that the first operation has the highest feature level.
-    pub founding_wait: Duration,
+    pub bootstrap_wait: Duration,
     /// The node keeps its whole log on disk, and accepts no snapshot that would leave a gap in it.
     pub retain_all: bool,
     /// Limits on the data that the node keeps in memory and sends.
-    pub bounds: Bounds,
+    pub limits: NodeLimits,
     /// A bug that is planted on purpose, in tests of the simulator.
     pub planted: Planted,
     /// When the node takes snapshots.
@@ -50,7 +50,7 @@ pub struct NodeConfig {
 /// When a node takes a snapshot: as soon as one of the two limits is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotPolicy {
-    /// Committed entries or operations since the last snapshot; 0 turns snapshots off. See [`Self::OPERATIONS`].
+    /// Committed entries or operations since the last snapshot; 0 turns snapshots off. See [`Self::DEFAULT_OPERATIONS`].
     pub every_operations: u64,
     /// Approximate bytes of these entries on disk; `None` for a sixteenth of the volume, at most 1 GiB.
     pub every_bytes: Option<u64>,
@@ -60,22 +60,22 @@ impl SnapshotPolicy {
     /// The default of `every_operations`. Unlike other values, it counts only once the entries take a few times the size of the last
     /// snapshot. The default is recognized by its value, and not by a missing flag, because the CRD writes its default into every
     /// `RaftCluster`, and the operator passes it on.
-    pub const OPERATIONS: u64 = 100_000;
+    pub const DEFAULT_OPERATIONS: u64 = 100_000;
 }
 
 impl Default for SnapshotPolicy {
     fn default() -> Self {
         Self {
-            every_operations: Self::OPERATIONS,
+            every_operations: Self::DEFAULT_OPERATIONS,
             every_bytes: None,
         }
     }
 }
 
-/// Limits on the data that a node keeps in memory and sends. Entries count with their [`raftlog_application::entry::Entry::weight`].
+/// Limits on the data that a node keeps in memory and sends. Entries count with their [`raftlog_application::entry::LogEntry::weight`].
 /// Binaries use the default; lower limits make tests reach them sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub struct NodeLimits {
     /// Committed entries that stay in memory. Older entries are read back from disk.
     pub recent_bytes_max: usize,
     /// Entries in one message to a follower. A single larger entry is sent alone.
@@ -91,7 +91,7 @@ pub struct Bounds {
     pub subjects_max: usize,
 }
 
-impl Default for Bounds {
+impl Default for NodeLimits {
     fn default() -> Self {
         Self {
             recent_bytes_max: 8 << 20,

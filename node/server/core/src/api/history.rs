@@ -22,14 +22,14 @@ pub struct HistoryOffer {
 
 /// A request for committed operations from the replicator of another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CopyRequest {
-    /// Returned with the answer.
+pub struct HistoryCopyRequest {
+    /// Returned with the response.
     pub id: u64,
     /// The member to ask.
     pub source: Member,
     /// The first operation.
     pub first: OperationIndex,
-    /// The last operation. The answer may end earlier.
+    /// The last operation. The response may end earlier.
     pub last: OperationIndex,
 }
 
@@ -39,9 +39,9 @@ pub enum HistoryState {
     /// The member drops old operations.
     #[default]
     NotKept,
-    /// The node's own log has them all.
+    /// The node's own log has all operations.
     InLog,
-    /// The replicator has those that the node has given up.
+    /// The replicator has the operations that the node has discarded.
     InReplicator,
     /// The node relies on its replicator, which does not report now.
     Unknown,
@@ -51,7 +51,7 @@ pub enum HistoryState {
         reached: OperationIndex,
         /// The last operation to copy.
         target: OperationIndex,
-        /// Every member was asked for the next operation in vain.
+        /// The next operation was requested from every member without success.
         is_stalled: bool,
     },
     /// The replicator lacks operations that a copy cannot add, or does not keep all operations.

@@ -67,19 +67,19 @@ pub struct InstallSnapshotResponse {
     pub term: Term,
     /// The snapshot that the response is about.
     pub id: SnapshotId,
-    /// The response itself.
-    pub answer: SnapshotAnswer,
+    /// The state of the transfer at the follower.
+    pub status: InstallSnapshotStatus,
 }
 
 /// A follower's response to a part of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SnapshotAnswer {
+pub enum InstallSnapshotStatus {
     /// The follower accepts an offer: the leader sends data from this offset on.
-    GoOnAt(u64),
+    ResumeAt(u64),
     /// This many bytes are on the follower's disk.
     Received(u64),
     /// The follower's log contains everything that the snapshot covers, or starts after it.
     Installed,
-    /// The follower refuses the snapshot. The leader prints the reason in its log.
-    Refused(String),
+    /// The follower rejects the snapshot. The leader prints the reason in its log.
+    Rejected(String),
 }

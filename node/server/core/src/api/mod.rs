@@ -1,4 +1,4 @@
-//! The inputs and outputs of a [`super::Node`], its settings and its status.
+//! The inputs and outputs of a [`super::NodeCore`], its settings and its status.
 
 mod config;
 mod history;
@@ -16,7 +16,7 @@ use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::{DiskError, Op, OpId, Outcome};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::notice::Notice;
+use super::notice::NodeLogNotice;
 
 pub use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
 
@@ -34,18 +34,19 @@ pub use raftlog_replicate_log::{
     ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, SnapshotChunk, StateSnapshot,
 };
 
-pub use config::{Bounds, NodeConfig, SnapshotPolicy};
-pub use history::{CopyRequest, HistoryOffer, HistoryState};
+pub use config::{NodeConfig, NodeLimits, SnapshotPolicy};
+pub use history::{HistoryCopyRequest, HistoryOffer, HistoryState};
 pub use install_snapshot::{
-    InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId, SnapshotPart,
+    InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, SnapshotId, SnapshotPart,
 };
 pub use response::{
-    BootstrapRefusal, CommittedTable, QueryRefusal, QueryResult, SnapshotRefusal, TakenSnapshot,
-    TransferRefusal, Transferred,
+    BootstrapRejection, CommittedConsumerTable, CompletedSnapshot, LeaderTransferError,
+    LeaderTransferResponse, NodeQueryError, QueryResult, TakeSnapshotError,
 };
 pub use status::{
-    CheckpointCounts, ConditionUse, ConsumerUse, Disks, KeyUse, MemberProgress, Outline, ReplicatorView,
-    RetainedLog, Role, SessionUse, SnapshotFailure, Soundness, Standing, Status, Unreachable,
+    AppendConditionStats, CheckpointCounts, ConsumerTableStats, DiskProblems, IdempotencyKeyStats,
+    LogRetentionStatus, MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary,
+    ObservedReplicatorStatus, SessionStats, SnapshotFailure, StateMachineHealth, UnreachablePeer,
 };
 
 /// A message to the replicator.
@@ -53,7 +54,7 @@ pub type ToReplicator = raftlog_replicate_log::ToReplicator<raftlog_replicate_lo
 
 /// An event that a node handles.
 #[derive(Debug)]
-pub enum Input {
+pub enum NodeInput {
     /// The node's deadline has passed.
     Tick,
     /// A message from another member. The cluster ID and both member IDs are checked.
@@ -66,7 +67,7 @@ pub enum Input {
     InstallSnapshotResponse(InstallSnapshotResponse),
     /// Parts of a snapshot that were sent to this member may be lost.
     SnapshotStreamBroken(MemberId),
-    /// A request of a client. [`Output::Answer`] answers each of its proposals.
+    /// A request of a client. Each of its proposals gets a [`NodeOutput::ProposalResponse`].
     Submit(ProposalBatch),
     /// The wall clock of this host. It is needed before the first message, and again whenever it may have been set.
     WallClock(UnixMicros),
@@ -79,11 +80,11 @@ pub enum Input {
     },
     /// Ends the delay before a leader raises the feature level. The status shows the result.
     RaiseFeatureLevel,
-    /// The answer to [`Output::LookUpSubjects`].
+    /// The response to [`NodeOutput::LookUpSubjects`].
     SubjectsFound {
         /// The ID of that output.
         id: SubjectLookupId,
-        /// `None` if the replicator has not answered in time.
+        /// `None` if the replicator has not responded in time.
         found: Option<SubjectLookupResponse>,
     },
     /// This stream will send no more proposals: the node can forget it.
@@ -91,22 +92,22 @@ pub enum Input {
     /// A client waits for the execution of an operation: for a while, the replicator learns of commits without delay.
     ExecutionAwaited,
     /// A request for the commit index of this leader, which its replicator then learns without delay. The node first makes sure that it
-    /// still leads, as for a linearizable read. [`Output::CommitIndex`] answers it.
-    AskCommitIndex {
+    /// still leads, as for a linearizable read. The response is [`NodeOutput::CommitIndex`].
+    RequestCommitIndex {
         /// The request's ID.
         id: RequestId,
     },
     /// The process is about to end. If the feature level stores leases, the node begins no further epoch of consumers, and
-    /// [`Input::TransferLeadership`] stores the leases even if there is no successor.
+    /// [`NodeInput::TransferLeadership`] stores the leases even if there is no successor.
     Stopping,
-    /// A request to transfer leadership. [`Output::Transferred`] answers it.
+    /// A request to transfer leadership. The response is [`NodeOutput::Transferred`].
     TransferLeadership {
         /// The request's ID.
         id: RequestId,
         /// The node that is to lead; `None` for the voter with the most complete log.
         target: Option<NodeNumber>,
     },
-    /// A request to change the members of the cluster. [`Output::MembershipChanged`] answers it.
+    /// A request to change the members of the cluster. The response is [`NodeOutput::MembershipChanged`].
     ChangeMembership(MembershipChange),
     /// A member has moved to these addresses. The leader changes the configuration unless another change is in progress.
     AddressesChanged {
@@ -131,14 +132,14 @@ pub enum Input {
         /// The version of that configuration, which is the index of its entry.
         version: LogIndex,
     },
-    /// A request for a snapshot of everything that is executed now. [`Output::SnapshotTaken`] answers it.
+    /// A request for a snapshot of everything that is executed now. The response is [`NodeOutput::SnapshotTaken`].
     TakeSnapshot {
         /// The request's ID.
         id: RequestId,
         /// The request times out after this.
         within: Duration,
     },
-    /// A request for data of a snapshot. [`Output::SnapshotRead`] answers it.
+    /// A request for data of a snapshot. The response is [`NodeOutput::SnapshotRead`].
     ReadSnapshot {
         /// The request's ID.
         id: RequestId,
@@ -147,11 +148,11 @@ pub enum Input {
         /// Offset of the first byte.
         offset: u64,
     },
-    /// A query to the executor of this node's replicator. [`Output::QueryAnswered`] answers it.
-    Query(Query),
-    /// The result of an [`Output::Disk`]. Results arrive in the order of the outputs.
+    /// A query to the executor of this node's replicator. The response is [`NodeOutput::QueryResponse`].
+    Query(StateMachineQuery),
+    /// The result of a [`NodeOutput::Disk`]. Results arrive in the order of the outputs.
     Disk(OpId, Result<Outcome, DiskError>),
-    /// A request to form a cluster. [`Output::Bootstrapped`] answers it.
+    /// A request to form a cluster. The response is [`NodeOutput::Bootstrapped`].
     Bootstrap {
         /// The request's ID.
         id: RequestId,
@@ -162,42 +163,42 @@ pub enum Input {
         /// The initial members.
         members: Vec<Member>,
     },
-    /// The answer to an [`Output::AskPeer`].
+    /// The response to [`NodeOutput::ProbePeer`].
     PeerReport {
         /// The peer's number.
         node: NodeNumber,
         /// The peer's state.
-        report: PeerReport,
+        report: PeerFormationState,
     },
     /// An event of the stream to this node's replicator.
     Replicator(ReplicatorEvent),
-    /// The answer to [`Output::CopyHistory`].
+    /// The response to [`NodeOutput::CopyHistory`].
     HistoryCopied {
         /// The ID of the request.
         id: u64,
-        /// Empty if the member does not have the first operation, or has not answered.
+        /// Empty if the member does not have the first operation, or has not responded.
         operations: raftlog_replicate_log::CopiedOperations,
     },
-    /// An administrator gives up the operations that the replicator lacks: the member's history then begins with the node's log. It has no
-    /// effect unless the state is [`HistoryState::Lacking`], or a stalled [`HistoryState::Copying`].
+    /// An administrator accepts the loss of the operations that the replicator lacks: the member's history then begins with the node's log.
+    /// It has no effect unless the state is [`HistoryState::Lacking`], or a stalled [`HistoryState::Copying`].
     AcceptHistoryLoss,
-    /// The answer to [`Output::HashOperation`].
+    /// The response to [`NodeOutput::HashOperation`].
     OperationHashed {
         /// The ID of that output.
         id: RequestId,
-        /// `None` if the replicator does not have the operation, or does not answer.
+        /// `None` if the replicator does not have the operation, or does not respond.
         hash: Option<u64>,
     },
 }
 
 /// A query to the executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Query {
+pub struct StateMachineQuery {
     /// The request's ID.
     pub id: RequestId,
     /// At most [`raftlog_proto::QUERY_BYTES_MAX`]. Only the executor interprets it.
     pub query: Bytes,
-    /// The answer may lack committed operations that this node's replicator has not executed.
+    /// The response may lack committed operations that this node's replicator has not executed.
     pub allow_stale: bool,
     /// The query times out at this time.
     pub until: MonotonicTime,
@@ -205,7 +206,7 @@ pub struct Query {
 
 /// The state of a peer, for a node that forms or joins a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PeerReport {
+pub enum PeerFormationState {
     /// The peer belongs to no cluster.
     Unformed {
         /// Its member ID.
@@ -226,7 +227,7 @@ pub enum PeerReport {
         /// The configuration that formed the cluster, for a listed member that missed it. Empty if the peer does not report it.
         bootstrap: Vec<Member>,
     },
-    /// The peer did not answer.
+    /// The peer did not respond.
     Unreachable,
 }
 
@@ -236,7 +237,7 @@ pub enum PeerReport {
 pub enum ReplicatorEvent {
     /// A stream is open and the node's hello is sent.
     Opened,
-    /// The replicator sent a message. A [`FromReplicator::Snapshot`] may only follow another while `Node::takes_snapshot` allows it.
+    /// The replicator sent a message. A chunk of its snapshot may only follow another while `NodeCore::is_ready_for_chunk` allows it.
     Received(FromReplicator),
     /// The stream has taken a [`ToReplicator::Restore`], and has space for the next.
     RestoreTaken,
@@ -245,25 +246,25 @@ pub enum ReplicatorEvent {
     /// Whether clients watch the replicator. On a new stream, none do.
     Watched(bool),
     /// The runtime has compared the state machine with those of the other members.
-    Compared(Compared),
+    Compared(DivergenceVerdict),
     /// Either side has ended the stream.
     Closed,
 }
 
 /// How this member's state machine compares with those of the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Compared {
+pub struct DivergenceVerdict {
     /// An operation for which a majority agrees on another result.
     pub minority_at: Option<OperationIndex>,
-    /// When this member last reached a quorum, no other state machine was [`Soundness::Sound`], and none has been since.
-    pub no_other_is_sound: bool,
+    /// When this member last reached a quorum, no other state machine was [`StateMachineHealth::Healthy`], and none has been since.
+    pub no_other_is_healthy: bool,
 }
 
 /// How a node ends the stream to its replicator. The runtime prints the reason in the node's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StreamEnd {
+pub enum FeedCloseReason {
     /// The current transfer cannot continue. The runtime opens another stream at once.
-    StartOver {
+    Restart {
         /// The reason.
         why: String,
     },
@@ -276,8 +277,8 @@ pub enum StreamEnd {
 
 /// An action for the caller of a node. Outputs are carried out in order.
 #[derive(Debug)]
-pub enum Output {
-    /// Execute this operation on the disk. [`Input::Disk`] returns the result. Only a few operations are pending at a time.
+pub enum NodeOutput {
+    /// Execute this operation on the disk. [`NodeInput::Disk`] returns the result. Only a few operations are pending at a time.
     Disk(OpId, Op),
     /// Send this message to another member of the configuration.
     Send(ReplicaMessage),
@@ -285,64 +286,64 @@ pub enum Output {
     InstallSnapshot(InstallSnapshot),
     /// Send this response to the leader whose snapshot is being installed.
     InstallSnapshotResponse(InstallSnapshotResponse),
-    /// The answer to a proposal.
-    Answer {
+    /// The response to a proposal.
+    ProposalResponse {
         /// The proposal's ID.
         id: RequestId,
         /// Whether it was committed.
         result: Result<CommittedProposal, ProposalRejection>,
     },
-    /// The answer to [`Input::AskCommitIndex`].
+    /// The response to [`NodeInput::RequestCommitIndex`].
     CommitIndex {
         /// The request's ID.
         id: RequestId,
         /// The last committed operation; `None` if this node does not lead.
         index: Option<OperationIndex>,
     },
-    /// The answer to [`Input::TransferLeadership`].
+    /// The response to [`NodeInput::TransferLeadership`].
     Transferred {
         /// The request's ID.
         id: RequestId,
         /// Whether leadership was transferred.
-        result: Result<Transferred, TransferRefusal>,
+        result: Result<LeaderTransferResponse, LeaderTransferError>,
     },
-    /// The answer to [`Input::ChangeMembership`].
+    /// The response to [`NodeInput::ChangeMembership`].
     MembershipChanged {
         /// The request's ID.
         id: RequestId,
         /// The configuration that resulted from the change, or would result from it if it is a dry run.
         result: Result<Configuration, ChangeRefusal>,
     },
-    /// The answer to [`Input::TakeSnapshot`].
+    /// The response to [`NodeInput::TakeSnapshot`].
     SnapshotTaken {
         /// The request's ID.
         id: RequestId,
         /// A snapshot on disk with all operations that were executed when the request arrived.
-        result: Result<TakenSnapshot, SnapshotRefusal>,
+        result: Result<CompletedSnapshot, TakeSnapshotError>,
     },
-    /// The answer to [`Input::ReadSnapshot`].
+    /// The response to [`NodeInput::ReadSnapshot`].
     SnapshotRead {
         /// The request's ID.
         id: RequestId,
         /// The data from the requested offset to the end of the chunk on disk; `None` if the snapshot was removed.
         data: Option<Bytes>,
     },
-    /// The answer to [`Input::Query`].
-    QueryAnswered {
+    /// The response to [`NodeInput::Query`].
+    QueryResponse {
         /// The query's ID.
         id: RequestId,
-        /// The executor's answer, or why there is none.
-        result: Result<QueryResult, QueryRefusal>,
+        /// The executor's response, or why there is none.
+        result: Result<QueryResult, NodeQueryError>,
     },
-    /// The answer to [`Input::Bootstrap`]. If it was accepted, the membership is on disk.
+    /// The response to [`NodeInput::Bootstrap`]. If it was accepted, the membership is on disk.
     Bootstrapped {
         /// The request's ID.
         id: RequestId,
         /// Whether it was accepted.
-        result: Result<(), BootstrapRefusal>,
+        result: Result<(), BootstrapRejection>,
     },
-    /// Ask this peer for its state. [`Input::PeerReport`] returns it, within about a second.
-    AskPeer {
+    /// Ask this peer for its state. [`NodeInput::PeerReport`] returns it, within about a second.
+    ProbePeer {
         /// The peer's number.
         node: NodeNumber,
         /// The peer's address.
@@ -362,19 +363,19 @@ pub enum Output {
         /// The initial members.
         members: Vec<Member>,
     },
-    /// Send this request. [`Input::HistoryCopied`] has to answer it, also after a failure.
-    CopyHistory(Box<CopyRequest>),
-    /// To this node's own replicator.
+    /// Send this request. [`NodeInput::HistoryCopied`] has to follow, also after a failure.
+    CopyHistory(Box<HistoryCopyRequest>),
+    /// Send this message to this node's own replicator.
     Replicator(ToReplicator),
-    /// Ask the replicator for the [`raftlog_application::entry::ContentHash`] of a committed submission. A proposal waits until
-    /// [`Input::OperationHashed`] answers.
+    /// Query the replicator for the [`raftlog_application::entry::ContentHash`] of a committed submission. A proposal waits for the
+    /// response, [`NodeInput::OperationHashed`].
     HashOperation {
         /// The ID of the proposal.
         id: RequestId,
         /// The operation whose sequence it repeats.
         index: OperationIndex,
     },
-    /// Ask the replicator for the last operations of subjects. Submissions wait until [`Input::SubjectsFound`] answers.
+    /// Query the replicator for the last operations of subjects. Submissions wait for the response, [`NodeInput::SubjectsFound`].
     LookUpSubjects {
         /// Number of the lookup.
         id: SubjectLookupId,
@@ -384,9 +385,9 @@ pub enum Output {
         conditions: Vec<AppendCondition>,
     },
     /// End the stream to this node's replicator after the messages that are already queued.
-    EndReplicatorStream(StreamEnd),
+    EndReplicatorStream(FeedCloseReason),
     /// Print this line in the node's log.
-    Notice(Notice),
+    Notice(NodeLogNotice),
     /// Print this reason on stderr and exit with code 1: the node must not continue.
     Stop(String),
 }

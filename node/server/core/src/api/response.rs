@@ -1,4 +1,4 @@
-//! Results of requests, and the reasons why requests are refused.
+//! Results of requests, and the reasons why requests are rejected.
 
 use bytes::Bytes;
 use raftlog_application::table::ReplicatedTable;
@@ -10,7 +10,7 @@ use super::{ExecutorQueryRejection, OperationPosition};
 
 /// A completed transfer of leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transferred {
+pub struct LeaderTransferResponse {
     /// The new leader.
     pub leader: Leader,
     /// The new leader's term.
@@ -19,7 +19,7 @@ pub struct Transferred {
 
 /// Why leadership was not transferred.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TransferRefusal {
+pub enum LeaderTransferError {
     /// This node does not lead.
     NotLeader {
         /// The leader, if it is known.
@@ -33,7 +33,7 @@ pub enum TransferRefusal {
 
 /// A snapshot on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TakenSnapshot {
+pub struct CompletedSnapshot {
     /// Its manifest.
     pub manifest: Manifest,
     /// The last operation in it.
@@ -44,7 +44,7 @@ pub struct TakenSnapshot {
 
 /// Why a request for a snapshot failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SnapshotRefusal {
+pub enum TakeSnapshotError {
     /// The node belongs to no cluster.
     Unformed,
     /// Too many requests are pending.
@@ -59,7 +59,7 @@ pub enum SnapshotRefusal {
     TimedOut,
 }
 
-/// The executor's answer to a query.
+/// The executor's response to a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueryResult {
     /// At most [`raftlog_proto::RESULT_BYTES_MAX`].
@@ -72,8 +72,8 @@ pub struct QueryResult {
 
 /// Why a query failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum QueryRefusal {
-    /// No leader has answered with the read index.
+pub enum NodeQueryError {
+    /// No leader has returned the read index.
     NoLeader {
         /// The leader, if it is known.
         leader: Option<Leader>,
@@ -82,7 +82,7 @@ pub enum QueryRefusal {
     Backpressure,
     /// This node's replicator is not connected, or has disconnected.
     NoReplicator,
-    /// The leader did not answer with the read index in time.
+    /// The leader did not return the read index in time.
     NotReadInTime,
     /// The replicator has not executed the operations up to the read index in time.
     NotExecutedInTime {
@@ -91,15 +91,15 @@ pub enum QueryRefusal {
         /// The last operation that the replicator has executed; `None` while it is not connected.
         executed: Option<OperationIndex>,
     },
-    /// The replicator did not answer the query in time.
+    /// The replicator did not respond to the query in time.
     NotAnsweredInTime,
-    /// The executor refused the query.
+    /// The executor rejected the query.
     Executor(ExecutorQueryRejection),
 }
 
-/// Why a bootstrap request was refused.
+/// Why a bootstrap request was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BootstrapRefusal {
+pub enum BootstrapRejection {
     /// The node already belongs to this cluster, which has another ID or other initial members than the request.
     AlreadyFormed(ClusterId),
     /// The request is for another member. This is the node's own ID.
@@ -110,7 +110,7 @@ pub enum BootstrapRefusal {
 
 /// The table of consumers at a node's commit index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommittedTable {
+pub struct CommittedConsumerTable {
     /// The node's cluster.
     pub cluster: ClusterId,
     /// The consumers.

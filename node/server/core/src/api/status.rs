@@ -16,7 +16,7 @@ use super::{HistoryState, Leader, ReplicatorProgress};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Role {
+pub enum NodeRole {
     /// Belongs to no cluster yet.
     #[default]
     Unformed,
@@ -32,7 +32,7 @@ pub enum Role {
     Learner,
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for NodeRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unformed => "unformed",
@@ -45,33 +45,33 @@ impl fmt::Display for Role {
     }
 }
 
-/// The parts of a [`Status`] whose changes others must learn at once. The fields mean the same as there.
+/// The parts of a [`NodeCoreStatus`] whose changes must be published at once. The fields mean the same as there.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 #[expect(missing_docs, reason = "see Status")]
-pub struct Standing {
+pub struct NodeSoftState {
     pub cluster_id: Option<ClusterId>,
-    pub role: Role,
+    pub role: NodeRole,
     pub term: Term,
     pub leader: Option<MemberId>,
     pub leader_is_live: bool,
     pub elected_by: Option<ElectedBy>,
     pub feature_level: Option<FeatureLevel>,
-    pub is_founding: bool,
+    pub is_bootstrapping: bool,
     pub configuration: Arc<Configuration>,
     pub is_member: bool,
     pub replicator_connected: bool,
-    pub soundness: Soundness,
-    pub disks: Disks,
+    pub machine_health: StateMachineHealth,
+    pub disks: DiskProblems,
     pub log_full: bool,
     pub waiting_for: Option<String>,
 }
 
-/// The part of a [`Status`] that the runtime needs after every batch of inputs. So it must be cheap to create.
+/// The part of a [`NodeCoreStatus`] that the runtime needs after every batch of inputs. So it must be cheap to create.
 #[derive(Debug, Clone, Default)]
-pub struct Outline {
+pub struct NodeStatusSummary {
     /// The fields that change rarely.
-    pub standing: Standing,
+    pub soft_state: NodeSoftState,
     /// Index of the last committed operation.
     pub commit_index: OperationIndex,
     /// Index of the last committed entry.
@@ -82,33 +82,33 @@ pub struct Outline {
     pub executed_index: OperationIndex,
 }
 
-/// Whether a member's state machine should answer clients.
+/// Whether a member's state machine should serve clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Soundness {
+pub enum StateMachineHealth {
     /// The executor is no state machine, or is not known yet.
     #[default]
     NoStateMachine,
-    /// It works, and nothing is known against its state.
-    Sound,
-    /// It reports dropped values or differing outputs, but no other member would do better.
-    Tolerated,
+    /// The state machine works, and nothing indicates that its state is wrong.
+    Healthy,
+    /// It reports dropped values or differing outputs, but no other member is healthy either, so it still serves.
+    Degraded,
     /// It is not connected, fails, or restores a snapshot.
-    Absent,
+    Unavailable,
     /// It is in the minority, or reports dropped values or differing outputs.
-    Differs,
+    Diverged,
 }
 
-impl Soundness {
-    /// Whether the member has a state machine that answers queries itself.
-    pub fn answers(self) -> bool {
-        matches!(self, Self::Sound | Self::Tolerated)
+impl StateMachineHealth {
+    /// Whether the member has a state machine that serves queries itself.
+    pub fn serves_queries(self) -> bool {
+        matches!(self, Self::Healthy | Self::Degraded)
     }
 }
 
 /// The status of a node, and of its cluster as far as the node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub struct Status {
+pub struct NodeCoreStatus {
     /// The cluster's ID; `None` while the node belongs to no cluster.
     pub cluster_id: Option<ClusterId>,
     /// The node's member ID.
@@ -116,7 +116,7 @@ pub struct Status {
     /// The node's number.
     pub node: NodeNumber,
     /// The node's role.
-    pub role: Role,
+    pub role: NodeRole,
     /// The current term.
     pub term: Term,
     /// The leader of the current term, which may be this node.
@@ -144,19 +144,19 @@ pub struct Status {
     /// The feature levels that this version supports.
     pub supports: Supports,
     /// Why this leader has not raised the feature level to the highest of its version.
-    pub feature_level_holdback: Option<Holdback>,
+    pub feature_level_blocker: Option<Holdback>,
     /// The cluster is new, and its clients wait a moment for its feature level.
-    pub is_founding: bool,
+    pub is_bootstrapping: bool,
     /// The first operation with attributes, which may be still to come; 0 until feature level 3 is committed.
     pub attributes_from: OperationIndex,
     /// The attributes hash at `last_index`.
     pub attributes_hash: u64,
     /// The idempotency keys.
-    pub keys: KeyUse,
+    pub keys: IdempotencyKeyStats,
     /// The subjects and lookups that this leader keeps to decide conditions.
-    pub conditions: ConditionUse,
+    pub conditions: AppendConditionStats,
     /// The table of consumers, and its checkpoints.
-    pub consumers: ConsumerUse,
+    pub consumers: ConsumerTableStats,
     /// Ticks that this node has appended since its start.
     pub ticks: u64,
     /// Outputs of the state machine in the log, uncommitted ones included.
@@ -174,27 +174,27 @@ pub struct Status {
     /// The progress of the other members, if this node leads.
     pub progress: Vec<MemberProgress>,
     /// Members that this node fails to reach. The runtime adds them.
-    pub unreachable: Arc<[Unreachable]>,
+    pub unreachable: Arc<[UnreachablePeer]>,
     /// This node's replicator.
-    pub replicator: ReplicatorView,
-    /// Whether its state machine should answer clients.
-    pub soundness: Soundness,
+    pub replicator: ObservedReplicatorStatus,
+    /// Whether this member's state machine should serve clients.
+    pub machine_health: StateMachineHealth,
     /// How this node became leader; `None` if it does not lead.
     pub elected_by: Option<ElectedBy>,
     /// Problems with disks.
-    pub disks: Disks,
+    pub disks: DiskProblems,
     /// The beginning of the log, and the snapshots.
-    pub kept: RetainedLog,
+    pub retention: LogRetentionStatus,
     /// Why the node gets no new snapshots; `None` while they succeed.
     pub snapshot_failure: Option<SnapshotFailure>,
     /// Why the node cannot take part in full, for people: for example, which nodes are missing to form the cluster.
     pub waiting_for: Option<String>,
     /// The node was removed from its cluster and will start as a new member; or it has done so, and does not form another cluster.
     pub was_removed: bool,
-    /// Reads that the node has answered as leader.
+    /// Reads that the node has served as leader.
     pub reads: ReadCounts,
     /// The client sessions.
-    pub sessions: SessionUse,
+    pub sessions: SessionStats,
     /// Bytes of the log's entries in memory.
     pub memory_bytes: u64,
     /// Bytes of the log on disk.
@@ -207,24 +207,24 @@ pub struct Status {
 
 /// The client sessions of a node's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SessionUse {
+pub struct SessionStats {
     /// Number of sessions.
     pub count: u64,
     /// Approximate memory that they take on this node, in bytes.
     pub bytes: u64,
     /// Sessions that were evicted since the process started.
     pub evicted: u64,
-    /// How often a session has forgotten answers since the process started, because all of them took too much memory.
-    pub answers_forgotten: u64,
+    /// How often a session has forgotten cached responses since the process started, because all of them took too much memory.
+    pub responses_forgotten: u64,
 }
 
 /// The idempotency keys of a node's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct KeyUse {
+pub struct IdempotencyKeyStats {
     /// Number of keys.
     pub count: u64,
-    /// Number of further keys that have expired by the time of the log, which this node keeps in case that time has jumped.
-    pub spared: u64,
+    /// Number of further keys that have expired by log time, which this node keeps in case log time has jumped.
+    pub retained: u64,
     /// How much older the oldest key is than the last operation.
     pub oldest_age: Duration,
     /// The time of the submission that has used the oldest key.
@@ -233,7 +233,7 @@ pub struct KeyUse {
 
 /// The subjects and lookups that a leader keeps to decide conditions. Both numbers are 0 on other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ConditionUse {
+pub struct AppendConditionStats {
     /// Approximate number of subjects in its table.
     pub subjects: u64,
     /// Requests that wait for its replicator's index.
@@ -242,7 +242,7 @@ pub struct ConditionUse {
 
 /// The table of consumers at the end of a node's log, and its checkpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ConsumerUse {
+pub struct ConsumerTableStats {
     /// Number of consumers.
     pub count: u64,
     /// Their size in a snapshot, approximately.
@@ -264,7 +264,7 @@ pub struct CheckpointCounts {
 
 /// The part of the history that a node keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RetainedLog {
+pub struct LogRetentionStatus {
     /// Whether the member has every operation from `first_index` on.
     pub history: HistoryState,
     /// The node drops no entry.
@@ -273,7 +273,7 @@ pub struct RetainedLog {
     pub first_index: OperationIndex,
     /// The first operation in the log. Earlier operations are in a snapshot.
     pub log_first_index: OperationIndex,
-    /// The node's own files obey all erasures up to this index.
+    /// All erasures up to this index are applied to the node's own files.
     pub erased_through: OperationIndex,
     /// The last operation in the newest snapshot; 0 without a snapshot.
     pub snapshot_index: OperationIndex,
@@ -281,13 +281,13 @@ pub struct RetainedLog {
     pub snapshot_bytes: u64,
     /// Approximate size of the log on disk, without preallocated space and entries that a snapshot replaces or could replace.
     pub log_bytes: u64,
-    /// Submissions are refused: the log has reached its limit, and the replicator has to execute more before it can be compacted.
+    /// Submissions are rejected: the log has reached its limit, and the replicator has to execute more before it can be compacted.
     pub log_full: bool,
     /// The part of the log that the start has skipped, and that is not checked yet.
     pub unverified_bytes: u64,
 }
 
-impl Default for RetainedLog {
+impl Default for LogRetentionStatus {
     /// The whole history.
     fn default() -> Self {
         Self {
@@ -316,12 +316,12 @@ pub struct SnapshotFailure {
 
 /// Problems with disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Disks {
+pub struct DiskProblems {
     /// This node's disk is full.
     pub full: bool,
     /// This node's disk has completed no operation for longer than the minimum election timeout.
     pub stalled: bool,
-    /// This node leads, and refuses submissions until its own disk, or the disks of a majority, have space.
+    /// This node leads, and rejects submissions until its own disk, or the disks of a majority, have space.
     pub lack_space: bool,
 }
 
@@ -335,9 +335,9 @@ pub struct MemberProgress {
     pub node: NodeNumber,
     /// The last entry that is known to be on the follower's disk and equal to the leader's.
     pub match_log_index: LogIndex,
-    /// Time since the leader sent the last message that the follower has answered.
+    /// Time since the leader sent the last message that the follower has responded to.
     pub last_contact: Duration,
-    /// Bytes of entries that were sent and not answered.
+    /// Bytes of entries that were sent and have no response yet.
     pub in_flight_bytes: u64,
     /// The follower responds, and lacks only the latest entries: it can be promoted.
     pub caught_up: bool,
@@ -361,20 +361,20 @@ pub struct MemberProgress {
 
 /// A member that a node fails to reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unreachable {
+pub struct UnreachablePeer {
     /// The member's ID.
     pub member_id: MemberId,
     /// The member's node number.
     pub node: NodeNumber,
     /// `HOST:PORT` at which the configuration lists the member.
     pub peer_address: String,
-    /// One line, for people.
+    /// The reason, as one human-readable line.
     pub why: String,
 }
 
 /// The state of a replicator, as its node knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ReplicatorView {
+pub struct ObservedReplicatorStatus {
     /// A stream is open, and it is decided where the replicator continues.
     pub connected: bool,
     /// The replicator's progress.
@@ -391,7 +391,7 @@ pub struct ReplicatorView {
     pub retain_all: bool,
 }
 
-impl Status {
+impl NodeCoreStatus {
     /// Node and replicator have carried out the erasures up to this index; 0 while the replicator does not report.
     pub fn erased_through(&self) -> OperationIndex {
         let kept = self
@@ -402,6 +402,6 @@ impl Status {
         kept.unwrap_or_default()
             .erasure
             .erased_through
-            .min(self.kept.erased_through)
+            .min(self.retention.erased_through)
     }
 }

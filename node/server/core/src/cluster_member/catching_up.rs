@@ -3,7 +3,7 @@
 //! receiving, and after that back to the last entry that the member holds, until it has caught up.
 //!
 //! The log's budget is the limit: once the log is nearly full, it is compacted, and the member gets a newer snapshot. Nor is the log kept
-//! for a member that does not answer or makes no progress.
+//! for a member that does not respond or makes no progress.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use raftlog_raft::Progress;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_time::MonotonicTime;
 
-use crate::snapshot::sender::{Sending, SnapshotSender};
+use crate::snapshot::sender::{SnapshotSendProgress, SnapshotSender};
 
-/// The log is not kept for a member that has not answered for this long.
-const ABSENT_MAX: Duration = Duration::from_secs(30);
-/// With long election timeouts, members answer rarely. They may then be silent for this many timeouts, if that is longer.
-const ABSENT_TIMEOUTS_MAX: u32 = 3;
-/// The log is not kept for a member that answers, but has received nothing for this long.
-const STANDSTILL_MAX: Duration = Duration::from_mins(10);
+/// The log is not kept for a member that has not responded for this long.
+const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
+/// With long election timeouts, members respond rarely. They may then be unresponsive for this many timeouts, if that is longer.
+const UNRESPONSIVE_TIMEOUTS_MAX: u32 = 3;
+/// The log is not kept for a member that responds, but has received nothing for this long.
+const STALL_MAX: Duration = Duration::from_mins(10);
 /// The members' progress is checked this often, and before the log is compacted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct CatchingUp {
-    members: BTreeMap<MemberId, Need>,
+pub(super) struct FollowerCatchUpTracker {
+    members: BTreeMap<MemberId, LogRetentionHold>,
     next_check: MonotonicTime,
     /// The log would be compacted up to this entry if no member needed it.
     held_back: Option<LogIndex>,
@@ -34,44 +34,44 @@ pub(super) struct CatchingUp {
 
 /// The part of the log that a member needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Need {
-    reached: Reached,
-    /// The time since which the member has come no further.
+struct LogRetentionHold {
+    position: CatchUpPosition,
+    /// When the member last made progress.
     since: MonotonicTime,
     /// Whether the log is kept for it.
     is_kept: bool,
 }
 
-/// How far a member has come.
+/// The progress of a member that catches up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Reached {
+struct CatchUpPosition {
     /// It needs the entries after this entry.
     after: LogIndex,
-    receives: Receives,
+    phase: CatchUpPhase,
 }
 
 /// The data that a member receives, in the order in which it gets them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Receives {
+enum CatchUpPhase {
     /// A snapshot, of which it has this many bytes.
     Snapshot(u64),
     Entries,
 }
 
 /// The observed state of a member.
-enum Seen {
-    At(Reached),
+enum CatchUpObservation {
+    At(CatchUpPosition),
     /// The member may resume from its last position.
     Unknown,
     /// It needs nothing that the log would lose.
-    Nothing,
+    NeedsNothing,
 }
 
-impl CatchingUp {
+impl FollowerCatchUpTracker {
     /// Checks the progress of all members if that is due.
     pub(super) fn check(&mut self, now: MonotonicTime, raft: &RaftReplica, sender: &mut SnapshotSender) {
         if now >= self.next_check {
-            sender.end_unrequested(now, absent_max(raft));
+            sender.end_unrequested(now, unresponsive_max(raft));
             self.check_now(now, raft, sender);
         }
     }
@@ -83,21 +83,24 @@ impl CatchingUp {
         // Only a leader knows any progress.
         for (id, progress) in raft.progress() {
             let before = self.members.get(&id).copied();
-            let need = match (seen(now, raft, id, progress, sender.sending(id)), before) {
-                (Seen::At(reached), Some(before)) if reached <= before.reached => before,
-                (Seen::At(reached), _) => Need {
-                    reached,
+            let need = match (
+                observe_member(now, raft, id, progress, sender.progress(id)),
+                before,
+            ) {
+                (CatchUpObservation::At(position), Some(before)) if position <= before.position => before,
+                (CatchUpObservation::At(position), _) => LogRetentionHold {
+                    position,
                     since: now,
                     is_kept: true,
                 },
-                (Seen::Unknown, Some(before)) => before,
-                (Seen::Unknown, None) | (Seen::Nothing, _) => continue,
+                (CatchUpObservation::Unknown, Some(before)) => before,
+                (CatchUpObservation::Unknown, None) | (CatchUpObservation::NeedsNothing, _) => continue,
             };
-            let answers = now < progress.acknowledged.at + absent_max(raft);
-            let is_kept = answers && now < need.since + STANDSTILL_MAX;
+            let responses = now < progress.acknowledged.at + unresponsive_max(raft);
+            let is_kept = responses && now < need.since + STALL_MAX;
             // A member that needs entries before the base gets a snapshot instead.
-            if need.reached.after >= base {
-                members.insert(id, Need { is_kept, ..need });
+            if need.position.after >= base {
+                members.insert(id, LogRetentionHold { is_kept, ..need });
             }
         }
         self.members = members;
@@ -106,7 +109,7 @@ impl CatchingUp {
     /// The members for which the log is kept, each with the last entry that it does not need.
     fn kept(&self) -> impl Iterator<Item = (MemberId, LogIndex)> {
         let kept = self.members.iter().filter(|(_, need)| need.is_kept);
-        kept.map(|(&id, need)| (id, need.reached.after))
+        kept.map(|(&id, need)| (id, need.position.after))
     }
 
     /// Members need the entries after this entry.
@@ -138,37 +141,39 @@ impl CatchingUp {
     }
 }
 
-/// The time after which a silent member no longer holds back the log.
-fn absent_max(raft: &RaftReplica) -> Duration {
-    ABSENT_MAX.max(raft.config().election_timeout_max * ABSENT_TIMEOUTS_MAX)
+/// The time after which an unresponsive member no longer blocks compaction.
+fn unresponsive_max(raft: &RaftReplica) -> Duration {
+    UNRESPONSIVE_MAX.max(raft.config().election_timeout_max * UNRESPONSIVE_TIMEOUTS_MAX)
 }
 
-fn seen(
+fn observe_member(
     now: MonotonicTime,
     raft: &RaftReplica,
     id: MemberId,
     progress: &Progress,
-    sending: Option<Sending>,
-) -> Seen {
+    sending: Option<SnapshotSendProgress>,
+) -> CatchUpObservation {
     match sending {
-        _ if raft.sends_history_to(id) => Seen::Nothing,
-        Some(Sending::Refused) => Seen::Nothing,
-        Some(Sending::To { last, received }) => Seen::At(Reached {
-            after: last.max(progress.match_index),
-            receives: Receives::Snapshot(received),
-        }),
-        None if raft.is_caught_up(now, id) || raft.has_full_log(id) => Seen::Nothing,
+        _ if raft.sends_history_to(id) => CatchUpObservation::NeedsNothing,
+        Some(SnapshotSendProgress::Rejected) => CatchUpObservation::NeedsNothing,
+        Some(SnapshotSendProgress::InProgress { last, received }) => {
+            CatchUpObservation::At(CatchUpPosition {
+                after: last.max(progress.match_index),
+                phase: CatchUpPhase::Snapshot(received),
+            })
+        }
+        None if raft.is_caught_up(now, id) || raft.has_full_log(id) => CatchUpObservation::NeedsNothing,
         // The member has just installed a snapshot, or is about to be offered a snapshot.
-        None if progress.needs_snapshot() => Seen::Unknown,
-        None if progress.match_index > LogIndex(0) => Seen::At(Reached {
+        None if progress.needs_snapshot() => CatchUpObservation::Unknown,
+        None if progress.match_index > LogIndex(0) => CatchUpObservation::At(CatchUpPosition {
             after: progress.match_index,
-            receives: Receives::Entries,
+            phase: CatchUpPhase::Entries,
         }),
         // Either this leader or the member is new, so the member may need the whole log.
-        None if !progress.has_answered() => Seen::At(Reached {
+        None if !progress.has_answered() => CatchUpObservation::At(CatchUpPosition {
             after: raft.log().base().position.index,
-            receives: Receives::Snapshot(0),
+            phase: CatchUpPhase::Snapshot(0),
         }),
-        None => Seen::Unknown,
+        None => CatchUpObservation::Unknown,
     }
 }

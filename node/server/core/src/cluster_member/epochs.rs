@@ -19,19 +19,20 @@ use raftlog_raft::ids::Term;
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
 use raftlog_time::MonotonicTime;
 
-use crate::api::{CheckpointCounts, Output, ToReplicator};
+use crate::api::{CheckpointCounts, NodeOutput, ToReplicator};
 
-/// While there are consumers, the replicator learns the time of the log at this interval. That needs no deadline, because a leader wakes
-/// up for its heartbeats.
+/// While there are consumers, the replicator is sent the log time at this interval. That needs no deadline, because a leader wakes up for
+/// its heartbeats.
 const LOG_TIME_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval while a consumer has a delay. Only a report makes an operation due, so it comes up to this much late.
+/// The interval while a consumer has a delay. Only a report of the log time makes an operation due, so its delivery is up to this much
+/// late.
 const DELAY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
-pub(super) struct Epochs {
+pub(super) struct ConsumerEpochManager {
     /// The number of the last epoch that has begun.
     number: u64,
-    state: State,
+    state: ConsumerEpochState,
     /// The stream has not taken the last part of a table. The next part waits, so that the queue holds one part and not a whole table.
     is_part_queued: bool,
     /// The node's process is about to end.
@@ -40,51 +41,51 @@ pub(super) struct Epochs {
 }
 
 #[derive(Debug, Default)]
-enum State {
+enum ConsumerEpochState {
     #[default]
     Ended,
     /// The table is being sent in this term. Its groups up to and including this name were sent.
     Loading(Term, Arc<str>),
-    Begun(Epoch),
+    Active(ActiveConsumerEpoch),
 }
 
 #[derive(Debug)]
-struct Epoch {
+struct ActiveConsumerEpoch {
     term: Term,
-    phase: Phase,
-    unconfirmed: Option<Unconfirmed>,
+    phase: EpochHandoverPhase,
+    unconfirmed: Option<UnconfirmedCheckpoint>,
     /// The value of `ConsumersControl::Full` that the replicator was last sent.
     is_full: bool,
-    /// When the replicator was last sent the time of the log, which also permits it to store leases.
+    /// When the replicator was last sent the log time, which also permits it to store leases.
     time_sent_at: Option<MonotonicTime>,
-    /// When to look for consumers with a delay again.
-    next_look: MonotonicTime,
-    /// A consumer had a delay at the last look.
+    /// When to check for consumers with a delay again.
+    next_delay_check: MonotonicTime,
+    /// A consumer had a delay at the last check.
     has_delays: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum EpochHandoverPhase {
     Serving,
     /// The replicator was asked for its last checkpoint.
     HandingOver,
     /// The last checkpoint has arrived.
     HandedOver,
-    /// The last checkpoint has arrived unasked, because the replicator stops. It would begin no further epoch.
+    /// The last checkpoint has arrived without a request, because the replicator stops. It would begin no further epoch.
     ReplicatorStops,
 }
 
 /// A checkpoint that the replicator does not know to be committed.
 #[derive(Debug)]
-enum Unconfirmed {
+enum UnconfirmedCheckpoint {
     /// It waits until it may be appended.
     Held(Arc<ReplicatedTableDelta>),
     /// The checkpoint is in the log, or it is an empty last checkpoint, which needs no entry.
     Appended,
 }
 
-fn send(control: ConsumersControl, outputs: &mut Vec<Output>) {
-    outputs.push(Output::Replicator(ToReplicator::Consumers(control)));
+fn send(control: ConsumersControl, outputs: &mut Vec<NodeOutput>) {
+    outputs.push(NodeOutput::Replicator(ToReplicator::Consumers(control)));
 }
 
 pub(super) fn has_consumers(raft: &RaftReplica) -> bool {
@@ -95,13 +96,18 @@ pub(super) fn stores_leases(raft: &RaftReplica) -> bool {
     raft.committed_feature_level() >= FeatureLevel::STORED_LEASES
 }
 
-impl Epoch {
-    fn send_time_if_due(&mut self, now: MonotonicTime, raft: &mut RaftReplica, outputs: &mut Vec<Output>) {
+impl ActiveConsumerEpoch {
+    fn send_time_if_due(
+        &mut self,
+        now: MonotonicTime,
+        raft: &mut RaftReplica,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
         let mut is_due = self
             .time_sent_at
             .is_none_or(|sent_at| has_consumers(raft) && now >= sent_at + LOG_TIME_INTERVAL);
-        if now >= self.next_look {
-            self.next_look = now + DELAY_INTERVAL;
+        if now >= self.next_delay_check {
+            self.next_delay_check = now + DELAY_INTERVAL;
             self.has_delays = raft.log().replicated_state().table.has_delays();
             is_due |= self.has_delays;
         }
@@ -112,17 +118,17 @@ impl Epoch {
     }
 }
 
-impl Epochs {
+impl ConsumerEpochManager {
     /// The stream has ended, which ends the epoch for the replicator too.
     pub(super) fn stream_ended(&mut self) {
-        self.state = State::Ended;
+        self.state = ConsumerEpochState::Ended;
         self.is_part_queued = false;
     }
 
-    /// When the next report of the time is needed for a delay.
+    /// When a consumer with a delay needs the next report of the log time.
     pub(super) fn deadline(&self) -> MonotonicTime {
         match &self.state {
-            State::Begun(epoch) if epoch.has_delays => epoch.next_look,
+            ConsumerEpochState::Active(epoch) if epoch.has_delays => epoch.next_delay_check,
             _ => MonotonicTime::NEVER,
         }
     }
@@ -142,7 +148,7 @@ impl Epochs {
 
     /// Whether the replicator has sent its last checkpoint because it stops.
     pub(super) fn replicator_stops(&self) -> bool {
-        matches!(&self.state, State::Begun(epoch) if epoch.phase == Phase::ReplicatorStops)
+        matches!(&self.state, ConsumerEpochState::Active(epoch) if epoch.phase == EpochHandoverPhase::ReplicatorStops)
     }
 
     pub(super) fn counts(&self) -> CheckpointCounts {
@@ -151,7 +157,7 @@ impl Epochs {
 
     /// Whether an epoch goes on without checkpoints, for lack of space.
     pub(super) fn is_full(&self) -> bool {
-        matches!(&self.state, State::Begun(epoch) if epoch.is_full)
+        matches!(&self.state, ConsumerEpochState::Active(epoch) if epoch.is_full)
     }
 
     /// Takes a checkpoint. The error is the replicator's violation of the protocol.
@@ -166,25 +172,29 @@ impl Epochs {
             "the replicator sends a checkpoint of epoch {number}, which has not begun"
         );
         let epoch = match &mut self.state {
-            State::Begun(epoch) if number == self.number && leads_in(raft, epoch.term) => epoch,
+            ConsumerEpochState::Active(epoch) if number == self.number && leads_in(raft, epoch.term) => epoch,
             _ => return Ok(()),
         };
         match (epoch.phase, is_last) {
             _ if epoch.unconfirmed.is_some() => {
                 bail!("the replicator sends a checkpoint before the previous checkpoint is committed")
             }
-            (Phase::HandedOver | Phase::ReplicatorStops, _) => {
+            (EpochHandoverPhase::HandedOver | EpochHandoverPhase::ReplicatorStops, _) => {
                 bail!("the replicator sends a checkpoint after its last")
             }
-            (Phase::Serving, true) if epoch.time_sent_at.is_some() => epoch.phase = Phase::ReplicatorStops,
-            (Phase::Serving, true) => bail!("the replicator sends its last checkpoint without a handover"),
-            (Phase::HandingOver, true) => epoch.phase = Phase::HandedOver,
+            (EpochHandoverPhase::Serving, true) if epoch.time_sent_at.is_some() => {
+                epoch.phase = EpochHandoverPhase::ReplicatorStops
+            }
+            (EpochHandoverPhase::Serving, true) => {
+                bail!("the replicator sends its last checkpoint without a handover")
+            }
+            (EpochHandoverPhase::HandingOver, true) => epoch.phase = EpochHandoverPhase::HandedOver,
             (_, false) => {}
         }
         epoch.unconfirmed = Some(if is_last && changes.0.is_empty() {
-            Unconfirmed::Appended
+            UnconfirmedCheckpoint::Appended
         } else if raft.log().replicated_state().accepts(&changes) {
-            Unconfirmed::Held(changes)
+            UnconfirmedCheckpoint::Held(changes)
         } else {
             bail!(
                 "the replicator sends a checkpoint that is empty, or beyond the limits of the table of consumers"
@@ -194,13 +204,13 @@ impl Epochs {
     }
 
     /// Asks the replicator for its last checkpoint, if there are consumers and the log has space for it.
-    pub(super) fn hand_over(&mut self, raft: &RaftReplica, outputs: &mut Vec<Output>) {
-        if let State::Begun(epoch) = &mut self.state
+    pub(super) fn request_last_checkpoint(&mut self, raft: &RaftReplica, outputs: &mut Vec<NodeOutput>) {
+        if let ConsumerEpochState::Active(epoch) = &mut self.state
             && has_consumers(raft)
-            && epoch.phase == Phase::Serving
+            && epoch.phase == EpochHandoverPhase::Serving
             && !epoch.is_full
         {
-            epoch.phase = Phase::HandingOver;
+            epoch.phase = EpochHandoverPhase::HandingOver;
             send(ConsumersControl::Handover, outputs);
         }
     }
@@ -208,18 +218,20 @@ impl Epochs {
     /// Whether the last checkpoint was requested or has arrived, and may still be stored. With leases it has to be committed, because a
     /// node without a successor has no transfer that would wait for that.
     pub(super) fn awaits_last_checkpoint(&self, raft: &RaftReplica) -> bool {
-        let State::Begun(epoch) = &self.state else {
+        let ConsumerEpochState::Active(epoch) = &self.state else {
             return false;
         };
         let is_unstored = match epoch.unconfirmed {
-            Some(Unconfirmed::Held(_)) => true,
-            Some(Unconfirmed::Appended) => stores_leases(raft),
+            Some(UnconfirmedCheckpoint::Held(_)) => true,
+            Some(UnconfirmedCheckpoint::Appended) => stores_leases(raft),
             None => false,
         };
         match epoch.phase {
-            Phase::Serving => false,
-            Phase::HandingOver => !epoch.is_full,
-            Phase::HandedOver | Phase::ReplicatorStops => !epoch.is_full && is_unstored,
+            EpochHandoverPhase::Serving => false,
+            EpochHandoverPhase::HandingOver => !epoch.is_full,
+            EpochHandoverPhase::HandedOver | EpochHandoverPhase::ReplicatorStops => {
+                !epoch.is_full && is_unstored
+            }
         }
     }
 
@@ -228,21 +240,24 @@ impl Epochs {
     pub(super) fn end_after_failed_transfer(
         &mut self,
         raft: &RaftReplica,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<NodeOutput>,
     ) -> bool {
-        let is_over = |epoch: &Epoch| {
-            matches!(epoch.phase, Phase::HandingOver | Phase::HandedOver)
-                && (epoch.unconfirmed.is_none() || epoch.is_full)
+        let is_over = |epoch: &ActiveConsumerEpoch| {
+            matches!(
+                epoch.phase,
+                EpochHandoverPhase::HandingOver | EpochHandoverPhase::HandedOver
+            ) && (epoch.unconfirmed.is_none() || epoch.is_full)
         };
-        let ends = !self.is_closing(raft) && matches!(&self.state, State::Begun(epoch) if is_over(epoch));
+        let ends = !self.is_closing(raft)
+            && matches!(&self.state, ConsumerEpochState::Active(epoch) if is_over(epoch));
         if ends {
             self.end(outputs);
         }
         ends
     }
 
-    fn end(&mut self, outputs: &mut Vec<Output>) {
-        self.state = State::Ended;
+    fn end(&mut self, outputs: &mut Vec<NodeOutput>) {
+        self.state = ConsumerEpochState::Ended;
         send(ConsumersControl::End, outputs);
     }
 
@@ -253,9 +268,10 @@ impl Epochs {
         now: MonotonicTime,
         raft: &mut RaftReplica,
         has_space: bool,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<NodeOutput>,
     ) -> bool {
-        if let State::Loading(term, _) | State::Begun(Epoch { term, .. }) = self.state
+        if let ConsumerEpochState::Loading(term, _)
+        | ConsumerEpochState::Active(ActiveConsumerEpoch { term, .. }) = self.state
             && !leads_in(raft, term)
         {
             self.end(outputs);
@@ -263,7 +279,7 @@ impl Epochs {
         if !self.is_closing(raft) {
             self.load(now, raft, outputs);
         }
-        let State::Begun(epoch) = &mut self.state else {
+        let ConsumerEpochState::Active(epoch) = &mut self.state else {
             return false;
         };
         epoch.send_time_if_due(now, raft, outputs);
@@ -273,15 +289,17 @@ impl Epochs {
             send(ConsumersControl::Full(is_full), outputs);
         }
         match &epoch.unconfirmed {
-            Some(Unconfirmed::Held(changes)) if !is_full && raft.append_checkpoint(now, changes) => {
+            Some(UnconfirmedCheckpoint::Held(changes))
+                if !is_full && raft.append_checkpoint(now, changes) =>
+            {
                 self.counts.appended += 1;
                 self.counts.bytes += changes.bytes() as u64;
-                epoch.unconfirmed = Some(Unconfirmed::Appended);
+                epoch.unconfirmed = Some(UnconfirmedCheckpoint::Appended);
                 // The checkpoint may have set the first delay.
-                epoch.next_look = now;
+                epoch.next_delay_check = now;
                 return true;
             }
-            Some(Unconfirmed::Appended) if !raft.log().state().has_uncommitted_checkpoint() => {
+            Some(UnconfirmedCheckpoint::Appended) if !raft.log().state().has_uncommitted_checkpoint() => {
                 epoch.unconfirmed = None;
                 send(ConsumersControl::Committed, outputs);
             }
@@ -291,11 +309,11 @@ impl Epochs {
     }
 
     /// Sends the next part of the table, and begins the epoch after the last.
-    fn load(&mut self, now: MonotonicTime, raft: &mut RaftReplica, outputs: &mut Vec<Output>) {
+    fn load(&mut self, now: MonotonicTime, raft: &mut RaftReplica, outputs: &mut Vec<NodeOutput>) {
         let after = match &self.state {
-            State::Ended => "",
-            State::Loading(_, after) => after,
-            State::Begun(_) => return,
+            ConsumerEpochState::Ended => "",
+            ConsumerEpochState::Loading(_, after) => after,
+            ConsumerEpochState::Active(_) => return,
         };
         let Some(term) = raft.checkpoints_in().filter(|_| !self.is_part_queued) else {
             return;
@@ -303,23 +321,23 @@ impl Epochs {
         let table = &raft.log().replicated_state().table;
         let (part, has_more) = table.part_after(after, CHANGES_BYTES_MAX);
         if let Some(last) = part.0.last() {
-            self.state = State::Loading(term, Arc::clone(&last.name));
+            self.state = ConsumerEpochState::Loading(term, Arc::clone(&last.name));
             self.is_part_queued = true;
             send(ConsumersControl::Load(Arc::new(part)), outputs);
         }
         if !has_more {
             self.number += 1;
-            let mut epoch = Epoch {
+            let mut epoch = ActiveConsumerEpoch {
                 term,
-                phase: Phase::Serving,
+                phase: EpochHandoverPhase::Serving,
                 unconfirmed: None,
                 is_full: false,
                 time_sent_at: None,
-                next_look: now,
+                next_delay_check: now,
                 has_delays: false,
             };
             epoch.send_time_if_due(now, raft, outputs);
-            self.state = State::Begun(epoch);
+            self.state = ConsumerEpochState::Active(epoch);
             send(ConsumersControl::Begin(self.number), outputs);
         }
     }

@@ -1,6 +1,6 @@
 //! Removes erased data from the files of a node, after its replicator has done so. The node need not know what was erased:
 //!
-//! 1. It waits until the committed table of consumers obeys the erasures, because the error of a worker may quote the data.
+//! 1. It waits until the erasures are applied to the committed consumer table, because the error of a worker may quote the data.
 //! 2. The log continues in a fresh segment.
 //! 3. The node takes a snapshot that covers the old segments, and compacts the log, even if snapshots are off.
 //! 4. It removes the old segments and all older snapshots, and records that.
@@ -10,18 +10,18 @@
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
-use super::{ClusterMember, view};
-use crate::api::Output;
-use crate::history_file::ErasedThrough;
-use crate::store::Store;
+use super::{ClusterMember, feed_context};
+use crate::api::NodeOutput;
+use crate::history_file::ErasureWatermark;
+use crate::store::NodeStorage;
 
 impl ClusterMember {
     /// The entry that a snapshot has to cover for an erasure, and up to which the log has to be compacted.
-    pub(super) fn entry_to_erase(&self, store: &Store) -> Option<LogIndex> {
+    pub(super) fn entry_to_erase(&self, store: &NodeStorage) -> Option<LogIndex> {
         self.erasing.and(store.wal.retired_through())
     }
 
-    pub(super) fn erase_when_due(&mut self, store: &mut Store, outputs: &mut Vec<Output>) {
+    pub(super) fn erase_when_due(&mut self, store: &mut NodeStorage, outputs: &mut Vec<NodeOutput>) {
         if store.erased.is_changing() {
             return;
         }
@@ -31,13 +31,13 @@ impl ClusterMember {
         }
     }
 
-    fn begin_erasure(&mut self, store: &mut Store) {
+    fn begin_erasure(&mut self, store: &mut NodeStorage) {
         let Some(kept) = self.replicator.feed.reported_progress().history else {
             return;
         };
         let through = kept.erasure.erased_through;
         if store.erased_through() < through
-            && through <= view(&self.raft).committed()
+            && through <= feed_context(&self.raft).committed()
             && self
                 .raft
                 .log()
@@ -50,7 +50,12 @@ impl ClusterMember {
         }
     }
 
-    fn finish_erasure(&mut self, through: OperationIndex, store: &mut Store, outputs: &mut Vec<Output>) {
+    fn finish_erasure(
+        &mut self,
+        through: OperationIndex,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
         let Some(entry) = store.wal.retired_through() else {
             return;
         };
@@ -58,7 +63,7 @@ impl ClusterMember {
         plant!(self.raft.config().planted, NodeKeepsSegments, let is_removed = true);
         if is_removed {
             self.erasing = None;
-            store.erased.set(Some(ErasedThrough(through)));
+            store.erased.set(Some(ErasureWatermark(through)));
             outputs.push(self.notice(format!("has carried out the erasures up to index {through}")));
         }
     }

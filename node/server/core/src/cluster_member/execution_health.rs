@@ -1,5 +1,5 @@
-//! Whether this node's replicator executes operations. Members report it to their leader, and a leader hands over if its own replicator
-//! does not execute and that of another member does.
+//! Whether this node's replicator executes operations. Members report it to their leader, and a leader transfers leadership if its own
+//! replicator does not execute and that of another member does.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use crate::api::ReplicatorProgress;
-use crate::feed::Feed;
+use crate::feed::ReplicatorFeed;
 
 /// The replicator and its executor have this long to start. Until they have worked, a failure counts only after that.
 const START_MAX: Duration = Duration::from_mins(1);
 /// An executor that completes nothing for this long, although operations wait, counts as failing even if it reports no failure.
-const STANDSTILL_MAX: Duration = Duration::from_secs(30);
+const STALL_MAX: Duration = Duration::from_secs(30);
 
 /// The health of execution, as far as it depends on earlier reports.
 #[derive(Debug, Default)]
@@ -24,44 +24,44 @@ pub(super) struct ExecutionHealth {
     has_worked: bool,
     fails_since: Option<MonotonicTime>,
     /// Set while operations wait for the executor.
-    standstill: Option<Standstill>,
+    stall: Option<ExecutorStall>,
     /// The execution mark at which this replicator failed when its node last led. It is set only if just the leader's replicator executes.
     /// Next to a follower, the replicator executes nothing that could show whether it works again. So it counts as failing until any
     /// leader's replicator gets further. Otherwise leadership would go round in circles when all replicators fail at the same operation.
     failed_at: Option<OperationIndex>,
 }
 
-/// How far the executor has come, and since when it has come no further.
+/// The executor's progress, and when it last changed.
 #[derive(Debug, Clone, Copy)]
-struct Standstill {
+struct ExecutorStall {
     executed: OperationIndex,
-    /// The number of completed operations. Other subjects may go on while one holds the executed index back.
+    /// The number of completed operations. Other subjects may continue while one blocks the executed index.
     completed: u64,
     since: MonotonicTime,
 }
 
 /// The replicator as the node knows it.
 #[derive(Debug, Clone, Copy)]
-struct Reports<'a> {
+struct ExecutionHealthInputs<'a> {
     connected: bool,
     progress: ReplicatorProgress,
     /// `None` until the replicator has reported it, and for replicators of old versions.
     executor: Option<&'a ExecutorStatus>,
     /// Present where only the leader's replicator executes.
-    for_all: Option<ForAll>,
+    leader_only: Option<LeaderOnlyExecution>,
 }
 
 /// The state of a cluster in which the leader's replicator executes for all members.
 #[derive(Debug, Clone, Copy)]
-struct ForAll {
-    /// This replicator executes for all now.
+struct LeaderOnlyExecution {
+    /// This replicator currently executes on behalf of all members.
     executes: bool,
     mark: OperationIndex,
 }
 
 impl ExecutionHealth {
     /// Since when the replicator cannot execute; `None` while it can. The time is in the future while the replicator may still be starting.
-    fn update(&mut self, now: MonotonicTime, reports: Reports<'_>) -> Option<MonotonicTime> {
+    fn update(&mut self, now: MonotonicTime, reports: ExecutionHealthInputs<'_>) -> Option<MonotonicTime> {
         let started = *self.started.get_or_insert(now);
         let fails = self.fails(now, reports);
         self.has_worked |= !fails && reports.executor.is_some();
@@ -74,58 +74,58 @@ impl ExecutionHealth {
         self.fails_since
     }
 
-    fn fails(&mut self, now: MonotonicTime, reports: Reports<'_>) -> bool {
+    fn fails(&mut self, now: MonotonicTime, reports: ExecutionHealthInputs<'_>) -> bool {
         let is_broken =
             |executor: &ExecutorStatus| !executor.connected || executor.stopped || executor.failure.is_some();
         let is_broken = !reports.connected || reports.executor.is_some_and(is_broken);
-        match reports.for_all {
-            None => self.stands_still(now, reports) || is_broken,
-            Some(ForAll { executes: true, mark }) => {
+        match reports.leader_only {
+            None => self.is_stalled(now, reports) || is_broken,
+            Some(LeaderOnlyExecution { executes: true, mark }) => {
                 self.failed_at = is_broken.then_some(mark);
                 is_broken
             }
-            Some(ForAll { mark, .. }) => {
+            Some(LeaderOnlyExecution { mark, .. }) => {
                 self.failed_at = self.failed_at.filter(|failed_at| mark <= *failed_at);
                 is_broken || self.failed_at.is_some()
             }
         }
     }
 
-    fn stands_still(&mut self, now: MonotonicTime, reports: Reports<'_>) -> bool {
+    fn is_stalled(&mut self, now: MonotonicTime, reports: ExecutionHealthInputs<'_>) -> bool {
         let executed = reports.progress.executed_index;
         let waits = reports.connected && executed < reports.progress.commit_index;
         let completed = reports
             .executor
             .map_or(0, |executor| executor.completed_operations);
         let unchanged = self
-            .standstill
+            .stall
             .filter(|last| last.executed == executed && last.completed == completed);
         let since = unchanged.map_or(now, |last| last.since);
-        self.standstill = waits.then_some(Standstill {
+        self.stall = waits.then_some(ExecutorStall {
             executed,
             completed,
             since,
         });
-        waits && now >= since + STANDSTILL_MAX
+        waits && now >= since + STALL_MAX
     }
 
     /// Since when the replicator cannot execute; `None` while it can.
     pub(super) fn observe(
         &mut self,
         now: MonotonicTime,
-        feed: &Feed,
+        feed: &ReplicatorFeed,
         raft: &RaftReplica,
     ) -> Option<MonotonicTime> {
         let leading_term = feed.reported_progress().leading_term;
-        let for_all = || ForAll {
+        let leader_only = || LeaderOnlyExecution {
             executes: leading_term.is_some() && raft.executes_in() == leading_term,
             mark: raft.execution_mark(),
         };
-        let reports = Reports {
+        let reports = ExecutionHealthInputs {
             connected: feed.is_connected(),
             progress: feed.reported_progress(),
             executor: feed.executor_status(),
-            for_all: feed.is_on_leader().then(for_all),
+            leader_only: feed.executes_only_on_leader().then(leader_only),
         };
         self.update(now, reports)
     }
@@ -151,8 +151,8 @@ mod tests {
         executor: &ExecutorStatus,
         executed: OperationIndex,
         committed: OperationIndex,
-    ) -> Reports<'_> {
-        Reports {
+    ) -> ExecutionHealthInputs<'_> {
+        ExecutionHealthInputs {
             connected: true,
             progress: ReplicatorProgress {
                 executed_index: executed,
@@ -160,7 +160,7 @@ mod tests {
                 ..ReplicatorProgress::default()
             },
             executor: Some(executor),
-            for_all: None,
+            leader_only: None,
         }
     }
 
@@ -170,18 +170,18 @@ mod tests {
         let fails = status(false);
         let works = reports(&works, OperationIndex(1), OperationIndex(1));
         let fails = reports(&fails, OperationIndex(1), OperationIndex(1));
-        let away = Reports {
+        let away = ExecutionHealthInputs {
             connected: false,
             ..works
         };
-        let of_old_version = Reports {
+        let of_old_version = ExecutionHealthInputs {
             executor: None,
             ..works
         };
         let start = MonotonicTime(0);
         let after = |seconds: u32| start + SECOND * seconds;
         // The reports at consecutive seconds, and since when the last of them says that the replicator fails.
-        let cases: [(&str, &[Reports<'_>], Option<MonotonicTime>); 7] = [
+        let cases: [(&str, &[ExecutionHealthInputs<'_>], Option<MonotonicTime>); 7] = [
             ("works", &[works, works], None),
             ("fails", &[works, fails, fails], Some(after(1))),
             ("is away", &[works, works, away], Some(after(2))),
@@ -229,9 +229,9 @@ mod tests {
         let mut now = MonotonicTime(0);
         let mut fails_with = |executor, executes, mark| {
             now = now + SECOND * 60;
-            let for_all = Some(ForAll { executes, mark });
-            let reports = Reports {
-                for_all,
+            let leader_only = Some(LeaderOnlyExecution { executes, mark });
+            let reports = ExecutionHealthInputs {
+                leader_only,
                 ..reports(executor, mark, mark + 1)
             };
             health.update(now, reports).is_some()

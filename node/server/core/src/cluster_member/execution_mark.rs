@@ -7,21 +7,21 @@ use raftlog_application::RaftReplica;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-use super::replicator::ReplicatorLink;
-use super::view;
+use super::feed_context;
+use super::replicator::ReplicatorLinkState;
 
 /// The minimum time between two marks. Each is one entry that covers everything executed since the last.
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
 /// On full disks, a mark that only records progress waits this much longer, because it takes space that elections need.
 const FULL_DISK_MARK_DELAY: Duration = Duration::from_secs(10);
 
-impl ReplicatorLink {
+impl ReplicatorLinkState {
     /// The last operation that this leader's replicator has executed, if the log does not record it or the parked set yet.
     fn unmarked(&self, raft: &RaftReplica) -> Option<OperationIndex> {
-        if !self.feed.is_on_leader() {
+        if !self.feed.executes_only_on_leader() {
             return None;
         }
-        let through = self.feed.executed_for_all(view(raft))?;
+        let through = self.feed.executed_as_leader(feed_context(raft))?;
         let is_new = through > raft.execution_mark() || self.feed.unrecorded_parking(raft.log()).is_some();
         (is_new && !raft.is_marking_execution()).then_some(through)
     }

@@ -1,8 +1,8 @@
 //! Planned transfers of leadership. The leader first records how far its replicator has got, so that the next leader's replicator repeats
 //! as little as possible: the last checkpoints of consumers, and the execution mark.
 //!
-//! A client or the stopping runtime requests a transfer, or consensus plans one. Only the leader's replicator serves consumers, so one that
-//! is away is a reason for that.
+//! A client or the stopping runtime requests a transfer, or consensus plans one. Only the leader's replicator serves consumers, so a
+//! disconnected replicator is a reason for a transfer.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use super::epochs::{has_consumers, stores_leases};
-use crate::api::Output;
+use crate::api::NodeOutput;
 
 /// A transfer of leadership waits at most this long for the last checkpoint of consumers.
 pub const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -24,14 +24,14 @@ const REPLICATOR_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A transfer that waits for the last checkpoint.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Handover {
+pub(super) struct PendingLeaderTransfer {
     /// `None` if only consensus wants the transfer.
-    request: Option<TransferRequest>,
+    request: Option<LeaderTransferRequest>,
     pub(super) until: MonotonicTime,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct TransferRequest {
+struct LeaderTransferRequest {
     id: RequestId,
     target: Option<NodeNumber>,
 }
@@ -42,9 +42,9 @@ impl ClusterMember {
         now: MonotonicTime,
         id: RequestId,
         target: Option<NodeNumber>,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<NodeOutput>,
     ) {
-        let request = Some(TransferRequest { id, target });
+        let request = Some(LeaderTransferRequest { id, target });
         // A node that stops stores the leases even without a successor, for its own next start.
         let needs_handover =
             self.raft.can_transfer_to(target) || self.replicator.epochs.is_closing(&self.raft);
@@ -66,24 +66,24 @@ impl ClusterMember {
     /// Tells consensus what the consumers need: a handover before each transfer, and a leader that has its replicator.
     pub(super) fn report_consumers(&mut self, now: MonotonicTime) {
         let link = &mut self.replicator;
-        link.given_up_at = if link.epochs.replicator_stops() {
+        link.reconnect_deadline = if link.epochs.replicator_stops() {
             now
         } else if link.feed.is_fed() {
             MonotonicTime::NEVER
         } else {
-            link.given_up_at.min(now + REPLICATOR_WAIT_MAX)
+            link.reconnect_deadline.min(now + REPLICATOR_WAIT_MAX)
         };
         let has_consumers = has_consumers(&self.raft);
         let has_leases_to_store = has_consumers && stores_leases(&self.raft);
         self.raft.set_prepares_transfers(has_leases_to_store);
-        if has_consumers && now >= link.given_up_at {
+        if has_consumers && now >= link.reconnect_deadline {
             self.raft.transfer_leadership_for_replicator(now);
         }
     }
 
     /// Begins the handover for a transfer that consensus has planned, and the transfer that has waited, if it is due. Returns whether a
     /// transfer was due.
-    pub(super) fn poll_handover(&mut self, now: MonotonicTime, outputs: &mut Vec<Output>) -> bool {
+    pub(super) fn poll_handover(&mut self, now: MonotonicTime, outputs: &mut Vec<NodeOutput>) -> bool {
         if self.handover.is_none() && self.raft.has_planned_transfer() {
             self.begin_handover(now, None, outputs);
         }
@@ -92,7 +92,7 @@ impl ClusterMember {
             return false;
         };
         self.replicator.mark_execution(now, &mut self.raft);
-        if let Some(TransferRequest { id, target }) = handover.request {
+        if let Some(LeaderTransferRequest { id, target }) = handover.request {
             self.raft.transfer_leadership(now, id, target);
         }
         self.raft.begin_planned_transfer(now);
@@ -102,16 +102,18 @@ impl ClusterMember {
     fn begin_handover(
         &mut self,
         now: MonotonicTime,
-        request: Option<TransferRequest>,
-        outputs: &mut Vec<Output>,
+        request: Option<LeaderTransferRequest>,
+        outputs: &mut Vec<NodeOutput>,
     ) {
-        self.replicator.epochs.hand_over(&self.raft, outputs);
+        self.replicator
+            .epochs
+            .request_last_checkpoint(&self.raft, outputs);
         let wait = if stores_leases(&self.raft) {
             HANDOVER_WAIT_MAX
         } else {
             WAIT_WITHOUT_LEASES_MAX
         };
         let until = now + wait;
-        self.handover = Some(Handover { request, until });
+        self.handover = Some(PendingLeaderTransfer { request, until });
     }
 }

@@ -7,13 +7,13 @@ use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use crate::api::HistoryState;
-use crate::headroom::Headroom;
+use crate::headroom::ReplicatorDiskHeadroom;
 use crate::snapshot::contents;
-use crate::store::Store;
+use crate::store::NodeStorage;
 
 impl ClusterMember {
     /// Has the log verify the entries that this start of the node has skipped, and lets the next start skip those that a snapshot covers.
-    pub(super) fn retain_history(&mut self, store: &mut Store) {
+    pub(super) fn retain_history(&mut self, store: &mut NodeStorage) {
         store.wal.verify_in_background();
         if !self.raft.config().retain_all {
             return;
@@ -33,7 +33,7 @@ impl ClusterMember {
     }
 
     /// Lets the log on disk begin with a later snapshot, at most with the base.
-    fn compact_moved_entries(&self, store: &mut Store) {
+    fn compact_moved_entries(&self, store: &mut NodeStorage) {
         let candidates = store.wal.compacted_through() + 1..=self.raft.log().base().position.index;
         let snapshots = store
             .snapshots
@@ -42,7 +42,7 @@ impl ClusterMember {
         let ends = snapshots.filter_map(|manifest| contents::base(manifest).ok());
         let end = ends
             .rev()
-            .find(|end| self.may_give_up(end.operation_index, store));
+            .find(|end| self.may_discard(end.operation_index, store));
         if let Some(end) = end {
             store.wal.compact(end.position.index);
             store.keep_first_snapshot();
@@ -50,20 +50,26 @@ impl ClusterMember {
     }
 
     /// Whether the replicator has taken over history, or is about to.
-    pub(super) fn moves_history(&self, store: &Store) -> bool {
+    pub(super) fn moves_history(&self, store: &NodeStorage) -> bool {
         store.history.stored().is_some() || self.replicator.feed.reported_progress().history.is_some()
     }
 
     /// The headroom after a measurement of the volume; `None` if the replicator needs none.
-    pub(super) fn headroom(&self, volume_bytes: u64, free_bytes: u64, store: &Store) -> Option<Headroom> {
+    pub(super) fn headroom(
+        &self,
+        volume_bytes: u64,
+        free_bytes: u64,
+        store: &NodeStorage,
+    ) -> Option<ReplicatorDiskHeadroom> {
         plant!(self.raft.config().planted, NoSpaceLeftForSealing, return None);
         let snapshot_bytes = store.snapshots.newest().map_or(0, |newest| newest.whole.bytes);
-        self.moves_history(store)
-            .then(|| Headroom::measure(volume_bytes, free_bytes, store.wal.disk_bytes(), snapshot_bytes))
+        self.moves_history(store).then(|| {
+            ReplicatorDiskHeadroom::measure(volume_bytes, free_bytes, store.wal.disk_bytes(), snapshot_bytes)
+        })
     }
 
     /// Tells consensus whether the disk is full. The replicator's disk counts too, if the replicator can drop nothing to free space.
-    pub(super) fn report_disk_space(&mut self, now: MonotonicTime, store: &Store) {
+    pub(super) fn report_disk_space(&mut self, now: MonotonicTime, store: &NodeStorage) {
         let is_full = store.wal.is_full_disk()
             || store.is_at_headroom()
             || self.replicator.feed.has_no_space_for_history();
@@ -72,9 +78,9 @@ impl ClusterMember {
         }
     }
 
-    /// Why this member or its replicator gets no further, for people.
+    /// A human-readable reason why this member or its replicator makes no progress.
     pub(super) fn history_gap(&self) -> Option<String> {
-        if self.transfers.receiver.has_refused_gap(&self.raft) {
+        if self.transfers.receiver.has_rejected_gap(&self.raft) {
             let index = self.raft.log().operation_index_at(self.raft.commit());
             return Some(format!(
                 "keeps all operations and has those up to index {index}, but its leader offers a snapshot instead of the next: upgrade \

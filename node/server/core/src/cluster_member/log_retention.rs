@@ -1,5 +1,5 @@
 //! Keeps the log within its budget: compacts it up to a snapshot that members which catch up can do without, requests the leader's snapshot
-//! if the replicator does not execute, and refuses submissions when nothing more can be compacted. With `retain_all`, compacted
+//! if the replicator does not execute, and rejects submissions when nothing more can be compacted. With `retain_all`, compacted
 //! entries stay on disk until the replicator keeps their operations, and no longer count.
 
 use std::time::Duration;
@@ -12,13 +12,13 @@ use raftlog_storage::snapshots::{Manifest, Snapshots};
 use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
-use super::log_io::{ReadPurpose, ReadRange};
-use super::snapshot_check::SnapshotCheck;
-use crate::api::{Output, ToReplicator};
-use crate::log_budget::LogBudget;
-use crate::log_size::LogSize;
+use super::snapshot_check::SnapshotConsistencyCheck;
+use super::wal_io::{WalReadPurpose, WalReadRange};
+use crate::api::{NodeOutput, ToReplicator};
+use crate::log_budget::LogSizeBudget;
+use crate::log_size::LogSizeEstimator;
 use crate::snapshot::contents;
-use crate::store::Store;
+use crate::store::NodeStorage;
 
 /// How long a node that starts with operations waits for its replicator to say whether it may skip them.
 const REPLICATOR_GRACE: Duration = Duration::from_secs(30);
@@ -32,20 +32,20 @@ const NEARLY_FULL_PARTS: u64 = 6;
 
 #[derive(Debug)]
 pub(super) struct LogRetention {
-    pub(super) budget: LogBudget,
-    pub(super) size: LogSize,
-    pub(super) snapshot_check: SnapshotCheck,
+    pub(super) budget: LogSizeBudget,
+    pub(super) size: LogSizeEstimator,
+    pub(super) snapshot_check: SnapshotConsistencyCheck,
     /// The end of [`REPLICATOR_GRACE`]; `None` until the log is first looked at.
     grace_ends: Option<MonotonicTime>,
     is_volume_nearly_full: bool,
 }
 
 impl LogRetention {
-    pub(super) fn new(budget: LogBudget, size: LogSize) -> Self {
+    pub(super) fn new(budget: LogSizeBudget, size: LogSizeEstimator) -> Self {
         Self {
             budget,
             size,
-            snapshot_check: SnapshotCheck::default(),
+            snapshot_check: SnapshotConsistencyCheck::default(),
             grace_ends: None,
             is_volume_nearly_full: false,
         }
@@ -72,7 +72,7 @@ impl LogRetention {
 
     /// The snapshot to compact the log up to: the older of two, so that the log still follows a snapshot if the newer snapshot turns out
     /// to be corrupt. When the log is nearly full, the newest. The same holds at the headroom, where no append leads to a later snapshot.
-    fn compaction_target<'a>(&self, store: &'a Store) -> Option<&'a Manifest> {
+    fn compaction_target<'a>(&self, store: &'a NodeStorage) -> Option<&'a Manifest> {
         if self.budget.is_unlimited() {
             // The node keeps its whole log, even if snapshots were requested.
             return None;
@@ -112,21 +112,26 @@ fn can_be_compacted(log: &ReplicaLog) -> bool {
 }
 
 impl ClusterMember {
-    pub(crate) fn volume_measured(&mut self, bytes: u64, free_bytes: u64, store: &mut Store) {
+    pub(crate) fn volume_measured(&mut self, bytes: u64, free_bytes: u64, store: &mut NodeStorage) {
         store.headroom = self.headroom(bytes, free_bytes, store);
         self.log_retention.is_volume_nearly_full = free_bytes < SPARE_BYTES_MAX.min(bytes / SPARE_PER_VOLUME);
     }
 
     /// Compacts the log if it can, and keeps the limit on its size.
-    pub(super) fn retain_log(&mut self, now: MonotonicTime, store: &mut Store, outputs: &mut Vec<Output>) {
+    pub(super) fn retain_log(
+        &mut self,
+        now: MonotonicTime,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
         self.log_retention.size.set_overhead(store.wal.bytes_besides());
         if let Some(base) = self
             .log_retention
             .snapshot_check
             .begin(&self.raft, &store.snapshots)
         {
-            let range = ReadRange::one(base.position.index);
-            self.read(now, ReadPurpose::CheckSnapshot(base), range, store);
+            let range = WalReadRange::one(base.position.index);
+            self.read(now, WalReadPurpose::CheckSnapshot(base), range, store);
         }
         self.catching_up
             .check(now, &self.raft, &mut self.transfers.sender);
@@ -135,7 +140,7 @@ impl ClusterMember {
         self.limit_log(now, outputs);
     }
 
-    fn compact(&mut self, now: MonotonicTime, store: &mut Store, outputs: &mut Vec<Output>) {
+    fn compact(&mut self, now: MonotonicTime, store: &mut NodeStorage, outputs: &mut Vec<NodeOutput>) {
         self.catching_up.hold_back(None);
         let base = self.raft.log().base().position.index;
         let to_erase = self.entry_to_erase(store).filter(|entry| base < *entry);
@@ -168,12 +173,12 @@ impl ClusterMember {
         }
         let Ok(base) = contents::base(target) else { return };
         // Without `retain_all`, the log on disk goes together with the log in memory.
-        if !self.raft.config().retain_all && !self.may_give_up(base.operation_index, store) {
+        if !self.raft.config().retain_all && !self.may_discard(base.operation_index, store) {
             return;
         }
         let left_behind = self.catching_up.members_before(index);
         if !left_behind.is_empty() {
-            outputs.push(self.leaves_behind(&left_behind));
+            outputs.push(self.lagging_members_notice(&left_behind));
         }
 
         self.raft.compact_to(base);
@@ -204,8 +209,8 @@ impl ClusterMember {
         self.catching_up.needed_after().filter(|_| !is_full)
     }
 
-    /// The line for members whose next entries are compacted.
-    fn leaves_behind(&self, members: &[MemberId]) -> Output {
+    /// The log line about members whose next entries are compacted.
+    fn lagging_members_notice(&self, members: &[MemberId]) -> NodeOutput {
         let nodes = members
             .iter()
             .map(|&member| self.membership.node_of(member).to_string());
@@ -217,18 +222,18 @@ impl ClusterMember {
     }
 
     /// Tells the replicator which operations this node will not need from it again.
-    pub(super) fn report_compacted(&self, outputs: &mut Vec<Output>) {
+    pub(super) fn report_compacted(&self, outputs: &mut Vec<NodeOutput>) {
         let index = self.raft.log().base().operation_index;
         if index > OperationIndex(0) {
-            outputs.push(Output::Replicator(ToReplicator::SnapshotKept { index }));
+            outputs.push(NodeOutput::Replicator(ToReplicator::SnapshotKept { index }));
         }
     }
 
     /// If the log is nearly full because the replicator does not execute, a snapshot of the leader replaces entries, and the replicator is
     /// restored from it later. The same helps a replicator that waits for a newer snapshot than this node has.
     ///
-    /// A replicator that must execute every operation would skip some. Its log fills up instead, and the leader then refuses submissions.
-    fn request_leaders_snapshot(&mut self, now: MonotonicTime, store: &Store) {
+    /// A replicator that must execute every operation would skip some. Its log fills up instead, and the leader then rejects submissions.
+    fn request_leaders_snapshot(&mut self, now: MonotonicTime, store: &NodeStorage) {
         let newest = store
             .snapshots
             .newest()
@@ -251,13 +256,13 @@ impl ClusterMember {
         // Without a request, the leader still has to learn that it should stop appending checkpoints.
         let report = is_nearly_full.then_some(NO_SNAPSHOT_HELPS);
         self.raft.request_snapshot(is_needed.then_some(newest).or(report));
-        if self.replicator.feed.awaits_leaders_snapshot() && self.asks_for_newest_snapshot(now, store) {
+        if self.replicator.feed.awaits_leaders_snapshot() && self.requests_newest_snapshot(now, store) {
             self.raft.request_snapshot(Some(ANY_SNAPSHOT));
         }
     }
 
-    /// Refuses submissions while the log has reached its limit and the replicator has to execute more before it can be compacted.
-    fn limit_log(&mut self, now: MonotonicTime, outputs: &mut Vec<Output>) {
+    /// Rejects submissions while the log has reached its limit and the replicator has to execute more before it can be compacted.
+    fn limit_log(&mut self, now: MonotonicTime, outputs: &mut Vec<NodeOutput>) {
         let is_full = self.log_retention.is_full() && can_be_compacted(self.raft.log());
         if is_full == self.raft.log_full() {
             return;

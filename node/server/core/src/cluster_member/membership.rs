@@ -7,10 +7,10 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::Configuration;
 use raftlog_time::MonotonicTime;
 
-use super::removal::{LoggedVersions, Removal};
+use super::removal::{LoggedConfigVersions, MemberRemovalState};
 
 #[derive(Debug)]
-pub(super) struct Membership {
+pub(super) struct MembershipState {
     pub(super) cluster: ClusterId,
     /// The configuration that formed the cluster.
     pub(super) bootstrap: Arc<Configuration>,
@@ -19,16 +19,16 @@ pub(super) struct Membership {
     /// Some configuration has listed this member. If the committed configuration does not, the member was
     /// removed.
     was_listed: bool,
-    pub(super) removal: Removal,
+    pub(super) removal: MemberRemovalState,
 }
 
-impl Membership {
+impl MembershipState {
     pub(super) fn new(
         raft: &RaftReplica,
         cluster: ClusterId,
         bootstrap: Configuration,
         was_listed: bool,
-        removal: Removal,
+        removal: MemberRemovalState,
     ) -> Self {
         let configuration = raft.configuration();
         Self {
@@ -61,7 +61,7 @@ impl Membership {
         let committed = raft.committed_configuration();
         let is_listed = committed.member(raft.id()).is_some();
         let is_member_for_good = is_listed && committed.version <= raft.persisted_index();
-        let logged = LoggedVersions {
+        let logged = LoggedConfigVersions {
             latest: raft.configuration().version,
             member_since: if is_member_for_good {
                 committed.version
@@ -72,8 +72,8 @@ impl Membership {
         self.removal.next(now, logged)
     }
 
-    /// The version of the configuration that removed this member, if any. While the end of the log is in doubt there is no answer: the
-    /// member may have been added again, and count in a majority.
+    /// The version of the configuration that removed this member, if any. `None` while the end of the log is in doubt: the member may have
+    /// been added again, and count in a majority.
     pub(super) fn removed_by(&self, raft: &RaftReplica) -> Option<LogIndex> {
         let reported = self.removal.version(raft.configuration().version);
         let removed_by = reported

@@ -1,16 +1,15 @@
 //! A member of a cluster: connects consensus with the log and the snapshots on disk, with the replicator, and with clients.
 
 mod catching_up;
+mod commit_throttle;
 mod epochs;
 mod erasure;
 mod execution_health;
 mod execution_mark;
-mod feed_pace;
-mod first_outputs;
 mod handover;
 mod history;
-mod log_io;
 mod log_retention;
+mod machine_health;
 mod membership;
 mod moved_history;
 mod newest_snapshot;
@@ -19,13 +18,14 @@ mod queries;
 mod removal;
 mod replicator;
 mod responses;
+mod retroactive_outputs;
 mod snapshot_check;
 mod snapshot_reads;
 mod snapshots;
-mod soundness;
 mod status;
 mod ticks;
 mod transfer;
+mod wal_io;
 
 use raftlog_application::RaftReplica;
 use raftlog_application::consensus::{ReplicaEffect, ReplicaPersistRequest};
@@ -37,38 +37,38 @@ use raftlog_raft::membership::Configuration;
 use raftlog_storage::WalEvent;
 use raftlog_time::MonotonicTime;
 
-use super::api::{HistoryState, Output, Query};
-use super::feed::{HistoryView, View};
-use super::log_budget::LogBudget;
-use super::log_size::LogSize;
-use super::notice::Notice;
+use super::api::{HistoryState, NodeOutput, StateMachineQuery};
+use super::feed::{FeedHistoryContext, ReplicatorFeedContext};
+use super::log_budget::LogSizeBudget;
+use super::log_size::LogSizeEstimator;
+use super::notice::NodeLogNotice;
 use super::snapshot::builder::SnapshotBuilder;
-use super::store::{FULL_DISK_RETRY_INTERVAL, Store};
-use catching_up::CatchingUp;
+use super::store::{FULL_DISK_RETRY_INTERVAL, NodeStorage};
+use catching_up::FollowerCatchUpTracker;
 pub use handover::HANDOVER_WAIT_MAX;
-use handover::Handover;
-use log_io::{LogIo, ReadPurpose, ReadRange};
+use handover::PendingLeaderTransfer;
 use log_retention::LogRetention;
-use membership::Membership;
-use queries::Queries;
-pub(super) use removal::{NOT_REMOVED, Removal};
-use replicator::ReplicatorLink;
-use snapshot_reads::SnapshotReads;
-use transfer::Transfers;
+use membership::MembershipState;
+use queries::PendingQueryTracker;
+pub(super) use removal::{MemberRemovalState, NOT_REMOVED};
+use replicator::ReplicatorLinkState;
+use snapshot_reads::PendingSnapshotReads;
+use transfer::SnapshotTransfers;
+use wal_io::{WalIoTracker, WalReadPurpose, WalReadRange};
 
 #[derive(Debug)]
 pub(super) struct ClusterMember {
     raft: RaftReplica,
-    membership: Membership,
-    log_io: LogIo,
+    membership: MembershipState,
+    wal_io: WalIoTracker,
     log_retention: LogRetention,
     snapshot_builder: SnapshotBuilder,
-    snapshot_reads: SnapshotReads,
-    transfers: Transfers,
-    catching_up: CatchingUp,
-    replicator: ReplicatorLink,
-    handover: Option<Handover>,
-    queries: Queries,
+    snapshot_reads: PendingSnapshotReads,
+    transfers: SnapshotTransfers,
+    catching_up: FollowerCatchUpTracker,
+    replicator: ReplicatorLinkState,
+    handover: Option<PendingLeaderTransfer>,
+    queries: PendingQueryTracker,
     /// As of the last flush.
     history: HistoryState,
     /// The node is removing the data of the erasures up to this index.
@@ -79,23 +79,23 @@ pub(super) struct ClusterMember {
 
 /// The initial state of a member, besides its consensus core.
 #[derive(Debug)]
-pub(super) struct Parts {
+pub(super) struct MemberInitialState {
     pub(super) cluster: ClusterId,
     /// The configuration that formed the cluster.
     pub(super) bootstrap: Configuration,
     /// Some configuration in the log has listed this member.
     pub(super) was_listed: bool,
-    pub(super) removal: Removal,
+    pub(super) removal: MemberRemovalState,
     /// Appends that the log took before the first append of consensus.
     pub(super) earlier_appends: u64,
-    pub(super) log_budget: LogBudget,
-    pub(super) log_size: LogSize,
+    pub(super) log_budget: LogSizeBudget,
+    pub(super) log_size: LogSizeEstimator,
     pub(super) snapshot_builder: SnapshotBuilder,
 }
 
 impl ClusterMember {
-    pub(super) fn new(raft: RaftReplica, parts: Parts) -> Self {
-        let Parts {
+    pub(super) fn new(raft: RaftReplica, parts: MemberInitialState) -> Self {
+        let MemberInitialState {
             cluster,
             bootstrap,
             was_listed,
@@ -105,22 +105,22 @@ impl ClusterMember {
             log_size,
             snapshot_builder,
         } = parts;
-        let mut replicator = ReplicatorLink::new(cluster);
+        let mut replicator = ReplicatorLinkState::new(cluster);
         // A member that formed the cluster has its own snapshots, or that of a restore.
         if raft.config().retain_all && bootstrap.member(raft.id()).is_none() {
             replicator.feed.expect_leaders_snapshot();
         }
         Self {
-            membership: Membership::new(&raft, cluster, bootstrap, was_listed, removal),
-            log_io: LogIo::new(earlier_appends, raft.is_suspect()),
+            membership: MembershipState::new(&raft, cluster, bootstrap, was_listed, removal),
+            wal_io: WalIoTracker::new(earlier_appends, raft.is_suspect()),
             log_retention: LogRetention::new(log_budget, log_size),
             snapshot_builder,
-            snapshot_reads: SnapshotReads::default(),
-            transfers: Transfers::default(),
-            catching_up: CatchingUp::default(),
+            snapshot_reads: PendingSnapshotReads::default(),
+            transfers: SnapshotTransfers::default(),
+            catching_up: FollowerCatchUpTracker::default(),
             replicator,
             handover: None,
-            queries: Queries::default(),
+            queries: PendingQueryTracker::default(),
             history: HistoryState::NotKept,
             erasing: None,
             retry_full_disk: MonotonicTime::NEVER,
@@ -186,8 +186,8 @@ impl ClusterMember {
     pub(super) fn tick(
         &mut self,
         now: MonotonicTime,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> Option<WalEvent<LogEntry>> {
         let mut event = None;
         if now >= self.retry_full_disk {
@@ -201,15 +201,20 @@ impl ClusterMember {
         event
     }
 
-    pub(super) fn query(&mut self, now: MonotonicTime, query: Query, outputs: &mut Vec<Output>) {
+    pub(super) fn query(
+        &mut self,
+        now: MonotonicTime,
+        query: StateMachineQuery,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
         let id = query.id;
         let allow_stale = query.allow_stale;
         match self.queries.begin(query) {
             Ok(()) if allow_stale => {}
             Ok(()) => self.raft.read_index(now, id),
-            Err(refusal) => outputs.push(Output::QueryAnswered {
+            Err(rejection) => outputs.push(NodeOutput::QueryResponse {
                 id,
-                result: Err(refusal),
+                result: Err(rejection),
             }),
         }
     }
@@ -219,10 +224,10 @@ impl ClusterMember {
         self.snapshot_builder.is_ready_for_chunk()
     }
 
-    pub(super) fn wal_event(&mut self, now: MonotonicTime, event: WalEvent<LogEntry>, store: &Store) {
+    pub(super) fn wal_event(&mut self, now: MonotonicTime, event: WalEvent<LogEntry>, store: &NodeStorage) {
         match event {
             WalEvent::Persisted(ticket) => {
-                if let Some(ticket) = self.log_io.consensus_ticket(ticket) {
+                if let Some(ticket) = self.wal_io.consensus_ticket(ticket) {
                     self.raft.persisted(now, ticket);
                 }
             }
@@ -235,7 +240,7 @@ impl ClusterMember {
         }
     }
 
-    fn schedule_disk_retry(&mut self, now: MonotonicTime, store: &Store) {
+    fn schedule_disk_retry(&mut self, now: MonotonicTime, store: &NodeStorage) {
         self.retry_full_disk = if store.is_full_disk() {
             now + FULL_DISK_RETRY_INTERVAL
         } else {
@@ -247,11 +252,11 @@ impl ClusterMember {
     fn read(
         &mut self,
         now: MonotonicTime,
-        purpose: ReadPurpose,
-        range: ReadRange,
-        store: &mut Store,
+        purpose: WalReadPurpose,
+        range: WalReadRange,
+        store: &mut NodeStorage,
     ) -> bool {
-        let (id, entries) = self.log_io.read(purpose, range, &mut store.wal);
+        let (id, entries) = self.wal_io.read(purpose, range, &mut store.wal);
         let Some(entries) = entries else {
             return false;
         };
@@ -260,19 +265,21 @@ impl ClusterMember {
     }
 
     fn entries_read(&mut self, now: MonotonicTime, id: u64, entries: Vec<LogEntry>) {
-        match self.log_io.read_done(id) {
-            Some(ReadPurpose::Replicate(member)) => self.raft.entries_read(now, member, entries),
-            Some(ReadPurpose::Feed) => self.replicator.feed.entries_read(entries),
-            Some(ReadPurpose::BuildSnapshot) => {
+        match self.wal_io.read_done(id) {
+            Some(WalReadPurpose::Replicate(member)) => self.raft.entries_read(now, member, entries),
+            Some(WalReadPurpose::Feed) => self.replicator.feed.entries_read(entries),
+            Some(WalReadPurpose::BuildSnapshot) => {
                 self.snapshot_builder.entries_read(&entries, self.raft.log());
             }
-            Some(ReadPurpose::CompareLogs(member, theirs)) => {
+            Some(WalReadPurpose::CompareLogs(member, theirs)) => {
                 if let Some(entry) = entries.first() {
                     self.raft.hash_read(now, member, theirs, entry.running_hash);
                 }
             }
-            Some(ReadPurpose::CompareOperations(id)) => self.raft.first_copy_read(now, id, entries.first()),
-            Some(ReadPurpose::CheckSnapshot(base)) => {
+            Some(WalReadPurpose::CompareOperations(id)) => {
+                self.raft.first_copy_read(now, id, entries.first())
+            }
+            Some(WalReadPurpose::CheckSnapshot(base)) => {
                 self.log_retention.snapshot_check.finish(base, entries.first());
             }
             None => {}
@@ -283,15 +290,15 @@ impl ClusterMember {
     pub(super) fn flush(
         &mut self,
         now: MonotonicTime,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<()> {
         self.raft
             .set_replicator_level(now, self.replicator.feed.replicator_level());
         self.report_disk_space(now, store);
         self.report_consumers(now);
         self.record_history_start(store);
-        self.pass_gate(now, store, outputs)?;
+        self.resume_deferred_install(now, store, outputs)?;
         if self.retry_full_disk == MonotonicTime::NEVER {
             // The log reports a full disk only once, and may have done so before this member existed.
             self.schedule_disk_retry(now, store);
@@ -321,8 +328,8 @@ impl ClusterMember {
     fn flush_once(
         &mut self,
         now: MonotonicTime,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<bool> {
         let contradiction = self.log_retention.snapshot_check.contradiction();
         if let Some(why) = self.raft.corrupt().or(contradiction) {
@@ -332,20 +339,20 @@ impl ClusterMember {
         let effects = self.raft.flush(now);
         outputs.reserve(effects.len());
         for effect in effects {
-            has_more |= self.carry_out(now, effect, store, outputs);
+            has_more |= self.apply_effect(now, effect, store, outputs);
         }
         if !self.raft.is_suspect() {
-            self.log_io.repair(&mut store.wal);
+            self.wal_io.repair(&mut store.wal);
         }
         has_more |= self.poll_transfers(now, store, outputs)?;
         has_more |= self.poll_feed(now, store, outputs);
         has_more |= self.replicator.poll_mark(now, &mut self.raft);
         // Outputs come before the tick, because an output also tells the state machine the time.
         let link = &mut self.replicator;
-        let soundness = link.soundness();
+        let health = link.machine_health();
         has_more |= link
-            .output_requests
-            .poll(now, &link.feed, soundness, &mut self.raft, outputs);
+            .output_fetcher
+            .poll(now, &link.feed, health, &mut self.raft, outputs);
         has_more |= self.replicator.poll_tick(now, &mut self.raft);
         self.queries.poll(self.replicator.feed.executed_by_now(), outputs);
         has_more |= self.poll_builder(now, store, outputs);
@@ -353,22 +360,22 @@ impl ClusterMember {
     }
 
     /// Carries out an effect of consensus. Returns whether entries were read from memory, so that consensus may have more to do.
-    fn carry_out(
+    fn apply_effect(
         &mut self,
         now: MonotonicTime,
         effect: ReplicaEffect,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> bool {
         match effect {
             ReplicaEffect::Persist(persist) => self.persist(persist, store),
-            ReplicaEffect::Send(message) => outputs.push(Output::Send(message)),
+            ReplicaEffect::Send(message) => outputs.push(NodeOutput::Send(message)),
             ReplicaEffect::Application(ProposalEffect::Respond(id, result)) => {
-                outputs.push(Output::Answer { id, result });
+                outputs.push(NodeOutput::ProposalResponse { id, result });
             }
             ReplicaEffect::Transferred(id, result) => outputs.push(self.transfer_response(id, result)),
             ReplicaEffect::MembershipChanged(id, result) => {
-                outputs.push(Output::MembershipChanged { id, result });
+                outputs.push(NodeOutput::MembershipChanged { id, result });
             }
             ReplicaEffect::ReadReady(id, index) => self.read_ready(id, index, outputs),
             ReplicaEffect::ReadEntries {
@@ -377,39 +384,46 @@ impl ClusterMember {
                 last,
                 bytes_max,
             } => {
-                let range = ReadRange {
+                let range = WalReadRange {
                     first,
                     last,
                     bytes_max,
                 };
-                return self.read(now, ReadPurpose::Replicate(member), range, store);
+                return self.read(now, WalReadPurpose::Replicate(member), range, store);
             }
             ReplicaEffect::ReadHash { member, theirs } => {
-                let range = ReadRange::one(theirs.position.index);
-                return self.read(now, ReadPurpose::CompareLogs(member, theirs), range, store);
+                let range = WalReadRange::one(theirs.position.index);
+                return self.read(now, WalReadPurpose::CompareLogs(member, theirs), range, store);
             }
             ReplicaEffect::Application(ProposalEffect::ReadFirstCopy { id, at }) => {
-                return self.read(now, ReadPurpose::CompareOperations(id), ReadRange::one(at), store);
+                return self.read(
+                    now,
+                    WalReadPurpose::CompareOperations(id),
+                    WalReadRange::one(at),
+                    store,
+                );
             }
             ReplicaEffect::Application(ProposalEffect::HashFirstCopy { id, first }) => {
-                outputs.push(Output::HashOperation { id, index: first });
+                outputs.push(NodeOutput::HashOperation { id, index: first });
             }
             ReplicaEffect::Application(ProposalEffect::LookUpSubjects {
                 id,
                 through,
                 conditions,
-            }) => outputs.push(Output::LookUpSubjects {
+            }) => outputs.push(NodeOutput::LookUpSubjects {
                 id,
                 through,
                 conditions,
             }),
             ReplicaEffect::SendSnapshot { member } => self.send_snapshot(now, member, store, outputs),
-            ReplicaEffect::Notice(notice) => outputs.push(Output::Notice(Notice::Consensus(notice))),
+            ReplicaEffect::Notice(notice) => {
+                outputs.push(NodeOutput::Notice(NodeLogNotice::Consensus(notice)))
+            }
         }
         false
     }
 
-    fn persist(&mut self, persist: ReplicaPersistRequest, store: &mut Store) {
+    fn persist(&mut self, persist: ReplicaPersistRequest, store: &mut NodeStorage) {
         if let Some(from) = persist.truncate_from {
             self.replicator
                 .feed
@@ -419,11 +433,11 @@ impl ClusterMember {
         for entry in &persist.entries {
             self.log_retention.size.push(entry);
         }
-        self.log_io.append(persist, &mut store.wal);
+        self.wal_io.append(persist, &mut store.wal);
     }
 
     /// Consensus has the read index of a query, or of a read by a client of the replicator.
-    fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>, outputs: &mut Vec<Output>) {
+    fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>, outputs: &mut Vec<NodeOutput>) {
         if let Some(output) = self.replicator.read_ready(id, index) {
             outputs.push(output);
         } else {
@@ -433,34 +447,34 @@ impl ClusterMember {
     }
 
     /// A line of the node's log; `line` follows "Node N".
-    fn notice(&self, line: String) -> Output {
+    fn notice(&self, line: String) -> NodeOutput {
         let node = self.raft.config().node;
-        Output::Notice(Notice::Plain { node, what: line })
+        NodeOutput::Notice(NodeLogNotice::Info { node, what: line })
     }
 
     /// Like [`Self::notice`], for a problem.
-    fn warning(&self, line: String) -> Output {
+    fn warning(&self, line: String) -> NodeOutput {
         let node = self.raft.config().node;
-        Output::Notice(Notice::Warning { node, what: line })
+        NodeOutput::Notice(NodeLogNotice::Warning { node, what: line })
     }
 }
 
-/// The part of the log that the feed may see. The view has no snapshots and no history, and allows no delay: `poll_feed` fills them in.
-fn view(raft: &RaftReplica) -> View<'_> {
+/// The part of the log that the feed may see. The context has no snapshots and no history, and allows no delay: `poll_feed` fills them in.
+fn feed_context(raft: &RaftReplica) -> ReplicatorFeedContext<'_> {
     let planted = raft.config().planted;
     let persisted = raft.persisted_index();
     plant!(planted, ExecutedBeyondPersisted, let persisted = raft.log().last().index);
-    View {
+    ReplicatorFeedContext {
         log: raft.log(),
         commit: raft.commit(),
         persisted,
         snapshot: None,
         first_snapshot: None,
         start: *raft.history_start(),
-        may_wait: false,
+        may_delay: false,
         planted,
         executes_in: raft.executes_in(),
         mark: raft.execution_mark(),
-        history: &HistoryView::NONE,
+        history: &FeedHistoryContext::NONE,
     }
 }

@@ -1,8 +1,8 @@
 //! From feature level 5 on, a member with `retain_all` *moves* its history: the replicator has the only copy of old operations.
 //!
-//! No member has a gap. The node gives up or skips an operation only once its own replicator has fsynced it, and has promised to keep
+//! No member has a gap. The node discards or skips an operation only once its own replicator has fsynced it, and has promised to keep
 //! everything. So whatever a member has acknowledged is on its disks, and the argument of Raft covers the history too. The two gates are
-//! [`ClusterMember::may_give_up`] for compaction, and [`Gate`] for the snapshots of a leader.
+//! [`ClusterMember::may_discard`] for compaction, and [`SnapshotInstallGate`] for the snapshots of a leader.
 
 use raftlog_application::replicated_state::ParentCluster;
 use raftlog_planted::plant;
@@ -13,15 +13,15 @@ use raftlog_replicate_log::CopiedOperations;
 use raftlog_storage::snapshots::Manifest;
 
 use super::ClusterMember;
-use crate::api::{HistoryOffer, HistoryState, Output};
+use crate::api::{HistoryOffer, HistoryState, NodeOutput};
 use crate::history_file::HistoryStart;
-use crate::snapshot::contents::{self, Contents};
-use crate::snapshot::gate::Gate;
-use crate::store::Store;
+use crate::snapshot::contents::{self, SnapshotContentsInfo};
+use crate::snapshot::gate::SnapshotInstallGate;
+use crate::store::NodeStorage;
 
 /// A leader's snapshot that would skip operations. It outlasts the transfer, so that a copy goes on without a leader.
 #[derive(Debug)]
-pub(super) struct Awaited {
+pub(super) struct DeferredSnapshotInstall {
     entry: LogPosition,
     pub(super) operation: OperationIndex,
     pub(super) offer: Option<Box<HistoryOffer>>,
@@ -31,7 +31,7 @@ pub(super) struct Awaited {
 
 impl ClusterMember {
     fn offer(&self) -> Option<&HistoryOffer> {
-        self.transfers.awaited.as_ref()?.offer.as_deref()
+        self.transfers.deferred_install.as_ref()?.offer.as_deref()
     }
 
     /// The cluster that this cluster was recovered from.
@@ -41,7 +41,7 @@ impl ClusterMember {
     }
 
     /// The facts that this leader sends with the offer of a snapshot.
-    pub(super) fn history_offer(&self, store: &Store) -> Option<Box<HistoryOffer>> {
+    pub(super) fn history_offer(&self, store: &NodeStorage) -> Option<Box<HistoryOffer>> {
         let state = self.raft.log().replicated_state();
         Some(Box::new(HistoryOffer {
             start: store.history.stored()?,
@@ -54,8 +54,10 @@ impl ClusterMember {
     /// Notes the snapshot that the receiver has accepted last.
     pub(super) fn snapshot_accepted(&mut self, manifest: &Manifest, offer: Option<Box<HistoryOffer>>) {
         let entry = contents::position(manifest);
-        let skipping = Contents::of(manifest).ok().filter(|_| !self.raft.holds(entry));
-        self.transfers.awaited = skipping.map(|contents| Awaited {
+        let skipping = SnapshotContentsInfo::of(manifest)
+            .ok()
+            .filter(|_| !self.raft.holds(entry));
+        self.transfers.deferred_install = skipping.map(|contents| DeferredSnapshotInstall {
             entry,
             operation: contents.position.index,
             offer,
@@ -63,22 +65,22 @@ impl ClusterMember {
         });
     }
 
-    /// The gate for a snapshot that comes with this offer, or else for the awaited one.
-    pub(super) fn gate(&self, offer: Option<&HistoryOffer>, store: &Store) -> Gate {
+    /// The gate for a snapshot that comes with this offer, or else for the snapshot whose installation is deferred.
+    pub(super) fn gate(&self, offer: Option<&HistoryOffer>, store: &NodeStorage) -> SnapshotInstallGate {
         let offer = offer.or(self.offer());
         let will_move =
             offer.is_some() && self.raft.config().retain_all && !self.replicator.feed.drops_history();
         if !will_move && store.history.stored().is_none() && !store.history.is_changing() {
-            return Gate::Log;
+            return SnapshotInstallGate::Log;
         }
-        Gate::Replicator {
+        SnapshotInstallGate::Replicator {
             kept_through: self.kept_through(store),
             offered_after: offer.map_or(OperationIndex(0), |offer| offer.start.position.index),
         }
     }
 
     /// The replicator has the member's history up to this operation on its disk.
-    fn kept_through(&self, store: &Store) -> Option<OperationIndex> {
+    fn kept_through(&self, store: &NodeStorage) -> Option<OperationIndex> {
         let start = store.history.stored().filter(|_| !store.history.is_changing())?;
         Some(
             self.replicator
@@ -89,7 +91,7 @@ impl ClusterMember {
     }
 
     /// Whether the log on disk may be compacted up to this operation.
-    pub(super) fn may_give_up(&self, operation: OperationIndex, store: &Store) -> bool {
+    pub(super) fn may_discard(&self, operation: OperationIndex, store: &NodeStorage) -> bool {
         if store.history.stored().is_none() {
             return !self.raft.config().retain_all;
         }
@@ -105,11 +107,12 @@ impl ClusterMember {
         Some(operation) <= self.kept_through(store) && !has_intact_copy
     }
 
-    /// Records that the history moves, once the node has something to give up or to skip. Ends that if neither process keeps it.
-    pub(super) fn record_history_start(&mut self, store: &mut Store) {
-        let is_under_way = self.transfers.receiver.is_under_way();
+    /// Records that the history moves, once the node has operations to discard or to skip. Removes the record if neither process keeps the
+    /// history.
+    pub(super) fn record_history_start(&mut self, store: &mut NodeStorage) {
+        let is_under_way = self.transfers.receiver.is_in_progress();
         self.transfers
-            .awaited
+            .deferred_install
             .take_if(|awaited| awaited.commit != self.raft.commit() && !is_under_way);
         if self.raft.config().retain_all {
             if let Some(start) = self.wanted_start(store)
@@ -125,10 +128,10 @@ impl ClusterMember {
     }
 
     /// The start to record; `None` while there is no reason to move the history.
-    fn wanted_start(&self, store: &Store) -> Option<HistoryStart> {
+    fn wanted_start(&self, store: &NodeStorage) -> Option<HistoryStart> {
         let own = store.history.stored().or_else(|| store.start_of_log())?;
-        match &self.transfers.awaited {
-            Some(Awaited {
+        match &self.transfers.deferred_install {
+            Some(DeferredSnapshotInstall {
                 entry,
                 offer: Some(offer),
                 ..
@@ -156,7 +159,7 @@ impl ClusterMember {
         sources
     }
 
-    pub(crate) fn history_copied(&mut self, id: u64, operations: CopiedOperations, store: &Store) {
+    pub(crate) fn history_copied(&mut self, id: u64, operations: CopiedOperations, store: &NodeStorage) {
         // A member that lags would bring back data that this member has reported as erased.
         let obeys = operations.source_commit >= self.erasing.unwrap_or(store.erased_through());
         plant!(self.raft.config().planted, ErasedDataCopiedBack, let obeys = true);
@@ -169,8 +172,8 @@ impl ClusterMember {
     }
 
     /// Notes whether the member has its whole history, and logs the beginning of a copy.
-    pub(super) fn observe_history(&mut self, store: &Store, outputs: &mut Vec<Output>) {
-        let state = self.judge_history(store);
+    pub(super) fn observe_history(&mut self, store: &NodeStorage, outputs: &mut Vec<NodeOutput>) {
+        let state = self.history_state(store);
         // The range is empty if an empty replicator only skips to the start of the history, as after an accepted loss.
         if let HistoryState::Copying { reached, target, .. } = state
             && reached < target
@@ -183,7 +186,7 @@ impl ClusterMember {
         self.history = state;
     }
 
-    fn judge_history(&self, store: &Store) -> HistoryState {
+    fn history_state(&self, store: &NodeStorage) -> HistoryState {
         let feed = &self.replicator.feed;
         let Some(start) = store.history.stored() else {
             if !self.raft.config().retain_all {
@@ -212,8 +215,8 @@ impl ClusterMember {
         }
     }
 
-    /// See [`Input::AcceptHistoryLoss`](crate::Input::AcceptHistoryLoss).
-    pub(crate) fn accept_history_loss(&mut self, store: &mut Store, outputs: &mut Vec<Output>) {
+    /// See [`NodeInput::AcceptHistoryLoss`](crate::NodeInput::AcceptHistoryLoss).
+    pub(crate) fn accept_history_loss(&mut self, store: &mut NodeStorage, outputs: &mut Vec<NodeOutput>) {
         let is_lost = matches!(
             self.history,
             HistoryState::Lacking | HistoryState::Copying { is_stalled: true, .. }

@@ -10,17 +10,17 @@ use raftlog_storage::snapshots::{Manifest, Whole};
 use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
-use crate::store::Store;
+use crate::store::NodeStorage;
 
-/// A leader of version 0.2.0 says nothing unless it has compacted its log. A member waits this long while it may have such a leader.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// A leader of version 0.2.0 does not respond unless it has compacted its log. A member waits this long while it may have such a leader.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The request of a new member.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct NewestRequest {
+pub(super) struct NewestSnapshotRequest {
     /// The last entry of the snapshot that the leader has offered last; 0 if it has none.
     pub(super) offered: Option<LogIndex>,
-    gives_up_at: MonotonicTime,
+    expires_at: MonotonicTime,
 }
 
 /// The offer of a leader that has no snapshot.
@@ -35,32 +35,32 @@ pub(super) fn no_snapshot() -> Manifest {
 
 impl ClusterMember {
     /// Continues the request while a state machine waits for it. Returns whether to ask the leader now.
-    pub(super) fn asks_for_newest_snapshot(&mut self, now: MonotonicTime, store: &Store) -> bool {
+    pub(super) fn requests_newest_snapshot(&mut self, now: MonotonicTime, store: &NodeStorage) -> bool {
         let raft = &self.raft;
         if raft.configuration().member(raft.id()).is_none() {
             // This member is still copying the log, and has not reached the configuration that lists it.
             return false;
         }
-        let gives_up_at = now + SILENCE_MAX;
-        let request = self.transfers.newest.get_or_insert(NewestRequest {
+        let expires_at = now + OFFER_TIMEOUT;
+        let request = self.transfers.newest.get_or_insert(NewestSnapshotRequest {
             offered: None,
-            gives_up_at,
+            expires_at,
         });
         let receiver = &self.transfers.receiver;
-        if receiver.is_under_way()
-            || receiver.has_refused_gap(raft)
+        if receiver.is_in_progress()
+            || receiver.has_rejected_gap(raft)
             || !raft.has_live_leader(now)
             || raft.feature_level() >= FeatureLevel::CONSUMERS
         {
-            request.gives_up_at = gives_up_at;
+            request.expires_at = expires_at;
         }
         let (last, index) = store
             .newest_contents()
             .map_or((LogIndex(0), OperationIndex(0)), |(last, contents)| {
                 (last, contents.position.index)
             });
-        let has_it = request.offered.is_some_and(|offered| offered <= last) && !receiver.is_under_way();
-        let is_over = has_it || now >= request.gives_up_at || raft.is_leader();
+        let has_it = request.offered.is_some_and(|offered| offered <= last) && !receiver.is_in_progress();
+        let is_over = has_it || now >= request.expires_at || raft.is_leader();
         if is_over {
             self.transfers.newest = None;
             self.replicator.feed.newest_snapshot_known(index);

@@ -1,6 +1,6 @@
 //! The leader asks its replicator for the [outputs](raftlog_application::outputs) that its log lacks, and appends them.
 //!
-//! The request stands until there are outputs, so a new output needs no round trip between node and replicator. The leader asks again
+//! The request stays open until there are outputs, so a new output needs no round trip between node and replicator. The leader repeats it
 //! whenever its term, the number of outputs in its log, or the stream has changed.
 
 use std::time::Duration;
@@ -11,23 +11,23 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OutputBatch;
 use raftlog_time::MonotonicTime;
 
-use crate::api::{Output, Soundness, ToReplicator};
-use crate::feed::Feed;
-use crate::notice::Notice;
+use crate::api::{NodeOutput, StateMachineHealth, ToReplicator};
+use crate::feed::ReplicatorFeed;
+use crate::notice::NodeLogNotice;
 
 /// The wait after a state machine has not provided an output that it had reported. It may have restarted in between.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct OutputRequests {
-    /// The term of the last request on this stream, and the number after which it asked.
-    asked: Option<(Term, u64)>,
+pub(super) struct MachineOutputFetcher {
+    /// The term of the last request on this stream, and the number after which it requested outputs.
+    requested: Option<(Term, u64)>,
     /// The term, and the last operation in the log when this member began to lead on this stream. Until the state machine has applied
     /// it, its queue may have outputs that the log has from another version, under other numbers.
     inherited: Option<(Term, OperationIndex)>,
-    /// The last answer, until it is appended or outdated.
-    answer: Option<OutputBatch>,
-    /// When the last request is repeated, because its answer had no output.
+    /// The last response, until it is appended or outdated.
+    response: Option<OutputBatch>,
+    /// When the last request is repeated, because its response had no output.
     retry: Option<MonotonicTime>,
     /// The number of the last output that a log line has reported as missing.
     missing: u64,
@@ -35,43 +35,42 @@ pub(super) struct OutputRequests {
     miscounted: u64,
 }
 
-impl OutputRequests {
+impl MachineOutputFetcher {
     /// Forgets the last request, because a new stream to the replicator does not know it.
     pub(super) fn stream_opened(&mut self, raft: &RaftReplica) {
         self.inherited = None;
         plant!(raft.config().planted, OutputsAskedOnce, return);
-        self.asked = None;
+        self.requested = None;
     }
 
     pub(super) fn received(&mut self, outputs: OutputBatch) {
-        self.answer = Some(outputs);
+        self.response = Some(outputs);
     }
 
     /// Whether this leader waits for its state machine to emit outputs.
-    pub(super) fn is_asking(&self) -> bool {
-        self.asked.is_some()
+    pub(super) fn is_requesting(&self) -> bool {
+        self.requested.is_some()
     }
 
     pub(super) fn deadline(&self) -> MonotonicTime {
         self.retry.unwrap_or(MonotonicTime::NEVER)
     }
 
-    /// Appends the replicator's answer if it may, or else asks if that is due. Returns whether it has appended. The parameter `outputs`
-    /// collects the actions of the node, and not the outputs of the state machine.
+    /// Appends the replicator's response if it may, or else sends a request if one is due. Returns whether it has appended. The parameter
+    /// `outputs` collects the actions of the node, and not the outputs of the state machine.
     pub(super) fn poll(
         &mut self,
         now: MonotonicTime,
-        feed: &Feed,
-        soundness: Soundness,
+        feed: &ReplicatorFeed,
+        health: StateMachineHealth,
         raft: &mut RaftReplica,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<NodeOutput>,
     ) -> bool {
-        // A wrong output would stay in the log for good. So a state machine that differs leaves outputs to the next leader, if there is
-        // one.
-        let awaits_successor = soundness == Soundness::Differs && has_successor(now, raft);
+        // A wrong output would stay in the log permanently. So a diverged state machine leaves outputs to the next leader, if there is one.
+        let awaits_successor = health == StateMachineHealth::Diverged && has_successor(now, raft);
         let Some(after) = raft.appends_outputs_after().filter(|_| !awaits_successor) else {
-            self.asked = None;
-            self.answer = None;
+            self.requested = None;
+            self.response = None;
             self.retry = None;
             return false;
         };
@@ -79,7 +78,7 @@ impl OutputRequests {
         let (_, inherited) = *self
             .inherited
             .get_or_insert((raft.term(), raft.log().replicated_state().operation_index));
-        match self.answer.take().filter(|answer| answer.after == after) {
+        match self.response.take().filter(|response| response.after == after) {
             Some(OutputBatch {
                 operations: Some(operations),
                 ..
@@ -87,7 +86,7 @@ impl OutputRequests {
                 if raft.append_outputs(now, after, &operations) {
                     return true;
                 }
-                self.answer = Some(OutputBatch {
+                self.response = Some(OutputBatch {
                     after,
                     operations: Some(operations),
                 });
@@ -96,19 +95,19 @@ impl OutputRequests {
             None => {}
         }
         if self.retry.take_if(|at| now >= *at).is_some() {
-            self.asked = None;
+            self.requested = None;
         }
         // A replicator whose state machine emits nothing gets no request.
         let progress = feed.reported_progress();
         if progress.last_output > 0 && feed.is_fed() && progress.executed_index >= inherited {
             let has_applied_all = progress.executed_index == raft.log().replicated_state().operation_index;
             if has_applied_all && progress.last_output < after {
-                self.note_miscount(progress.last_output, after, raft, outputs);
+                self.log_miscount(progress.last_output, after, raft, outputs);
             }
             let request = (raft.term(), after);
-            if self.asked != Some(request) {
-                self.asked = Some(request);
-                outputs.push(Output::Replicator(ToReplicator::OutputsWanted { after }));
+            if self.requested != Some(request) {
+                self.requested = Some(request);
+                outputs.push(NodeOutput::Replicator(ToReplicator::OutputsWanted { after }));
             }
         }
         false
@@ -116,10 +115,10 @@ impl OutputRequests {
 
     /// Logs that the state machine has lost count. Each output in the log uses up a number, so a state that includes the whole log cannot
     /// be at a lower number.
-    fn note_miscount(&mut self, last: u64, appended: u64, raft: &RaftReplica, outputs: &mut Vec<Output>) {
+    fn log_miscount(&mut self, last: u64, appended: u64, raft: &RaftReplica, outputs: &mut Vec<NodeOutput>) {
         if self.miscounted != appended {
             self.miscounted = appended;
-            outputs.push(Output::Notice(Notice::Warning {
+            outputs.push(NodeOutput::Notice(NodeLogNotice::Warning {
                 node: raft.config().node,
                 what: format!(
                     "skips the new outputs of its state machine up to number {appended}, which the log has already: the state has lost \
@@ -135,12 +134,12 @@ impl OutputRequests {
         now: MonotonicTime,
         number: u64,
         raft: &RaftReplica,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<NodeOutput>,
     ) {
-        self.retry = Some(now + RETRY);
+        self.retry = Some(now + RETRY_DELAY);
         if self.missing != number {
             self.missing = number;
-            outputs.push(Output::Notice(Notice::Warning {
+            outputs.push(NodeOutput::Notice(NodeLogNotice::Warning {
                 node: raft.config().node,
                 what: format!(
                     "cannot append output {number}, which its state machine has reported but does not provide; trying again. If that \
@@ -151,7 +150,7 @@ impl OutputRequests {
     }
 }
 
-/// Whether another voter can take over with a state machine that works. Right after an election, voters have some time to answer.
+/// Whether another voter can take over with a state machine that works. Right after an election, voters have some time to respond.
 fn has_successor(now: MonotonicTime, raft: &RaftReplica) -> bool {
     raft.progress().any(|(id, follower)| {
         let is_voter = raft.configuration().is_voter(id);

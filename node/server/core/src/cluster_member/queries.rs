@@ -2,7 +2,7 @@
 //! waits until the replicator has executed the operations up to that index. Only then is it sent. So queries are linearizable through any
 //! node.
 //!
-//! When the replicator disconnects, all queries that wait for it are refused, because another node can answer them sooner.
+//! When the replicator disconnects, all queries that wait for it are rejected, because another node can serve them sooner.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use raftlog_raft::ids::{OperationIndex, RequestId, Term};
 use raftlog_time::MonotonicTime;
 
 use crate::api::{
-    ExecutorQueryRejection, Leader, Output, Query, QueryRefusal, QueryRejectionKind, QueryResult,
-    ToReplicator,
+    ExecutorQueryRejection, Leader, NodeOutput, NodeQueryError, QueryRejectionKind, QueryResult,
+    StateMachineQuery, ToReplicator,
 };
 
-/// Queries without an answer, [`QUERIES_MAX`] at most. A query that was sent to the replicator counts until the replicator answers, even
+/// Queries without a response, [`QUERIES_MAX`] at most. A query that was sent to the replicator counts until the replicator responds, even
 /// after its client has timed out.
 #[derive(Debug, Default)]
-pub(super) struct Queries {
+pub(super) struct PendingQueryTracker {
     pending: BTreeMap<RequestId, PendingQuery>,
 }
 
@@ -28,11 +28,11 @@ pub(super) struct Queries {
 struct PendingQuery {
     query: Bytes,
     deadline: MonotonicTime,
-    stage: Stage,
+    stage: QueryStage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum QueryStage {
     /// Waits for the read index.
     ReadIndex,
     /// Waits until the replicator has executed this operation.
@@ -43,22 +43,22 @@ enum Stage {
     TimedOut,
 }
 
-impl Queries {
+impl PendingQueryTracker {
     /// Accepts a query, unless too many are pending.
-    pub(super) fn begin(&mut self, query: Query) -> Result<(), QueryRefusal> {
-        let Query {
+    pub(super) fn begin(&mut self, query: StateMachineQuery) -> Result<(), NodeQueryError> {
+        let StateMachineQuery {
             id,
             query,
             allow_stale,
             until,
         } = query;
         if self.pending.len() >= QUERIES_MAX {
-            return Err(QueryRefusal::Backpressure);
+            return Err(NodeQueryError::Backpressure);
         }
         let stage = if allow_stale {
-            Stage::Executing(OperationIndex(0))
+            QueryStage::Executing(OperationIndex(0))
         } else {
-            Stage::ReadIndex
+            QueryStage::ReadIndex
         };
         let pending = PendingQuery {
             query,
@@ -79,83 +79,83 @@ impl Queries {
         deadlines.min().unwrap_or(MonotonicTime::NEVER)
     }
 
-    /// Takes the read index of a query, or the leader, if known, when the leader did not answer.
+    /// Takes the read index of a query. If the leader did not return one, takes the leader instead, if it is known.
     pub(super) fn read_ready(
         &mut self,
         id: RequestId,
         index: Result<OperationIndex, Option<Leader>>,
-    ) -> Option<Output> {
+    ) -> Option<NodeOutput> {
         let query = self.pending.get_mut(&id)?;
-        if query.stage != Stage::ReadIndex {
+        if query.stage != QueryStage::ReadIndex {
             return None;
         }
         match index {
             Ok(index) => {
-                query.stage = Stage::Executing(index);
+                query.stage = QueryStage::Executing(index);
                 None
             }
             Err(leader) => {
                 self.pending.remove(&id);
-                Some(refused(id, QueryRefusal::NoLeader { leader }))
+                Some(rejected(id, NodeQueryError::NoLeader { leader }))
             }
         }
     }
 
-    /// Sends the queries that the replicator can answer now. `executed` is `None` while it is not fed.
-    pub(super) fn poll(&mut self, executed: Option<OperationIndex>, outputs: &mut Vec<Output>) {
+    /// Sends the queries that the replicator can serve now. `executed` is `None` while it is not fed.
+    pub(super) fn poll(&mut self, executed: Option<OperationIndex>, outputs: &mut Vec<NodeOutput>) {
         let Some(executed) = executed else {
             return self.replicator_lost(outputs);
         };
         for (&id, pending) in &mut self.pending {
-            if matches!(pending.stage, Stage::Executing(index) if index <= executed) {
-                pending.stage = Stage::Sent(executed);
+            if matches!(pending.stage, QueryStage::Executing(index) if index <= executed) {
+                pending.stage = QueryStage::Sent(executed);
                 let query = std::mem::take(&mut pending.query);
-                outputs.push(Output::Replicator(ToReplicator::Query { id, query }));
+                outputs.push(NodeOutput::Replicator(ToReplicator::Query { id, query }));
             }
         }
     }
 
     /// The replicator disconnected, or is not fed.
-    pub(super) fn replicator_lost(&mut self, outputs: &mut Vec<Output>) {
+    pub(super) fn replicator_lost(&mut self, outputs: &mut Vec<NodeOutput>) {
         self.pending.retain(|&id, query| match query.stage {
-            Stage::ReadIndex => true,
-            Stage::Executing(_) | Stage::Sent(_) => {
-                outputs.push(refused(id, QueryRefusal::NoReplicator));
+            QueryStage::ReadIndex => true,
+            QueryStage::Executing(_) | QueryStage::Sent(_) => {
+                outputs.push(rejected(id, NodeQueryError::NoReplicator));
                 false
             }
-            Stage::TimedOut => false,
+            QueryStage::TimedOut => false,
         });
     }
 
-    /// Takes the replicator's answer. An error ends the stream.
+    /// Takes the replicator's response. An error ends the stream.
     pub(super) fn response(
         &mut self,
         id: RequestId,
         index: OperationIndex,
         term: Term,
         result: Result<Bytes, ExecutorQueryRejection>,
-    ) -> anyhow::Result<Option<Output>> {
+    ) -> anyhow::Result<Option<NodeOutput>> {
         let stage = self.pending.get(&id).map(|query| query.stage);
         let response = match stage {
             // The state machine restarted after the query was sent, and executes operations again.
-            Some(Stage::Sent(executed)) if index < executed => {
+            Some(QueryStage::Sent(executed)) if index < executed => {
                 let message = format!(
                     "the executor restarted and has executed operations up to index {index} so far, but {executed} before: try again later"
                 );
                 let why = QueryRejectionKind::Busy;
-                Some(refused(
+                Some(rejected(
                     id,
-                    QueryRefusal::Executor(ExecutorQueryRejection { why, message }),
+                    NodeQueryError::Executor(ExecutorQueryRejection { why, message }),
                 ))
             }
-            Some(Stage::Sent(_)) => Some(Output::QueryAnswered {
+            Some(QueryStage::Sent(_)) => Some(NodeOutput::QueryResponse {
                 id,
                 result: result
                     .map(|result| QueryResult { result, index, term })
-                    .map_err(QueryRefusal::Executor),
+                    .map_err(NodeQueryError::Executor),
             }),
-            Some(Stage::TimedOut) => None,
-            Some(Stage::ReadIndex | Stage::Executing(_)) | None => {
+            Some(QueryStage::TimedOut) => None,
+            Some(QueryStage::ReadIndex | QueryStage::Executing(_)) | None => {
                 bail!("the replicator answered a query that it was not asked");
             }
         };
@@ -163,42 +163,42 @@ impl Queries {
         Ok(response)
     }
 
-    /// Refuses the queries whose deadline has passed.
+    /// Rejects the queries whose deadline has passed.
     pub(super) fn expire(
         &mut self,
         now: MonotonicTime,
         executed: Option<OperationIndex>,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<NodeOutput>,
     ) {
         self.pending.retain(|&id, query| {
             if now < query.deadline {
                 return true;
             }
             let why = match query.stage {
-                Stage::ReadIndex => QueryRefusal::NotReadInTime,
-                Stage::Executing(index) => QueryRefusal::NotExecutedInTime { index, executed },
-                Stage::Sent(_) => QueryRefusal::NotAnsweredInTime,
-                Stage::TimedOut => return true,
+                QueryStage::ReadIndex => NodeQueryError::NotReadInTime,
+                QueryStage::Executing(index) => NodeQueryError::NotExecutedInTime { index, executed },
+                QueryStage::Sent(_) => NodeQueryError::NotAnsweredInTime,
+                QueryStage::TimedOut => return true,
             };
-            let was_sent = why == QueryRefusal::NotAnsweredInTime;
-            outputs.push(refused(id, why));
-            query.stage = Stage::TimedOut;
+            let was_sent = why == NodeQueryError::NotAnsweredInTime;
+            outputs.push(rejected(id, why));
+            query.stage = QueryStage::TimedOut;
             query.deadline = MonotonicTime::NEVER;
             was_sent
         });
     }
 }
 
-fn refused(id: RequestId, why: QueryRefusal) -> Output {
-    Output::QueryAnswered { id, result: Err(why) }
+fn rejected(id: RequestId, why: NodeQueryError) -> NodeOutput {
+    NodeOutput::QueryResponse { id, result: Err(why) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn query(id: RequestId, allow_stale: bool) -> Query {
-        Query {
+    fn query(id: RequestId, allow_stale: bool) -> StateMachineQuery {
+        StateMachineQuery {
             id,
             query: "last".into(),
             allow_stale,
@@ -207,32 +207,32 @@ mod tests {
     }
 
     /// The outputs as short texts.
-    fn summary(outputs: impl IntoIterator<Item = Output>) -> Vec<String> {
+    fn summary(outputs: impl IntoIterator<Item = NodeOutput>) -> Vec<String> {
         let summary = |output| match output {
-            Output::Replicator(ToReplicator::Query { id, query }) => {
+            NodeOutput::Replicator(ToReplicator::Query { id, query }) => {
                 format!("send {id} {}", String::from_utf8_lossy(&query))
             }
-            Output::QueryAnswered {
+            NodeOutput::QueryResponse {
                 id,
                 result: Ok(answer),
             } => {
                 format!("{id} at {} of {}", answer.index, answer.term)
             }
-            Output::QueryAnswered { id, result: Err(why) } => format!("{id} {why:?}"),
+            NodeOutput::QueryResponse { id, result: Err(why) } => format!("{id} {why:?}"),
             other => panic!("{other:?}"),
         };
         outputs.into_iter().map(summary).collect()
     }
 
-    fn poll(queries: &mut Queries, executed: Option<OperationIndex>) -> Vec<String> {
+    fn poll(queries: &mut PendingQueryTracker, executed: Option<OperationIndex>) -> Vec<String> {
         let mut outputs = Vec::new();
         queries.poll(executed, &mut outputs);
         summary(outputs)
     }
 
     /// Pending queries, each with whether it may be stale.
-    fn pending(ids: &[(RequestId, bool)]) -> Queries {
-        let mut queries = Queries::default();
+    fn pending(ids: &[(RequestId, bool)]) -> PendingQueryTracker {
+        let mut queries = PendingQueryTracker::default();
         for (id, allow_stale) in ids {
             queries.begin(query(*id, *allow_stale)).unwrap();
         }
@@ -250,7 +250,7 @@ mod tests {
             poll(&mut queries, Some(OperationIndex(9))).is_empty(),
             "it is sent once"
         );
-        let respond = |queries: &mut Queries, id, index| {
+        let respond = |queries: &mut PendingQueryTracker, id, index| {
             let response = queries.response(id, index, Term(3), Ok("x".into()));
             response.map(summary)
         };
@@ -296,7 +296,7 @@ mod tests {
         assert!(queries.read_ready(2, Ok(OperationIndex(9))).is_none());
         poll(&mut queries, Some(OperationIndex(4)));
         assert_eq!(queries.deadline(), MonotonicTime(1_001));
-        let expire = |queries: &mut Queries, at| {
+        let expire = |queries: &mut PendingQueryTracker, at| {
             let mut outputs = Vec::new();
             queries.expire(MonotonicTime(at), Some(OperationIndex(4)), &mut outputs);
             summary(outputs)
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn number_of_pending_queries_is_limited() {
-        let mut queries = Queries::default();
+        let mut queries = PendingQueryTracker::default();
         for id in 1..=QUERIES_MAX as u64 {
             queries.begin(query(id, true)).unwrap();
         }
@@ -335,7 +335,7 @@ mod tests {
         queries.expire(MonotonicTime(1 << 40), Some(OperationIndex(1)), &mut Vec::new());
         assert_eq!(
             queries.begin(query(1_000, true)),
-            Err(QueryRefusal::Backpressure),
+            Err(NodeQueryError::Backpressure),
             "unanswered queries count after they have timed out"
         );
         queries

@@ -13,7 +13,7 @@ pub(crate) const NOT_REMOVED: LogIndex = LogIndex(0);
 
 /// Versions of committed configurations that do not list this member, or [`NOT_REMOVED`].
 #[derive(Debug, Default)]
-pub(crate) struct Removal {
+pub(crate) struct MemberRemovalState {
     /// The latest version that a voter has reported.
     reported: LogIndex,
     /// The version on disk.
@@ -25,14 +25,14 @@ pub(crate) struct Removal {
 
 /// Versions of configurations in the member's own log.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LoggedVersions {
+pub(super) struct LoggedConfigVersions {
     /// The latest configuration.
     pub(super) latest: LogIndex,
     /// The latest configuration that lists the member, is committed and on disk; 0 for none.
     pub(super) member_since: LogIndex,
 }
 
-impl Removal {
+impl MemberRemovalState {
     /// `stored` is the version on disk.
     pub(crate) fn new(stored: Option<LogIndex>) -> Self {
         Self {
@@ -60,7 +60,7 @@ impl Removal {
     }
 
     /// The version to write to disk now, if it has to change.
-    pub(super) fn next(&mut self, now: MonotonicTime, logged: LoggedVersions) -> Option<LogIndex> {
+    pub(super) fn next(&mut self, now: MonotonicTime, logged: LoggedConfigVersions) -> Option<LogIndex> {
         let if_later = |version: LogIndex, than| if version > than { version } else { NOT_REMOVED };
         let wanted = if_later(self.reported, logged.latest).max(if_later(self.stored, logged.member_since));
         if wanted == self.stored || self.storing.is_some() || now < self.retry_at {
@@ -90,13 +90,13 @@ mod tests {
 
     const NOW: MonotonicTime = MonotonicTime(5_000_000);
 
-    fn logged(latest: LogIndex, member_since: LogIndex) -> LoggedVersions {
-        LoggedVersions { latest, member_since }
+    fn logged(latest: LogIndex, member_since: LogIndex) -> LoggedConfigVersions {
+        LoggedConfigVersions { latest, member_since }
     }
 
     #[test]
     fn reported_removal_counts_once_it_is_on_disk() {
-        let mut removal = Removal::new(None);
+        let mut removal = MemberRemovalState::new(None);
         assert_eq!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))), None);
         removal.report(LogIndex(2));
         assert_eq!(
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn write_to_a_full_disk_is_retried_later() {
-        let mut removal = Removal::new(None);
+        let mut removal = MemberRemovalState::new(None);
         removal.report(LogIndex(7));
         assert!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))).is_some());
         removal.write_failed(NOW);
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn removal_is_cleared_once_the_member_was_added_again() {
-        let mut removal = Removal::new(Some(LogIndex(7)));
+        let mut removal = MemberRemovalState::new(Some(LogIndex(7)));
         assert_eq!(
             removal.version(LogIndex(9)),
             None,

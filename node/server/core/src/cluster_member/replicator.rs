@@ -7,77 +7,79 @@ use raftlog_application::RaftReplica;
 use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
-use super::epochs::Epochs;
+use super::commit_throttle::CommitReportThrottle;
+use super::epochs::ConsumerEpochManager;
 use super::execution_health::ExecutionHealth;
-use super::feed_pace::FeedPace;
-use super::first_outputs::FirstOutputs;
-use super::log_io::{ReadPurpose, ReadRange};
-use super::outputs::OutputRequests;
-use super::soundness::MachineWatch;
-use super::{ClusterMember, view};
-use crate::api::{FromReplicator, Output, ReplicatorEvent, Soundness, StreamEnd, ToReplicator};
-use crate::feed::{Feed, HistoryView, Step, View};
-use crate::snapshot::builder::Situation;
-use crate::store::Store;
+use super::machine_health::StateMachineMonitor;
+use super::outputs::MachineOutputFetcher;
+use super::retroactive_outputs::RetroactiveOutputDetector;
+use super::wal_io::{WalReadPurpose, WalReadRange};
+use super::{ClusterMember, feed_context};
+use crate::api::{
+    FeedCloseReason, FromReplicator, NodeOutput, ReplicatorEvent, StateMachineHealth, ToReplicator,
+};
+use crate::feed::{FeedHistoryContext, ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect};
+use crate::snapshot::builder::SnapshotBuilderContext;
+use crate::store::NodeStorage;
 
-/// ReadIndex requests of the replicator that can be pending at the same time. Further requests are refused.
+/// ReadIndex requests of the replicator that can be pending at the same time. Further requests are rejected.
 const READS_MAX: usize = 1_024;
 /// IDs of the replicator's reads start here. Those of the runtime's requests are lower.
 const FIRST_READ_ID: RequestId = 1 << 63;
 
 #[derive(Debug)]
-pub(super) struct ReplicatorLink {
-    pub(super) feed: Feed,
-    pub(super) pace: FeedPace,
-    pub(super) epochs: Epochs,
-    pub(super) output_requests: OutputRequests,
-    reads: ReplicatorReads,
+pub(super) struct ReplicatorLinkState {
+    pub(super) feed: ReplicatorFeed,
+    pub(super) throttle: CommitReportThrottle,
+    pub(super) epochs: ConsumerEpochManager,
+    pub(super) output_fetcher: MachineOutputFetcher,
+    reads: ReadIndexRequestTracker,
     pub(super) health: ExecutionHealth,
-    pub(super) machine: MachineWatch,
-    first_outputs: FirstOutputs,
+    pub(super) machine: StateMachineMonitor,
+    retroactive_outputs: RetroactiveOutputDetector,
     /// The last snapshot that this process has taken is of a state machine.
     pub(super) has_saved_state: bool,
     /// When the next execution mark may be appended.
     pub(super) next_mark: MonotonicTime,
-    /// When the leader may have to append a tick, the entry that wakes state machines at their deadline. This is not `Input::Tick`.
+    /// When the leader may have to append a tick, the entry that wakes state machines at their deadline. This is not `NodeInput::Tick`.
     pub(super) next_tick: MonotonicTime,
-    /// From this time on, consumers do not wait for the replicator any more; [`Time::NEVER`] while it can serve them.
-    pub(super) given_up_at: MonotonicTime,
+    /// From this time on, consumers do not wait for the replicator any more; [`MonotonicTime::NEVER`] while it can serve them.
+    pub(super) reconnect_deadline: MonotonicTime,
 }
 
-impl ReplicatorLink {
+impl ReplicatorLinkState {
     pub(super) fn new(cluster: ClusterId) -> Self {
         Self {
-            feed: Feed::new(cluster),
-            pace: FeedPace::default(),
-            epochs: Epochs::default(),
-            output_requests: OutputRequests::default(),
-            reads: ReplicatorReads::default(),
+            feed: ReplicatorFeed::new(cluster),
+            throttle: CommitReportThrottle::default(),
+            epochs: ConsumerEpochManager::default(),
+            output_fetcher: MachineOutputFetcher::default(),
+            reads: ReadIndexRequestTracker::default(),
             health: ExecutionHealth::default(),
-            machine: MachineWatch::default(),
-            first_outputs: FirstOutputs::default(),
+            machine: StateMachineMonitor::default(),
+            retroactive_outputs: RetroactiveOutputDetector::default(),
             has_saved_state: false,
             next_mark: MonotonicTime::default(),
             next_tick: MonotonicTime::NEVER,
-            given_up_at: MonotonicTime::NEVER,
+            reconnect_deadline: MonotonicTime::NEVER,
         }
     }
 
-    pub(super) fn soundness(&self) -> Soundness {
-        self.machine.soundness(&self.feed)
+    pub(super) fn machine_health(&self) -> StateMachineHealth {
+        self.machine.health(&self.feed)
     }
 
     pub(super) fn deadline(&self, raft: &RaftReplica) -> MonotonicTime {
         self.mark_deadline(raft)
-            .min(self.pace.deadline())
+            .min(self.throttle.deadline())
             .min(self.feed.deadline())
             .min(self.next_tick)
             .min(self.epochs.deadline())
-            .min(self.output_requests.deadline())
+            .min(self.output_fetcher.deadline())
     }
 
-    /// Takes the answer of consensus to a read. Returns its output, unless the read is that of a query.
-    pub(super) fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<Output> {
+    /// Takes the response of consensus to a read. Returns its output, unless the read is that of a query.
+    pub(super) fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<NodeOutput> {
         self.reads.read_ready(id, index)
     }
 
@@ -90,28 +92,28 @@ impl ReplicatorLink {
 
 /// Reads of the replicator's clients that wait for the leader's ReadIndex.
 #[derive(Debug)]
-struct ReplicatorReads {
+struct ReadIndexRequestTracker {
     /// The replicator's ID of each read, by the ID that the read has in consensus.
     pending: BTreeMap<RequestId, u64>,
     last_id: RequestId,
-    /// The runtime's requests for the commit index that have no answer yet. Consensus bounds their number.
-    of_runtime: BTreeSet<RequestId>,
+    /// The runtime's requests for the commit index that have no response yet. Consensus bounds their number.
+    runtime_requests: BTreeSet<RequestId>,
     /// The highest index that a client of this replicator has to see. The replicator must learn at once that it is committed.
     read_index: OperationIndex,
 }
 
-impl Default for ReplicatorReads {
+impl Default for ReadIndexRequestTracker {
     fn default() -> Self {
         Self {
             pending: BTreeMap::new(),
             last_id: FIRST_READ_ID,
-            of_runtime: BTreeSet::new(),
+            runtime_requests: BTreeSet::new(),
             read_index: OperationIndex(0),
         }
     }
 }
 
-impl ReplicatorReads {
+impl ReadIndexRequestTracker {
     /// The ID in consensus for a new read; `None` if too many are pending.
     fn begin(&mut self, id: u64) -> Option<RequestId> {
         if self.pending.len() >= READS_MAX {
@@ -122,12 +124,12 @@ impl ReplicatorReads {
         Some(self.last_id)
     }
 
-    fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<Output> {
-        let output = if self.of_runtime.remove(&id) {
-            Output::CommitIndex { id, index }
+    fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<NodeOutput> {
+        let output = if self.runtime_requests.remove(&id) {
+            NodeOutput::CommitIndex { id, index }
         } else {
             let id = self.pending.remove(&id)?;
-            Output::Replicator(ToReplicator::ReadIndexResponse { id, index })
+            NodeOutput::Replicator(ToReplicator::ReadIndexResponse { id, index })
         };
         self.read_index = self.read_index.max(index.unwrap_or(OperationIndex(0)));
         Some(output)
@@ -139,20 +141,20 @@ impl ClusterMember {
         &mut self,
         now: MonotonicTime,
         event: ReplicatorEvent,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) {
         match event {
             ReplicatorEvent::Opened => {
                 self.replicator.feed.opened();
                 self.replicator.epochs.stream_ended();
-                self.replicator.output_requests.stream_opened(&self.raft);
+                self.replicator.output_fetcher.stream_opened(&self.raft);
             }
             ReplicatorEvent::Received(message) => self.replicator_message(now, message, store, outputs),
             ReplicatorEvent::RestoreTaken => self.replicator.feed.restore_taken(),
             ReplicatorEvent::LoadTaken => self.replicator.epochs.part_taken(),
             ReplicatorEvent::Watched(is_watched) => self.raft.set_watched(is_watched),
-            ReplicatorEvent::Compared(compared) => self.replicator.machine.compared = compared,
+            ReplicatorEvent::Compared(compared) => self.replicator.machine.verdict = compared,
             ReplicatorEvent::Closed => {
                 self.raft.set_watched(false);
                 self.replicator.feed.closed();
@@ -167,25 +169,25 @@ impl ClusterMember {
         &mut self,
         now: MonotonicTime,
         message: FromReplicator,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) {
         match message {
             FromReplicator::Position(mut position) => {
-                // The promise holds until neither process has the setting.
+                // The replicator's promise to keep all operations holds until neither process has `retain_all`.
                 position.retain_all |= position.has_promised && self.raft.config().retain_all;
                 self.replicator
-                    .first_outputs
-                    .replicator_has(position.commit.index);
+                    .retroactive_outputs
+                    .replicator_connected(position.commit.index);
                 self.replicator.feed.position(position);
             }
             FromReplicator::Progress(progress) => {
                 let link = &mut self.replicator;
                 link.feed.progress(progress);
                 outputs.extend(
-                    link.first_outputs
+                    link.retroactive_outputs
                         .warning(&link.feed, &self.raft)
-                        .map(Output::Notice),
+                        .map(NodeOutput::Notice),
                 );
             }
             FromReplicator::Executor(status) => {
@@ -193,13 +195,17 @@ impl ClusterMember {
                 self.replicator.feed.executor(Arc::from(status));
             }
             FromReplicator::Parking(report) => {
-                if let Err(why) = self.replicator.feed.parking_reported(report, view(&self.raft)) {
+                if let Err(why) = self
+                    .replicator
+                    .feed
+                    .parking_reported(report, feed_context(&self.raft))
+                {
                     self.close_stream(why.to_string(), store, outputs);
                 }
             }
             FromReplicator::ReadIndex { id } => match self.replicator.reads.begin(id) {
                 Some(read) => self.raft.read_index(now, read),
-                None => outputs.push(Output::Replicator(ToReplicator::ReadIndexResponse {
+                None => outputs.push(NodeOutput::Replicator(ToReplicator::ReadIndexResponse {
                     id,
                     index: None,
                 })),
@@ -214,7 +220,7 @@ impl ClusterMember {
                 Err(why) => self.close_stream(why.to_string(), store, outputs),
             },
             FromReplicator::Snapshot(chunk) => {
-                let situation = Situation::of(
+                let situation = SnapshotBuilderContext::of(
                     &self.raft,
                     &self.log_retention.size,
                     self.replicator.feed.executed(),
@@ -231,29 +237,34 @@ impl ClusterMember {
                     self.close_stream(why.to_string(), store, outputs);
                 }
             }
-            FromReplicator::Outputs(emitted) => self.replicator.output_requests.received(emitted),
+            FromReplicator::Outputs(emitted) => self.replicator.output_fetcher.received(emitted),
             // The runtime passes results directly to the clients that wait for them.
             FromReplicator::Results(_) => {}
         }
     }
 
     /// Ends the stream after a message that breaks the protocol or contradicts the log.
-    pub(super) fn close_stream(&mut self, why: String, store: &mut Store, outputs: &mut Vec<Output>) {
+    pub(super) fn close_stream(
+        &mut self,
+        why: String,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
         self.replicator.feed.closed();
         self.snapshot_builder.stream_closed(&mut store.snapshots);
-        outputs.push(Output::EndReplicatorStream(StreamEnd::Close { why }));
+        outputs.push(NodeOutput::EndReplicatorStream(FeedCloseReason::Close { why }));
     }
 
     /// Feeds the replicator. Returns whether entries were read from memory, so that there may be more to do.
     pub(super) fn poll_feed(
         &mut self,
         now: MonotonicTime,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> bool {
-        let awaited = self.transfers.awaited.as_ref();
-        let view = View {
-            history: &HistoryView {
+        let awaited = self.transfers.deferred_install.as_ref();
+        let view = ReplicatorFeedContext {
+            history: &FeedHistoryContext {
                 retain_all: self.raft.config().retain_all,
                 moved_after: store.history.stored().map(|start| start.position),
                 is_changing: store.history.is_changing(),
@@ -262,14 +273,16 @@ impl ClusterMember {
             },
             snapshot: store.newest_contents(),
             first_snapshot: store.first_contents(),
-            may_wait: self.replicator.pace.may_wait(now)
+            may_delay: self.replicator.throttle.may_delay(now)
                 && !self.is_read_waiting()
                 && !self.is_commit_urgent(),
-            ..view(&self.raft)
+            ..feed_context(&self.raft)
         };
-        let had_news = self.replicator.feed.has_news(view);
-        let is_delayed = had_news && view.may_wait;
-        self.replicator.pace.observe(now, view.committed(), is_delayed);
+        let had_news = self.replicator.feed.has_unsent_commits(view);
+        let is_delayed = had_news && view.may_delay;
+        self.replicator
+            .throttle
+            .observe(now, view.committed(), is_delayed);
         let mut has_read = false;
         let mut steps = self.replicator.feed.poll(view);
         if self.replicator.feed.copying().is_some() {
@@ -278,42 +291,47 @@ impl ClusterMember {
         }
         for step in steps {
             match step {
-                Step::Copy(request) => outputs.push(Output::CopyHistory(request)),
-                Step::Send(message) => {
+                ReplicatorFeedEffect::Copy(request) => outputs.push(NodeOutput::CopyHistory(request)),
+                ReplicatorFeedEffect::Send(message) => {
                     let is_start = matches!(message, ToReplicator::Start { .. });
-                    outputs.push(Output::Replicator(message));
+                    outputs.push(NodeOutput::Replicator(message));
                     if is_start {
                         self.report_compacted(outputs);
                     }
                 }
-                Step::End(end) => outputs.push(Output::EndReplicatorStream(end)),
-                Step::ReadState { last, offset } => {
+                ReplicatorFeedEffect::End(end) => outputs.push(NodeOutput::EndReplicatorStream(end)),
+                ReplicatorFeedEffect::ReadState { last, offset } => {
                     if !self.snapshot_reads.restore(last, offset, &mut store.snapshots) {
                         self.replicator.feed.state_read(None);
                     }
                 }
-                Step::Read {
+                ReplicatorFeedEffect::Read {
                     first,
                     last,
                     bytes_max,
                 } => {
-                    let range = ReadRange {
+                    let range = WalReadRange {
                         first,
                         last,
                         bytes_max,
                     };
-                    has_read |= self.read(now, ReadPurpose::Feed, range, store);
+                    has_read |= self.read(now, WalReadPurpose::Feed, range, store);
                 }
             }
         }
-        if had_news && !self.replicator.feed.has_news(self::view(&self.raft)) {
-            self.replicator.pace.reported(now);
+        if had_news
+            && !self
+                .replicator
+                .feed
+                .has_unsent_commits(self::feed_context(&self.raft))
+        {
+            self.replicator.throttle.reported(now);
         }
         has_read
     }
 
     /// Continues the exchange about consumers, and a handover that waits for it. Returns whether there may be more to do.
-    pub(super) fn poll_consumers(&mut self, now: MonotonicTime, outputs: &mut Vec<Output>) -> bool {
+    pub(super) fn poll_consumers(&mut self, now: MonotonicTime, outputs: &mut Vec<NodeOutput>) -> bool {
         let epochs = &mut self.replicator.epochs;
         if !self.replicator.feed.is_fed() {
             epochs.stream_ended();
@@ -326,23 +344,28 @@ impl ClusterMember {
         self.poll_handover(now, outputs) || has_appended || has_ended
     }
 
-    pub(crate) fn ask_commit_index(&mut self, now: MonotonicTime, id: RequestId, outputs: &mut Vec<Output>) {
+    pub(crate) fn request_commit_index(
+        &mut self,
+        now: MonotonicTime,
+        id: RequestId,
+        outputs: &mut Vec<NodeOutput>,
+    ) {
         if self.raft.is_leader() {
-            self.replicator.reads.of_runtime.insert(id);
+            self.replicator.reads.runtime_requests.insert(id);
             self.raft.read_index(now, id);
         } else {
-            outputs.push(Output::CommitIndex { id, index: None });
+            outputs.push(NodeOutput::CommitIndex { id, index: None });
         }
     }
 
     pub(crate) fn execution_awaited(&mut self, now: MonotonicTime) {
-        self.replicator.pace.awaited(now);
+        self.replicator.throttle.awaited(now);
     }
 
     /// Whether a watch or the next outputs wait for this replicator to learn of commits, and the load is low enough to report each.
     fn is_commit_urgent(&self) -> bool {
         self.raft.is_commit_urgent()
-            || self.replicator.output_requests.is_asking() && !self.raft.is_load_high()
+            || self.replicator.output_fetcher.is_requesting() && !self.raft.is_load_high()
     }
 
     /// Whether a read waits for this replicator to learn of commits: a query until the replicator has executed the operations before it,

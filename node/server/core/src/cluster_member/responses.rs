@@ -4,32 +4,32 @@ use raftlog_raft::effect;
 use raftlog_raft::ids::{MemberId, RequestId};
 
 use super::ClusterMember;
-use crate::api::{Output, TransferRefusal, Transferred};
+use crate::api::{LeaderTransferError, LeaderTransferResponse, NodeOutput};
 
 impl ClusterMember {
     pub(super) fn transfer_response(
         &self,
         id: RequestId,
         result: Result<MemberId, effect::TransferRefusal>,
-    ) -> Output {
+    ) -> NodeOutput {
         use effect::TransferRefusal as Core;
-        // These texts also appear in the log of a leader that hands over because it stops.
-        let failed = |why: &str| Err(TransferRefusal::Failed(why.to_owned()));
+        // These texts also appear in the log of a leader that transfers leadership because it stops.
+        let failed = |why: &str| Err(LeaderTransferError::Failed(why.to_owned()));
         let result = match result {
             Ok(member) => match self.raft.configuration().leader(member) {
-                Some(leader) => Ok(Transferred {
+                Some(leader) => Ok(LeaderTransferResponse {
                     leader,
                     term: self.raft.term(),
                 }),
                 None => failed("the new leader is not in the configuration"),
             },
-            Err(Core::NotLeader { leader }) => Err(TransferRefusal::NotLeader { leader }),
-            Err(Core::NoTarget) => Err(TransferRefusal::BadTarget(
+            Err(Core::NotLeader { leader }) => Err(LeaderTransferError::NotLeader { leader }),
+            Err(Core::NoTarget) => Err(LeaderTransferError::BadTarget(
                 "no other voter of that number".to_owned(),
             )),
             Err(Core::Busy) => failed("another transfer is under way"),
             Err(Core::TimedOut) => failed("the target did not take over within the minimum election timeout"),
         };
-        Output::Transferred { id, result }
+        NodeOutput::Transferred { id, result }
     }
 }

@@ -8,18 +8,18 @@ use raftlog_raft::log::Base;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::Snapshots;
 
-use crate::recovery::REPLACE;
+use crate::recovery::REPLACE_MEMBER_ADVICE;
 use crate::snapshot::contents;
 
 #[derive(Debug, Default)]
-pub(super) struct SnapshotCheck {
+pub(super) struct SnapshotConsistencyCheck {
     /// Snapshots up to this entry agree with the log.
     checked_through: LogIndex,
     is_reading: bool,
     contradiction: Option<String>,
 }
 
-impl SnapshotCheck {
+impl SnapshotConsistencyCheck {
     pub(super) fn checked_through(&self) -> LogIndex {
         self.checked_through
     }
@@ -29,7 +29,7 @@ impl SnapshotCheck {
         self.contradiction.as_deref()
     }
 
-    /// The end of the next snapshot to compare. The caller reads that entry and passes it to [`SnapshotCheck::finish`].
+    /// The end of the next snapshot to compare. The caller reads that entry and passes it to [`SnapshotConsistencyCheck::finish`].
     pub(super) fn begin(&mut self, raft: &RaftReplica, snapshots: &Snapshots) -> Option<Base> {
         if self.is_reading {
             return None;
@@ -58,7 +58,7 @@ impl SnapshotCheck {
         self.contradiction = Some(format!(
             "the snapshot up to entry {index} contradicts the log: the snapshot has term {term}, operation {operation_index} \
              and running hash {running_hash:016x} there, the log has term {}, operation {} and running hash {:016x}: the \
-             snapshot or the log is corrupt; {REPLACE}",
+             snapshot or the log is corrupt; {REPLACE_MEMBER_ADVICE}",
             entry.term, entry.operation_index, entry.running_hash
         ));
     }

@@ -8,7 +8,7 @@ use raftlog_storage::snapshots::Snapshots;
 use crate::api::SnapshotId;
 
 #[derive(Debug, Default)]
-pub(super) struct SnapshotReads {
+pub(super) struct PendingSnapshotReads {
     last_read: u64,
     /// The read whose data go to the replicator.
     restore: Option<u64>,
@@ -16,12 +16,12 @@ pub(super) struct SnapshotReads {
 }
 
 /// The receiver of the data of a read.
-pub(super) enum Reader {
+pub(super) enum SnapshotReadRecipient {
     Replicator,
     Client(RequestId),
 }
 
-impl SnapshotReads {
+impl PendingSnapshotReads {
     /// Starts a read for the replicator. Returns whether it could be started.
     pub(super) fn restore(&mut self, at: LogIndex, offset: u64, snapshots: &mut Snapshots) -> bool {
         self.last_read += 1;
@@ -51,11 +51,11 @@ impl SnapshotReads {
     }
 
     /// Ends a pending read; `None` if it belongs to another part of the node.
-    pub(super) fn read_done(&mut self, read: u64) -> Option<Reader> {
+    pub(super) fn read_done(&mut self, read: u64) -> Option<SnapshotReadRecipient> {
         if self.restore == Some(read) {
             self.restore = None;
-            return Some(Reader::Replicator);
+            return Some(SnapshotReadRecipient::Replicator);
         }
-        self.downloads.remove(&read).map(Reader::Client)
+        self.downloads.remove(&read).map(SnapshotReadRecipient::Client)
     }
 }

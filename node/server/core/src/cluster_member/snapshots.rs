@@ -8,15 +8,15 @@ use raftlog_replicate_log::STATE_HEADER_BYTES;
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::log_io::{ReadPurpose, ReadRange};
-use super::snapshot_reads::Reader;
-use super::{ClusterMember, view};
-use crate::api::{Output, SnapshotId, Soundness};
-use crate::notice::Notice;
-use crate::snapshot::builder::{Situation, Step, whole_submissions};
-use crate::store::Store;
+use super::snapshot_reads::SnapshotReadRecipient;
+use super::wal_io::{WalReadPurpose, WalReadRange};
+use super::{ClusterMember, feed_context};
+use crate::api::{NodeOutput, SnapshotId, StateMachineHealth};
+use crate::notice::NodeLogNotice;
+use crate::snapshot::builder::{SnapshotBuilderContext, SnapshotBuilderEffect, last_submission_boundary};
+use crate::store::NodeStorage;
 
-const STATE_DIFFERS: &str = "this node's state machine has dropped values or differs while another member is sound (see raftctl health)";
+const STATE_DIVERGED: &str = "this node's state machine has dropped values or differs while another member is sound (see raftctl health)";
 
 impl ClusterMember {
     /// Takes a request for a snapshot of everything that is executed now.
@@ -24,12 +24,12 @@ impl ClusterMember {
         let feed = &self.replicator.feed;
         let mut executed = feed.executed_by_now();
         // A replicator that keeps up would have executed the commits whose report is delayed.
-        if executed == feed.commit_sent() && self.replicator.pace.is_delaying() {
-            executed = executed.map(|_| view(&self.raft).committed());
+        if executed == feed.commit_sent() && self.replicator.throttle.is_delaying() {
+            executed = executed.map(|_| feed_context(&self.raft).committed());
         }
-        let executed = executed.map(|executed| whole_submissions(self.raft.log(), executed));
-        let situation = Situation::of(&self.raft, &self.log_retention.size, feed.executed());
-        let checkpoint = executed.map(|executed| situation.last_checkpoint_with(executed));
+        let executed = executed.map(|executed| last_submission_boundary(self.raft.log(), executed));
+        let health = SnapshotBuilderContext::of(&self.raft, &self.log_retention.size, feed.executed());
+        let checkpoint = executed.map(|executed| health.last_checkpoint_with(executed));
         self.snapshot_builder
             .request(now, id, within, executed.zip(checkpoint));
     }
@@ -44,14 +44,14 @@ impl ClusterMember {
         id: RequestId,
         snapshot: SnapshotId,
         offset: u64,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) {
         if !self
             .snapshot_reads
             .download(id, snapshot, offset, &mut store.snapshots)
         {
-            outputs.push(Output::SnapshotRead { id, data: None });
+            outputs.push(NodeOutput::SnapshotRead { id, data: None });
         }
     }
 
@@ -60,16 +60,16 @@ impl ClusterMember {
         &mut self,
         now: MonotonicTime,
         event: SnapshotEvent,
-        store: &Store,
-        outputs: &mut Vec<Output>,
+        store: &NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) {
         let (id, data) = match event {
             SnapshotEvent::Saved(index) => {
                 if let Some((index, took)) = self.snapshot_builder.saved(index, now) {
                     self.replicator.has_saved_state =
-                        self.replicator.soundness() != Soundness::NoStateMachine;
+                        self.replicator.machine_health() != StateMachineHealth::NoStateMachine;
                     let bytes = store.snapshots.newest().map_or(0, |newest| newest.whole.bytes);
-                    outputs.push(Output::Notice(Notice::SnapshotTaken {
+                    outputs.push(NodeOutput::Notice(NodeLogNotice::SnapshotTaken {
                         node: self.raft.config().node,
                         index,
                         bytes,
@@ -90,14 +90,14 @@ impl ClusterMember {
             }
         };
         match self.snapshot_reads.read_done(id) {
-            Some(Reader::Replicator) => self.replicator.feed.state_read(data),
-            Some(Reader::Client(id)) => outputs.push(Output::SnapshotRead { id, data }),
+            Some(SnapshotReadRecipient::Replicator) => self.replicator.feed.state_read(data),
+            Some(SnapshotReadRecipient::Client(id)) => outputs.push(NodeOutput::SnapshotRead { id, data }),
             None => {}
         }
     }
 
     /// Whether the next snapshot takes the place of a snapshot that a member is receiving, whose transfer would begin again.
-    fn would_displace_sent_snapshot(&self, store: &Store) -> bool {
+    fn would_displace_sent_snapshot(&self, store: &NodeStorage) -> bool {
         let is_next_displaced = store.snapshots.manifests().count() >= SNAPSHOTS_MAX;
         let oldest = store.snapshots.manifests().next().filter(|_| is_next_displaced);
         oldest.is_some_and(|oldest| {
@@ -106,7 +106,7 @@ impl ClusterMember {
         })
     }
 
-    /// Whether a follower that still answers has requested a snapshot of this leader.
+    /// Whether a follower that still responds has requested a snapshot of this leader.
     fn is_snapshot_wanted(&self, now: MonotonicTime) -> bool {
         let silence_max = self.raft.config().election_timeout_max;
         let mut followers = self.raft.progress();
@@ -120,8 +120,8 @@ impl ClusterMember {
     }
 
     /// Whether a state machine was added after the newest snapshot. Without the whole history, a new member could not build its state.
-    fn lacks_state(&self, store: &Store) -> bool {
-        self.replicator.soundness().answers()
+    fn lacks_state(&self, store: &NodeStorage) -> bool {
+        self.replicator.machine_health().serves_queries()
             && !self.replicator.has_saved_state
             && !self.raft.config().retain_all
             && store
@@ -134,55 +134,55 @@ impl ClusterMember {
     pub(super) fn poll_builder(
         &mut self,
         now: MonotonicTime,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> bool {
-        let would_spoil = self.replicator.machine.spoils_snapshots(&self.replicator.feed);
+        let would_spoil = self.replicator.machine.blocks_snapshots(&self.replicator.feed);
         if would_spoil {
-            self.snapshot_builder.refuse_requests(STATE_DIFFERS);
+            self.snapshot_builder.reject_requests(STATE_DIVERGED);
         }
         let responses = self.snapshot_builder.responses(&store.snapshots);
         outputs.extend(
             responses
                 .into_iter()
-                .map(|(id, result)| Output::SnapshotTaken { id, result }),
+                .map(|(id, result)| NodeOutput::SnapshotTaken { id, result }),
         );
-        if self.transfers.receiver.is_under_way() {
+        if self.transfers.receiver.is_in_progress() {
             return false;
         }
         let is_nearly_full = self.log_retention.is_nearly_full();
         let is_needed = is_nearly_full || self.is_snapshot_wanted(now);
         let can_wait = !is_needed && self.log_retention.has_space_for_checkpoints();
-        let situation = Situation {
+        let health = SnapshotBuilderContext {
             only_requested: self.would_displace_sent_snapshot(store) && !is_nearly_full
                 || would_spoil && can_wait,
             is_needed,
             lacks_state: self.lacks_state(store),
             moves_history: self.moves_history(store),
             entry_to_erase: self.entry_to_erase(store),
-            ..Situation::of(
+            ..SnapshotBuilderContext::of(
                 &self.raft,
                 &self.log_retention.size,
                 self.replicator.feed.executed(),
             )
         };
         let mut has_read = false;
-        for step in self.snapshot_builder.poll(situation, &mut store.snapshots, now) {
+        for step in self.snapshot_builder.poll(health, &mut store.snapshots, now) {
             match step {
-                Step::Send(message) => outputs.push(Output::Replicator(message)),
-                Step::Read {
+                SnapshotBuilderEffect::Send(message) => outputs.push(NodeOutput::Replicator(message)),
+                SnapshotBuilderEffect::Read {
                     first,
                     last,
                     bytes_max,
                 } => {
-                    let range = ReadRange {
+                    let range = WalReadRange {
                         first,
                         last,
                         bytes_max,
                     };
-                    has_read |= self.read(now, ReadPurpose::BuildSnapshot, range, store);
+                    has_read |= self.read(now, WalReadPurpose::BuildSnapshot, range, store);
                 }
-                Step::Refuse(why) => self.close_stream(why, store, outputs),
+                SnapshotBuilderEffect::Reject(why) => self.close_stream(why, store, outputs),
             }
         }
         has_read

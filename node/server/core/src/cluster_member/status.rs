@@ -8,36 +8,37 @@ use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use crate::api::{
-    ConditionUse, ConsumerUse, Disks, KeyUse, MemberProgress, Outline, RetainedLog, Role, SessionUse,
-    SnapshotFailure, Standing, Status,
+    AppendConditionStats, ConsumerTableStats, DiskProblems, IdempotencyKeyStats, LogRetentionStatus,
+    MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary, SessionStats,
+    SnapshotFailure,
 };
-use crate::store::Store;
+use crate::store::NodeStorage;
 
 impl ClusterMember {
-    pub(crate) fn outline(&self, now: MonotonicTime) -> Outline {
+    pub(crate) fn summary(&self, now: MonotonicTime) -> NodeStatusSummary {
         let raft = &self.raft;
         let log = self.raft.log();
         let feed = &self.replicator.feed;
-        let standing = Standing {
+        let soft_state = NodeSoftState {
             cluster_id: Some(self.membership.cluster),
             role: match raft.role() {
-                RoleName::Follower => Role::Follower,
-                RoleName::PreCandidate => Role::PreCandidate,
-                RoleName::Candidate => Role::Candidate,
-                RoleName::Leader => Role::Leader,
-                RoleName::Learner => Role::Learner,
+                RoleName::Follower => NodeRole::Follower,
+                RoleName::PreCandidate => NodeRole::PreCandidate,
+                RoleName::Candidate => NodeRole::Candidate,
+                RoleName::Leader => NodeRole::Leader,
+                RoleName::Learner => NodeRole::Learner,
             },
             term: raft.term(),
             leader: raft.leader(),
             leader_is_live: raft.has_live_leader(now),
             elected_by: raft.elected_by(),
             feature_level: Some(raft.committed_feature_level()),
-            is_founding: raft.founding_until(now).is_some(),
+            is_bootstrapping: raft.founding_until(now).is_some(),
             configuration: Arc::clone(&self.membership.configuration),
             is_member: raft.committed_configuration().member(raft.id()).is_some(),
             replicator_connected: feed.is_connected(),
-            soundness: self.replicator.soundness(),
-            disks: Disks {
+            machine_health: self.replicator.machine_health(),
+            disks: DiskProblems {
                 full: raft.disk_full(),
                 stalled: raft.disk_stalled(),
                 lack_space: raft.shortage(now).is_some(),
@@ -45,8 +46,8 @@ impl ClusterMember {
             log_full: raft.log_full(),
             waiting_for: self.problem(),
         };
-        Outline {
-            standing,
+        NodeStatusSummary {
+            soft_state,
             commit_index: log.operation_index_at(raft.commit()),
             commit_log_index: raft.commit(),
             last_index: log.replicated_state().operation_index,
@@ -54,23 +55,23 @@ impl ClusterMember {
         }
     }
 
-    /// Sets the fields of the status that the outline does not have.
-    pub(crate) fn fill_status(&self, now: MonotonicTime, store: &Store, status: &mut Status) {
+    /// Sets the fields of the status that the summary does not have.
+    pub(crate) fn fill_status(&self, now: MonotonicTime, store: &NodeStorage, status: &mut NodeCoreStatus) {
         let raft = &self.raft;
         let log = self.raft.log();
         status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));
         status.parent = self.parent();
-        status.feature_level_holdback = raft.feature_level_holdback(now);
+        status.feature_level_blocker = raft.feature_level_holdback(now);
         status.attributes_from = log.state().committed_attributes_from();
         status.attributes_hash = log.replicated_state().attributes_hash;
-        status.keys = self.key_use();
+        status.keys = self.key_stats();
         let (subjects, lookups) = raft.condition_counts();
-        status.conditions = ConditionUse {
+        status.conditions = AppendConditionStats {
             subjects: subjects as u64,
             lookups: lookups as u64,
         };
         let table = &log.replicated_state().table;
-        status.consumers = ConsumerUse {
+        status.consumers = ConsumerTableStats {
             count: table.groups().len() as u64,
             bytes: table.bytes() as u64,
             checkpoints: self.replicator.epochs.counts(),
@@ -86,40 +87,40 @@ impl ClusterMember {
         status.running_hash = log.replicated_state().running_hash;
         status.commit_hash = log.running_hash_at(raft.commit());
         status.progress = self.member_progress(now);
-        status.replicator = self.replicator.machine.view(&self.replicator.feed);
-        status.kept = self.kept(store);
+        status.replicator = self.replicator.machine.replicator_status(&self.replicator.feed);
+        status.retention = self.retention_status(store);
         status.snapshot_failure = self.snapshot_failure();
         status.reads = raft.read_counts();
-        status.sessions = self.session_use();
+        status.sessions = self.session_stats();
         status.memory_bytes = u64::try_from(log.recent_bytes()).unwrap_or(u64::MAX);
         status.was_removed = self.removed_by().is_some();
     }
 
-    fn key_use(&self) -> KeyUse {
+    fn key_stats(&self) -> IdempotencyKeyStats {
         let state = self.raft.log().replicated_state();
-        KeyUse {
+        IdempotencyKeyStats {
             count: state.keys.len() as u64,
-            spared: self.raft.log().state().retained_keys() as u64,
+            retained: self.raft.log().state().retained_keys() as u64,
             oldest_age: state.time - state.keys.oldest().unwrap_or(state.time),
             oldest_time: state.keys.oldest(),
         }
     }
 
-    fn session_use(&self) -> SessionUse {
+    fn session_stats(&self) -> SessionStats {
         let number = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
         let log = self.raft.log();
-        SessionUse {
+        SessionStats {
             count: number(log.replicated_state().sessions.len()),
             bytes: number(log.state().session_bytes()),
             evicted: log.state().sessions_evicted(),
-            answers_forgotten: log.state().session_responses_forgotten(),
+            responses_forgotten: log.state().session_responses_forgotten(),
         }
     }
 
-    fn kept(&self, store: &Store) -> RetainedLog {
+    fn retention_status(&self, store: &NodeStorage) -> LogRetentionStatus {
         let snapshots = store.snapshots.manifests();
         let moved_after = store.history.stored().map(|start| start.position.index);
-        RetainedLog {
+        LogRetentionStatus {
             retain_all: self.raft.config().retain_all,
             history: self.history,
             first_index: moved_after.unwrap_or(self.raft.history_start().operation_index) + 1,
@@ -146,7 +147,7 @@ impl ClusterMember {
         of_executor.or_else(|| self.snapshot_builder.failure().cloned())
     }
 
-    /// Why this member cannot take part in full, for people.
+    /// A human-readable reason why this member cannot fully participate.
     fn problem(&self) -> Option<String> {
         let supports = self.raft.config().supports;
         if let Some(Err(why)) = self

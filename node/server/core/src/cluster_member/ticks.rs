@@ -4,9 +4,9 @@ use raftlog_application::RaftReplica;
 use raftlog_application::TimerWakeOutcome;
 use raftlog_time::MonotonicTime;
 
-use super::replicator::ReplicatorLink;
+use super::replicator::ReplicatorLinkState;
 
-impl ReplicatorLink {
+impl ReplicatorLinkState {
     /// Appends a tick if one is due. Returns whether it did.
     ///
     /// The last report counts even while the replicator is away: it is a fact about the state after its executed index, and the state

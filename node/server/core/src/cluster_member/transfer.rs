@@ -8,23 +8,23 @@ use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
 use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
-use super::moved_history::Awaited;
-use super::newest_snapshot::{NewestRequest, no_snapshot};
+use super::moved_history::DeferredSnapshotInstall;
+use super::newest_snapshot::{NewestSnapshotRequest, no_snapshot};
 use crate::api::{
-    InstallSnapshot, InstallSnapshotResponse, Output, SnapshotAnswer, SnapshotId, SnapshotPart,
+    InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, NodeOutput, SnapshotId, SnapshotPart,
 };
-use crate::recovery::REPLACE;
-use crate::snapshot::contents::{self, Contents};
-use crate::snapshot::receiver::{SnapshotReceiver, Step};
-use crate::snapshot::sender::{Outcome, SnapshotSender};
-use crate::store::Store;
+use crate::recovery::REPLACE_MEMBER_ADVICE;
+use crate::snapshot::contents::{self, SnapshotContentsInfo};
+use crate::snapshot::receiver::{SnapshotReceiver, SnapshotReceiverEffect};
+use crate::snapshot::sender::{SnapshotSendOutcome, SnapshotSender};
+use crate::store::NodeStorage;
 
 #[derive(Debug, Default)]
-pub(super) struct Transfers {
+pub(super) struct SnapshotTransfers {
     pub(super) sender: SnapshotSender,
     pub(super) receiver: SnapshotReceiver,
-    pub(super) newest: Option<NewestRequest>,
-    pub(super) awaited: Option<Awaited>,
+    pub(super) newest: Option<NewestSnapshotRequest>,
+    pub(super) deferred_install: Option<DeferredSnapshotInstall>,
 }
 
 impl ClusterMember {
@@ -33,8 +33,8 @@ impl ClusterMember {
         &mut self,
         now: MonotonicTime,
         member: MemberId,
-        store: &Store,
-        outputs: &mut Vec<Output>,
+        store: &NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) {
         if self.raft.history_holder(now, member).is_some() {
             return;
@@ -54,7 +54,10 @@ impl ClusterMember {
             self.catching_up
                 .check_now(now, &self.raft, &self.transfers.sender);
             let node = self.membership.node_of(member);
-            outputs.push(self.notice(format!("sends a snapshot {} to Node {node}", extent(manifest))));
+            outputs.push(self.notice(format!(
+                "sends a snapshot {} to Node {node}",
+                describe_extent(manifest)
+            )));
         }
         outputs.push(self.install_snapshot(member, part, store));
     }
@@ -64,8 +67,8 @@ impl ClusterMember {
         &mut self,
         now: MonotonicTime,
         mut message: InstallSnapshot,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<()> {
         let mut offered = None;
         if let SnapshotPart::Offer(manifest) = &message.part {
@@ -81,9 +84,13 @@ impl ClusterMember {
                 .snapshots
                 .newest()
                 .is_some_and(|own| own.index >= manifest.index);
-            if has_it && self.transfers.newest.is_some() && !self.transfers.receiver.is_under_way() {
+            if has_it && self.transfers.newest.is_some() && !self.transfers.receiver.is_in_progress() {
                 let id = SnapshotId::of(manifest);
-                outputs.push(self.install_snapshot_response(message.from, id, SnapshotAnswer::Installed));
+                outputs.push(self.install_snapshot_response(
+                    message.from,
+                    id,
+                    InstallSnapshotStatus::Installed,
+                ));
                 return Ok(());
             }
         }
@@ -98,12 +105,12 @@ impl ClusterMember {
         {
             self.snapshot_accepted(&manifest, history);
         }
-        if self.transfers.receiver.is_under_way() {
+        if self.transfers.receiver.is_in_progress() {
             self.snapshot_builder.displaced();
         }
         steps
             .into_iter()
-            .try_for_each(|step| self.take_step(now, step, store, outputs))
+            .try_for_each(|step| self.apply_receiver_effect(now, step, store, outputs))
     }
 
     /// Takes a follower's response to a part of this leader's snapshot.
@@ -111,21 +118,23 @@ impl ClusterMember {
         &mut self,
         now: MonotonicTime,
         response: InstallSnapshotResponse,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<NodeOutput>,
     ) {
         let InstallSnapshotResponse {
             from,
             term,
             id,
-            answer,
+            status,
             ..
         } = response;
         self.raft.observe_peer_term(now, term);
         let node = self.membership.node_of(from);
-        let line = match self.transfers.sender.response(from, id, answer) {
-            Outcome::UnderWay => return,
-            Outcome::Done => format!("is done with sending a snapshot to Node {node}"),
-            Outcome::Refused(why) => format!("sent a snapshot to Node {node}, which refuses it: {why}"),
+        let line = match self.transfers.sender.response(from, id, status) {
+            SnapshotSendOutcome::InProgress => return,
+            SnapshotSendOutcome::Done => format!("is done with sending a snapshot to Node {node}"),
+            SnapshotSendOutcome::Rejected(why) => {
+                format!("sent a snapshot to Node {node}, which refuses it: {why}")
+            }
         };
         outputs.push(self.notice(line));
     }
@@ -140,8 +149,8 @@ impl ClusterMember {
         &mut self,
         now: MonotonicTime,
         event: &SnapshotEvent,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<()> {
         let sender = &mut self.transfers.sender;
         let to_send = match event {
@@ -153,19 +162,19 @@ impl ClusterMember {
             outputs.push(self.install_snapshot(member, part, store));
         }
         match self.transfers.receiver.snapshot_event(event, &store.snapshots) {
-            Some(step) => self.take_step(now, step, store, outputs),
+            Some(step) => self.apply_receiver_effect(now, step, store, outputs),
             None => Ok(()),
         }
     }
 
     /// Continues with a snapshot that has waited for the replicator's copy. An error stops the node.
-    pub(super) fn pass_gate(
+    pub(super) fn resume_deferred_install(
         &mut self,
         now: MonotonicTime,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<()> {
-        if !self.transfers.receiver.is_under_way() {
+        if !self.transfers.receiver.is_in_progress() {
             return Ok(());
         }
         let gate = self.gate(None, store);
@@ -174,7 +183,7 @@ impl ClusterMember {
             .receiver
             .truncate_log(now, gate, &mut self.raft, &mut store.snapshots)
         {
-            Some(step) => self.take_step(now, step, store, outputs),
+            Some(step) => self.apply_receiver_effect(now, step, store, outputs),
             None => Ok(()),
         }
     }
@@ -183,8 +192,8 @@ impl ClusterMember {
     pub(super) fn poll_transfers(
         &mut self,
         now: MonotonicTime,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<bool> {
         if self.raft.role() == RoleName::Leader {
             self.transfers.sender.poll(&mut store.snapshots);
@@ -198,23 +207,25 @@ impl ClusterMember {
         else {
             return Ok(false);
         };
-        self.take_step(now, step, store, outputs)?;
+        self.apply_receiver_effect(now, step, store, outputs)?;
         Ok(true)
     }
 
-    fn take_step(
+    fn apply_receiver_effect(
         &mut self,
         now: MonotonicTime,
-        step: Step,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        step: SnapshotReceiverEffect,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<()> {
         match step {
-            Step::Respond(to, id, answer) => outputs.push(self.install_snapshot_response(to, id, answer)),
-            Step::Install(from, manifest, replicated_state) => {
+            SnapshotReceiverEffect::Respond(to, id, status) => {
+                outputs.push(self.install_snapshot_response(to, id, status))
+            }
+            SnapshotReceiverEffect::Install(from, manifest, replicated_state) => {
                 self.install(now, from, &manifest, *replicated_state, store, outputs)?;
             }
-            Step::Stop(why) => return Err(Error::msg(why)),
+            SnapshotReceiverEffect::Stop(why) => return Err(Error::msg(why)),
         }
         Ok(())
     }
@@ -226,8 +237,8 @@ impl ClusterMember {
         leader: MemberId,
         manifest: &Manifest,
         replicated_state: ReplicatedState,
-        store: &mut Store,
-        outputs: &mut Vec<Output>,
+        store: &mut NodeStorage,
+        outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<()> {
         let position = contents::position(manifest);
         let committed = self.raft.log().operation_index_at(self.raft.commit());
@@ -243,7 +254,7 @@ impl ClusterMember {
             });
         let installed = installed.map_err(|why| {
             let file = store.snapshots.file(position.index);
-            anyhow!("{file} contradicts the log: {why}: the snapshot or the log is corrupt; {REPLACE}")
+            anyhow!("{file} contradicts the log: {why}: the snapshot or the log is corrupt; {REPLACE_MEMBER_ADVICE}")
         })?;
         let node = self.membership.node_of(leader);
         if installed == Installed::LogReplaced {
@@ -258,7 +269,7 @@ impl ClusterMember {
             self.snapshot_builder.reset(builder_state, position.index);
             outputs.push(self.notice(format!(
                 "starts from a snapshot {} of Leader {node}",
-                extent(manifest)
+                describe_extent(manifest)
             )));
         }
         let moved_after = store.history.stored().map(|start| start.position.index);
@@ -273,23 +284,23 @@ impl ClusterMember {
         if installed == Installed::Unchanged && self.log_retention.is_nearly_full() {
             outputs.push(self.notice(format!(
                 "keeps a snapshot {} of Leader {node} in the place of its log, as its replicator does not execute",
-                extent(manifest)
+                describe_extent(manifest)
             )));
         }
         outputs.push(self.install_snapshot_response(
             leader,
             SnapshotId::of(manifest),
-            SnapshotAnswer::Installed,
+            InstallSnapshotStatus::Installed,
         ));
         Ok(())
     }
 
-    fn install_snapshot(&self, to: MemberId, part: SnapshotPart, store: &Store) -> Output {
+    fn install_snapshot(&self, to: MemberId, part: SnapshotPart, store: &NodeStorage) -> NodeOutput {
         let history = match part {
             SnapshotPart::Offer(_) => self.history_offer(store),
             SnapshotPart::Data { .. } => None,
         };
-        Output::InstallSnapshot(InstallSnapshot {
+        NodeOutput::InstallSnapshot(InstallSnapshot {
             from: self.raft.id(),
             to,
             term: self.raft.term(),
@@ -298,20 +309,25 @@ impl ClusterMember {
         })
     }
 
-    fn install_snapshot_response(&self, to: MemberId, id: SnapshotId, answer: SnapshotAnswer) -> Output {
-        Output::InstallSnapshotResponse(InstallSnapshotResponse {
+    fn install_snapshot_response(
+        &self,
+        to: MemberId,
+        id: SnapshotId,
+        status: InstallSnapshotStatus,
+    ) -> NodeOutput {
+        NodeOutput::InstallSnapshotResponse(InstallSnapshotResponse {
             from: self.raft.id(),
             to,
             term: self.raft.term(),
             id,
-            answer,
+            status,
         })
     }
 }
 
 /// How far a snapshot reaches, for a line of the log.
-fn extent(manifest: &Manifest) -> String {
-    Contents::of(manifest).map_or_else(
+fn describe_extent(manifest: &Manifest) -> String {
+    SnapshotContentsInfo::of(manifest).map_or_else(
         |_| format!("up to entry {}", manifest.index),
         |contents| format!("up to index {}", contents.position.index),
     )

@@ -6,15 +6,15 @@ use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_replicate_log::PackedOperations;
 
-use super::read_back::ReadBack;
-use super::{BATCH_BYTES_MAX, Step, View};
+use super::read_back::FeedReadBuffer;
+use super::{BATCH_BYTES_MAX, ReplicatorFeedContext, ReplicatorFeedEffect};
 use crate::api::ToReplicator;
 
-/// Operations that were sent and that the replicator has not reported as received, in bytes of [`Entry::weight`].
+/// Operations that were sent and that the replicator has not reported as received, in bytes of [`LogEntry::weight`].
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug)]
-pub(super) struct Feeding {
+pub(super) struct FeedSendWindow {
     /// The next operation to send.
     next: OperationIndex,
     /// The entry from which to search for `next`; no earlier entry has it. The search is needed only before the base of the log, where the
@@ -27,9 +27,9 @@ pub(super) struct Feeding {
 }
 
 /// The next operation was compacted.
-pub(super) struct Compacted;
+pub(super) struct OperationCompactedError;
 
-impl Feeding {
+impl FeedSendWindow {
     /// Continues after operation `agreed`, up to which both logs are equal. The replicator received `commit` at the start. No
     /// entry before `from` has a later operation.
     pub(super) fn after(agreed: OperationIndex, commit: OperationIndex, from: LogIndex) -> Self {
@@ -64,10 +64,10 @@ impl Feeding {
     /// Feeds one message. Returns whether there may be another.
     pub(super) fn feed_next(
         &mut self,
-        view: View<'_>,
-        read_back: &mut ReadBack,
-        steps: &mut Vec<Step>,
-    ) -> Result<bool, Compacted> {
+        view: ReplicatorFeedContext<'_>,
+        read_back: &mut FeedReadBuffer,
+        steps: &mut Vec<ReplicatorFeedEffect>,
+    ) -> Result<bool, OperationCompactedError> {
         let mut operations = PackedOperations::default();
         let mut bytes = 0;
         if self.next <= view.committed() && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX {
@@ -76,7 +76,7 @@ impl Feeding {
                 None if self.next > view.start.operation_index => {
                     self.from.max(view.start.position.index + 1)
                 }
-                None => return Err(Compacted),
+                None => return Err(OperationCompactedError),
             };
             self.from = first;
             (operations, bytes) = if let Some(entries) = read_back.take_from(first) {
@@ -90,7 +90,10 @@ impl Feeding {
                 return Ok(false);
             };
         }
-        steps.extend(self.message(operations, bytes, view.committed()).map(Step::Send));
+        steps.extend(
+            self.message(operations, bytes, view.committed())
+                .map(ReplicatorFeedEffect::Send),
+        );
         // Entries before the base may have had no new operation.
         Ok(bytes > 0)
     }

@@ -9,15 +9,15 @@ use raftlog_raft::membership::Member;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_time::MonotonicTime;
 
-use super::copying::Copying;
-use super::{Feed, State, Step, View};
+use super::copying::HistoryCopyState;
+use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect, ReplicatorFeedState};
 use crate::api::{
     HistoryOffer, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorStartAction, ToReplicator,
 };
 
 /// The facts about the member's history that the feed needs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct HistoryView<'a> {
+pub(crate) struct FeedHistoryContext<'a> {
     /// The node keeps all operations.
     pub(crate) retain_all: bool,
     /// The history begins after this operation, if it has moved.
@@ -26,11 +26,11 @@ pub(crate) struct HistoryView<'a> {
     pub(crate) is_changing: bool,
     /// The last operation of a leader's snapshot that waits for a copy.
     pub(crate) awaited: Option<OperationIndex>,
-    /// The facts that came with that snapshot.
+    /// The offer that came with that snapshot.
     pub(crate) offer: Option<&'a HistoryOffer>,
 }
 
-impl HistoryView<'static> {
+impl FeedHistoryContext<'static> {
     /// The facts about a member that drops old operations.
     pub(crate) const NONE: Self = Self {
         retain_all: false,
@@ -41,7 +41,7 @@ impl HistoryView<'static> {
     };
 }
 
-impl View<'_> {
+impl ReplicatorFeedContext<'_> {
     /// The cluster that this cluster was recovered from.
     pub(super) fn parent(&self) -> Option<ParentCluster> {
         self.history
@@ -62,7 +62,7 @@ impl View<'_> {
     }
 }
 
-impl Feed {
+impl ReplicatorFeed {
     /// The history that the replicator on this stream has promised to keep, if it has all operations after `after`.
     pub(crate) fn kept_after(&self, after: OperationIndex) -> Option<RetainedHistory> {
         self.progress
@@ -83,35 +83,39 @@ impl Feed {
     /// The progress of a copy.
     pub(crate) fn copying(&self) -> Option<HistoryState> {
         match &self.state {
-            State::Copying(copying) => Some(copying.state()),
+            ReplicatorFeedState::Copying(copying) => Some(copying.state()),
             _ => None,
         }
     }
 
     pub(crate) fn deadline(&self) -> MonotonicTime {
         match &self.state {
-            State::Copying(copying) => copying.paused_until.unwrap_or(MonotonicTime::NEVER),
+            ReplicatorFeedState::Copying(copying) => copying.paused_until.unwrap_or(MonotonicTime::NEVER),
             _ => MonotonicTime::NEVER,
         }
     }
 
     pub(crate) fn copied(&mut self, id: u64, operations: CopiedOperations) {
-        if let State::Copying(copying) = &mut self.state {
-            copying.answered(id, operations);
+        if let ReplicatorFeedState::Copying(copying) = &mut self.state {
+            copying.handle_response(id, operations);
         }
     }
 
     /// Tells the replicator, once on each stream, that the cluster has the feature level for chunks.
-    pub(super) fn permit_sealing(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+    pub(super) fn permit_sealing(
+        &mut self,
+        view: ReplicatorFeedContext<'_>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
+    ) {
         if self.has_permitted_sealing || self.replicator_level() < Some(FeatureLevel::CHUNKS) {
             return;
         }
-        if let State::Comparing { position, .. } = &self.state
+        if let ReplicatorFeedState::Comparing { position, .. } = &self.state
             && !self.is_own_cluster(position, view)
         {
             return;
         }
-        let HistoryView {
+        let FeedHistoryContext {
             retain_all,
             moved_after,
             offer,
@@ -121,20 +125,23 @@ impl Feed {
         if level >= FeatureLevel::CHUNKS || moved_after.is_some() || offer.is_some() {
             self.has_permitted_sealing = true;
             if self.retain_all || self.has_promised {
-                // Without the setting, the node still relies on a replicator that has it, and needs the promise of an emptied one.
+                // Without `retain_all`, the node still relies on a replicator that has it, and needs a new promise if that replicator was
+                // emptied.
                 let retain_all = retain_all || moved_after.is_some() && self.retain_all;
-                steps.push(Step::Send(ToReplicator::SealHistory { retain_all }));
+                steps.push(ReplicatorFeedEffect::Send(ToReplicator::SealHistory {
+                    retain_all,
+                }));
             }
         }
     }
 
-    /// Begins a copy if the replicator needs one, or refuses a replicator that cannot take it. Returns whether the usual comparison is
+    /// Begins a copy if the replicator needs one, or rejects a replicator that cannot take it. Returns whether the usual comparison is
     /// left out. A copy comes first, because the node may wait for it.
     pub(super) fn begin_copy(
         &mut self,
         position: &ReplicatorPosition,
-        view: View<'_>,
-        steps: &mut Vec<Step>,
+        view: ReplicatorFeedContext<'_>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
     ) -> bool {
         let commit = position.commit.index;
         let (Some(after), Some(target)) = (view.history.moved_after, view.copy_target(commit)) else {
@@ -143,7 +150,7 @@ impl Feed {
         plant!(
             view.planted,
             WaitsInsteadOfCopying,
-            if commit > view.held() {
+            if commit > view.last_persisted() {
                 return false;
             }
         );
@@ -166,8 +173,9 @@ impl Feed {
         self.gap = None;
         // The replicator drops its uncommitted operations, so they confirm no part of the copy.
         self.progress.last_index = commit;
-        self.state = State::Copying(Copying::new(reached, target, self.copy_turn));
-        steps.push(Step::Send(ToReplicator::Start {
+        self.state =
+            ReplicatorFeedState::Copying(HistoryCopyState::new(reached, target, self.copy_source_cursor));
+        steps.push(ReplicatorFeedEffect::Send(ToReplicator::Start {
             action,
             commit: target.max(view.committed()),
             attributes_from: view.log.state().committed_attributes_from(),
@@ -177,13 +185,17 @@ impl Feed {
     }
 
     /// Starts the stream over if the replicator has got all that this node's log has, and has to copy the rest.
-    pub(super) fn switch_to_copy(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+    pub(super) fn switch_to_copy(
+        &mut self,
+        view: ReplicatorFeedContext<'_>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
+    ) {
         if self.is_fed()
             && self.retain_all
             && view.history.awaited.is_some()
             && view.copy_target(self.progress.commit_index).is_some()
         {
-            self.start_over(
+            self.restart_stream(
                 "it continues with operations that are copied from other members",
                 steps,
             );
@@ -192,7 +204,11 @@ impl Feed {
 
     /// Starts the stream over if the replicator has operations that this log has truncated. Usually the next operations replace them, but an
     /// erasure cannot wait for those.
-    pub(super) fn cut_for_erasure(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+    pub(super) fn truncate_for_erasure(
+        &mut self,
+        view: ReplicatorFeedContext<'_>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
+    ) {
         let is_erasing = self
             .progress
             .history
@@ -201,7 +217,7 @@ impl Feed {
             && self.is_fed()
             && self.progress.last_index > view.log.replicated_state().operation_index
         {
-            self.start_over("it has uncommitted operations that were replaced", steps);
+            self.restart_stream("it has uncommitted operations that were replaced", steps);
         }
     }
 
@@ -209,14 +225,14 @@ impl Feed {
     pub(crate) fn poll_copy(
         &mut self,
         now: MonotonicTime,
-        view: View<'_>,
+        view: ReplicatorFeedContext<'_>,
         sources: &[Member],
-        steps: &mut Vec<Step>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
     ) {
-        let State::Copying(copying) = &mut self.state else {
+        let ReplicatorFeedState::Copying(copying) = &mut self.state else {
             return;
         };
-        // The commit index waits for the end of a submission, which may take many answers.
+        // The commit index waits for the end of a submission, which may take many responses.
         let confirmed = self.progress.last_index;
         let is_empty = self.progress.commit_index < self.progress.first_index;
         let begins_later = view
@@ -224,7 +240,7 @@ impl Feed {
             .moved_after
             .is_some_and(|after| copying.sent < after.index);
         if is_empty && begins_later && confirmed == copying.sent {
-            return self.start_over("the history begins later than its copy", steps);
+            return self.restart_stream("the history begins later than its copy", steps);
         }
         copying.feed(now, confirmed, steps);
         if let Some(target) = view.copy_target(copying.sent) {
@@ -232,7 +248,7 @@ impl Feed {
             plant!(view.planted, SilentSourceGivenUp, let sources = if copying.is_stalled { &[] } else { sources });
             copying.request(now, sources, &mut self.last_copy_id, steps);
         } else if confirmed >= copying.sent {
-            self.start_over("its copy of the history has ended", steps);
+            self.restart_stream("its copy of the history has ended", steps);
         } else {
             copying.paused_until = None;
         }

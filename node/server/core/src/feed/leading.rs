@@ -9,13 +9,13 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ParkedSetReport;
 
-use super::parking::ParkingFeed;
-use super::{Feed, State, Step, View};
+use super::parking::ParkedSetSync;
+use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect, ReplicatorFeedState};
 use crate::api::{LeadershipUpdate, ToReplicator};
 
-impl Feed {
+impl ReplicatorFeed {
     /// Whether the replicator executes only while its node leads.
-    pub(crate) fn is_on_leader(&self) -> bool {
+    pub(crate) fn executes_only_on_leader(&self) -> bool {
         self.leading.is_some()
     }
 
@@ -44,7 +44,7 @@ impl Feed {
     }
 
     /// The last operation that this leader's replicator has executed in this leader's term, as far as the log may record it.
-    pub(crate) fn executed_for_all(&self, view: View<'_>) -> Option<OperationIndex> {
+    pub(crate) fn executed_as_leader(&self, view: ReplicatorFeedContext<'_>) -> Option<OperationIndex> {
         let term = view.executes_in?;
         let leading = self.leading.filter(|_| self.is_fed())?;
         if leading.leads != Some(term) || self.progress.leading_term != Some(term) {
@@ -60,7 +60,11 @@ impl Feed {
     }
 
     /// Takes a report of the replicator. The error is its violation of the protocol.
-    pub(crate) fn parking_reported(&mut self, report: ParkedSetReport, view: View<'_>) -> anyhow::Result<()> {
+    pub(crate) fn parking_reported(
+        &mut self,
+        report: ParkedSetReport,
+        view: ReplicatorFeedContext<'_>,
+    ) -> anyhow::Result<()> {
         let last = report.set.last();
         let committed = view.committed();
         if last > committed {
@@ -81,25 +85,40 @@ impl Feed {
 
     /// Tells a replicator that follows no marks which operations it must not execute again, before it learns of their commit. These were
     /// executed before this cluster began.
-    pub(super) fn send_executed_by_parent(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
-        if self.is_on_leader() || matches!(self.state, State::Closed | State::Opened) {
+    pub(super) fn send_executed_by_parent(
+        &mut self,
+        view: ReplicatorFeedContext<'_>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
+    ) {
+        if self.executes_only_on_leader()
+            || matches!(
+                self.state,
+                ReplicatorFeedState::Closed | ReplicatorFeedState::Opened
+            )
+        {
             return;
         }
         let own = view.log.replicated_state().executed_by_parent();
         let execute_after = view.history.offer.map_or(own, |offer| offer.executed_by_parent);
         if execute_after > self.progress.executed_index.max(self.executed_by_parent) {
             self.executed_by_parent = execute_after;
-            steps.push(Step::Send(ToReplicator::Leading(LeadershipUpdate {
-                leads: None,
-                execute_after,
-            })));
+            steps.push(ReplicatorFeedEffect::Send(ToReplicator::Leading(
+                LeadershipUpdate {
+                    leads: None,
+                    execute_after,
+                },
+            )));
         }
     }
 
     /// Reports a change of leadership at once, but a new mark only after the replicator has executed up to the previous mark. So messages
     /// do not pile up for a replicator that does not read them.
-    pub(super) fn send_leading(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
-        let State::Feeding(feeding) = &self.state else {
+    pub(super) fn send_leading(
+        &mut self,
+        view: ReplicatorFeedContext<'_>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
+    ) {
+        let ReplicatorFeedState::Feeding(feeding) = &self.state else {
             return;
         };
         let Some(last) = self.leading else { return };
@@ -107,7 +126,8 @@ impl Feed {
         let knows_parking = self.level >= Some(FeatureLevel::ATTRIBUTES);
         // A replicator must know all marked operations before it begins to execute.
         let leads = view.executes_in.filter(|&term| {
-            view.mark <= known && (last.leads == Some(term) || ParkingFeed::can_begin_epoch(view.log, known))
+            view.mark <= known
+                && (last.leads == Some(term) || ParkedSetSync::can_begin_epoch(view.log, known))
         });
         if leads.is_some() && leads != last.leads {
             self.parking.begin_epoch();
@@ -119,16 +139,16 @@ impl Feed {
             leads,
             execute_after: view.mark.min(known),
         };
-        let has_parking = knows_parking && self.parking.has_news(view.log, known);
+        let has_parking = knows_parking && self.parking.has_update(view.log, known);
         let has_news = now.execute_after > last.execute_after || has_parking;
         let has_reached_last = self.progress.executed_index >= last.execute_after;
         if now.leads != last.leads || (has_news && has_reached_last) {
             if has_parking {
                 let parking = self.parking.next_message(view.log, known);
-                steps.push(Step::Send(ToReplicator::Parking(parking)));
+                steps.push(ReplicatorFeedEffect::Send(ToReplicator::Parking(parking)));
             }
             self.leading = Some(now);
-            steps.push(Step::Send(ToReplicator::Leading(now)));
+            steps.push(ReplicatorFeedEffect::Send(ToReplicator::Leading(now)));
         }
     }
 }

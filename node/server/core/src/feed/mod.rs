@@ -37,25 +37,25 @@ use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::log::Base;
 
 use super::api::{
-    CopyRequest, LeadershipUpdate, ReplicatorPosition, ReplicatorProgress, ReplicatorView, StreamEnd,
-    ToReplicator,
+    FeedCloseReason, HistoryCopyRequest, LeadershipUpdate, ObservedReplicatorStatus, ReplicatorPosition,
+    ReplicatorProgress, ToReplicator,
 };
-use super::snapshot::Contents;
-use copying::Copying;
-use feeding::Feeding;
-pub(crate) use history::HistoryView;
-use parking::ParkingFeed;
-use read_back::ReadBack;
-use restoring::Restoring;
+use super::snapshot::SnapshotContentsInfo;
+use copying::HistoryCopyState;
+use feeding::FeedSendWindow;
+pub(crate) use history::FeedHistoryContext;
+use parking::ParkedSetSync;
+use read_back::FeedReadBuffer;
+use restoring::SnapshotRestoreSender;
 
-/// Maximum size of the operations in one message, in bytes of [`Entry::weight`]. A single larger operation is sent alone.
+/// Maximum size of the operations in one message, in bytes of [`LogEntry::weight`]. A single larger operation is sent alone.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(super) struct Feed {
+pub(super) struct ReplicatorFeed {
     cluster: ClusterId,
-    state: State,
+    state: ReplicatorFeedState,
     /// The replicator's last report. It outlasts the stream, so it may be outdated while the replicator is not fed.
     progress: ReplicatorProgress,
     executor: Option<Arc<ExecutorStatus>>,
@@ -66,13 +66,13 @@ pub(super) struct Feed {
     retain_all: bool,
     /// The replicator that connected last had promised to keep all operations.
     has_promised: bool,
-    /// See [`Position::directory_level`].
+    /// See [`ReplicatorPosition::directory_level`].
     directory_level: Option<FeatureLevel>,
     /// The replicator on this stream was sent [`ToReplicator::SealHistory`], or has no use for it.
     has_permitted_sealing: bool,
     last_copy_id: u64,
     /// Selects the member that the next copy asks first.
-    copy_turn: usize,
+    copy_source_cursor: usize,
     /// Whether the replicator that connected last must not skip operations; `None` until one has connected.
     executes_all: Option<bool>,
     /// The executor needs a snapshot. Once the replicator's commit index has reached this operation, the stream starts over, and the next
@@ -86,14 +86,14 @@ pub(super) struct Feed {
     gap: Option<String>,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
     leading: Option<LeadershipUpdate>,
-    parking: ParkingFeed,
+    parking: ParkedSetSync,
     /// The replicator on this stream knows that the parent cluster has executed the operations up to this index.
     executed_by_parent: OperationIndex,
-    read_back: ReadBack,
+    read_back: FeedReadBuffer,
 }
 
 #[derive(Debug)]
-enum State {
+enum ReplicatorFeedState {
     /// No stream is open, or the node has ended it.
     Closed,
     /// A stream is open, and the replicator has not sent its position.
@@ -103,55 +103,55 @@ enum State {
         position: ReplicatorPosition,
         was_told_to_wait: bool,
     },
-    Restoring(Restoring),
-    Copying(Copying),
-    Feeding(Feeding),
+    Restoring(SnapshotRestoreSender),
+    Copying(HistoryCopyState),
+    Feeding(FeedSendWindow),
 }
 
 /// The next action for the feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ReplicatorFeedEffect {
     /// Send this to the replicator.
     Send(ToReplicator),
-    /// Ask another member for operations, then call [`Feed::copied`].
-    Copy(Box<CopyRequest>),
+    /// Ask another member for operations, then call [`ReplicatorFeed::copied`].
+    Copy(Box<HistoryCopyRequest>),
     /// End the stream.
-    End(StreamEnd),
-    /// Read these entries, as many as fit into `bytes_max`, then call [`Feed::entries_read`].
+    End(FeedCloseReason),
+    /// Read these entries, as many as fit into `bytes_max`, then call [`ReplicatorFeed::entries_read`].
     Read {
         first: LogIndex,
         last: LogIndex,
         bytes_max: usize,
     },
-    /// Read the snapshot that ends with the entry `last`, from `offset` on, then call [`Feed::state_read`].
+    /// Read the snapshot that ends with the entry `last`, from `offset` on, then call [`ReplicatorFeed::state_read`].
     ReadState { last: LogIndex, offset: u64 },
 }
 
 /// The part of the node that the feed may show to the replicator.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct View<'a> {
+pub(super) struct ReplicatorFeedContext<'a> {
     pub(super) log: &'a ReplicaLog,
     pub(super) commit: LogIndex,
     pub(super) persisted: LogIndex,
     /// The newest snapshot: the last entry that it covers, and its contents.
-    pub(super) snapshot: Option<(LogIndex, Contents)>,
+    pub(super) snapshot: Option<(LogIndex, SnapshotContentsInfo)>,
     /// The log on disk begins after this entry, which is at or before the base.
     pub(super) start: Base,
     /// The snapshot that ends there, if the node keeps its whole log.
-    pub(super) first_snapshot: Option<(LogIndex, Contents)>,
+    pub(super) first_snapshot: Option<(LogIndex, SnapshotContentsInfo)>,
     /// Operations may wait for later operations and share a message with them.
-    pub(super) may_wait: bool,
+    pub(super) may_delay: bool,
     pub(super) planted: Planted,
     /// The term that this node leads, once its replicator may execute on behalf of all.
     pub(super) executes_in: Option<Term>,
     /// The committed execution mark.
     pub(super) mark: OperationIndex,
-    pub(super) history: &'a HistoryView<'a>,
+    pub(super) history: &'a FeedHistoryContext<'a>,
 }
 
-impl View<'_> {
+impl ReplicatorFeedContext<'_> {
     /// The last operation on this node's disk.
-    fn held(&self) -> OperationIndex {
+    fn last_persisted(&self) -> OperationIndex {
         self.log.operation_index_at(self.persisted)
     }
 
@@ -161,11 +161,11 @@ impl View<'_> {
     }
 }
 
-impl Feed {
+impl ReplicatorFeed {
     pub(super) fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
-            state: State::Closed,
+            state: ReplicatorFeedState::Closed,
             progress: ReplicatorProgress::default(),
             executor: None,
             client_port: 0,
@@ -175,16 +175,16 @@ impl Feed {
             directory_level: None,
             has_permitted_sealing: false,
             last_copy_id: 0,
-            copy_turn: 0,
+            copy_source_cursor: 0,
             executes_all: None,
             restores_at: None,
             has_newest_snapshot: true,
             awaits_leaders_snapshot: false,
             gap: None,
             leading: None,
-            parking: ParkingFeed::default(),
+            parking: ParkedSetSync::default(),
             executed_by_parent: OperationIndex(0),
-            read_back: ReadBack::default(),
+            read_back: FeedReadBuffer::default(),
         }
     }
 
@@ -193,7 +193,7 @@ impl Feed {
         self.has_newest_snapshot = false;
     }
 
-    /// Whether a new state machine waits for [`Feed::newest_snapshot_known`].
+    /// Whether a new state machine waits for [`ReplicatorFeed::newest_snapshot_known`].
     pub(super) fn awaits_leaders_snapshot(&self) -> bool {
         self.awaits_leaders_snapshot
     }
@@ -209,21 +209,24 @@ impl Feed {
         self.read_back.clear();
         self.executed_by_parent = OperationIndex(0);
         self.has_permitted_sealing = false;
-        self.state = State::Opened;
+        self.state = ReplicatorFeedState::Opened;
     }
 
     pub(super) fn closed(&mut self) {
-        if let State::Copying(copying) = &self.state {
-            // The replicator may have refused the operations of that member, and would refuse them again.
-            self.copy_turn = copying.turn + 1;
+        if let ReplicatorFeedState::Copying(copying) = &self.state {
+            // The replicator may have rejected the operations of that member, and would reject them again.
+            self.copy_source_cursor = copying.source_cursor + 1;
         }
-        self.state = State::Closed;
+        self.state = ReplicatorFeedState::Closed;
     }
 
     /// Takes the replicator's position. It sends another position after a restore if its log continues after the
     /// snapshot.
     pub(super) fn position(&mut self, position: ReplicatorPosition) {
-        if matches!(self.state, State::Opened | State::Restoring(_)) {
+        if matches!(
+            self.state,
+            ReplicatorFeedState::Opened | ReplicatorFeedState::Restoring(_)
+        ) {
             self.progress = ReplicatorProgress {
                 last_index: position.last.index,
                 commit_index: position.commit.index,
@@ -244,8 +247,8 @@ impl Feed {
             self.directory_level = position.directory_level;
             self.leading = position.on_leader.then(LeadershipUpdate::default);
             self.executes_all = Some(position.executes_all);
-            self.parking = ParkingFeed::default();
-            self.state = State::Comparing {
+            self.parking = ParkedSetSync::default();
+            self.state = ReplicatorFeedState::Comparing {
                 position,
                 was_told_to_wait: false,
             };
@@ -259,10 +262,14 @@ impl Feed {
     pub(super) fn progress(&mut self, progress: ReplicatorProgress) {
         self.progress = progress;
         match &mut self.state {
-            State::Feeding(feeding) => feeding.received(progress.last_index),
-            State::Restoring(restoring) => {
+            ReplicatorFeedState::Feeding(feeding) => feeding.received(progress.last_index),
+            ReplicatorFeedState::Restoring(restoring) => {
                 if let Some(index) = restoring.restored_through(progress.executed_index) {
-                    self.state = State::Feeding(Feeding::after(index, index, restoring.last() + 1));
+                    self.state = ReplicatorFeedState::Feeding(FeedSendWindow::after(
+                        index,
+                        index,
+                        restoring.last() + 1,
+                    ));
                 }
             }
             _ => {}
@@ -271,35 +278,42 @@ impl Feed {
 
     /// Whether the replicator is ready to get operations. Unlike `is_connected`, this is false while it is restored from a snapshot.
     pub(super) fn is_fed(&self) -> bool {
-        matches!(self.state, State::Feeding(_))
+        matches!(self.state, ReplicatorFeedState::Feeding(_))
     }
 
     /// The stream has taken a chunk of the state.
     pub(super) fn restore_taken(&mut self) {
-        if let State::Restoring(restoring) = &mut self.state {
+        if let ReplicatorFeedState::Restoring(restoring) = &mut self.state {
             restoring.chunk_taken();
         }
     }
 
     /// Takes data of the snapshot that is being restored; `None` if it was removed.
     pub(super) fn state_read(&mut self, data: Option<Bytes>) {
-        if let State::Restoring(restoring) = &mut self.state {
+        if let ReplicatorFeedState::Restoring(restoring) = &mut self.state {
             restoring.chunk_read(data);
         }
     }
 
     /// A stream is open, and it is decided where the replicator continues.
     pub(super) fn is_connected(&self) -> bool {
-        matches!(self.state, State::Feeding(_) | State::Restoring(_))
+        matches!(
+            self.state,
+            ReplicatorFeedState::Feeding(_) | ReplicatorFeedState::Restoring(_)
+        )
     }
 
     /// The highest feature level that the replicator supports, while a stream to it is open.
     pub(super) fn replicator_level(&self) -> Option<FeatureLevel> {
-        self.level
-            .filter(|_| !matches!(self.state, State::Closed | State::Opened))
+        self.level.filter(|_| {
+            !matches!(
+                self.state,
+                ReplicatorFeedState::Closed | ReplicatorFeedState::Opened
+            )
+        })
     }
 
-    /// Why the last replicator cannot be fed at that feature level: it would drop the attributes of operations without a word.
+    /// Why the last replicator cannot be fed at that feature level: it would silently drop the attributes of operations.
     pub(super) fn too_old(&self, level: FeatureLevel) -> Option<String> {
         let supported = self
             .level
@@ -335,8 +349,8 @@ impl Feed {
         self.executor.as_deref()
     }
 
-    pub(super) fn view(&self) -> ReplicatorView {
-        ReplicatorView {
+    pub(super) fn replicator_status(&self) -> ObservedReplicatorStatus {
+        ObservedReplicatorStatus {
             connected: self.is_connected(),
             progress: self.progress,
             executor: self.executor.clone(),
@@ -353,7 +367,7 @@ impl Feed {
     /// The replicator's commit index, if the replicator waits until this node's log reaches it.
     pub(super) fn waits_for(&self) -> Option<OperationIndex> {
         match &self.state {
-            State::Comparing {
+            ReplicatorFeedState::Comparing {
                 position,
                 was_told_to_wait: true,
             } => Some(position.commit.index),
@@ -363,20 +377,20 @@ impl Feed {
 
     /// Whether the replicator waits for a newer snapshot than this node has.
     pub(super) fn waits_for_snapshot(&self) -> bool {
-        matches!(&self.state, State::Comparing { position, was_told_to_wait: true } if position.needs_state)
+        matches!(&self.state, ReplicatorFeedState::Comparing { position, was_told_to_wait: true } if position.needs_state)
     }
 
     /// The log was truncated after this operation. Later operations are sent again and replace those that the
     /// replicator has.
     pub(super) fn truncated(&mut self, last: OperationIndex) {
         self.read_back.clear();
-        if let State::Feeding(feeding) = &mut self.state {
+        if let ReplicatorFeedState::Feeding(feeding) = &mut self.state {
             feeding.truncated(last);
         }
     }
 
     pub(super) fn entries_read(&mut self, entries: Vec<LogEntry>) {
-        let is_comparing = matches!(self.state, State::Comparing { .. });
+        let is_comparing = matches!(self.state, ReplicatorFeedState::Comparing { .. });
         // Two positions may have to be compared. If the second read displaced the first, both would be read again and again.
         if !is_comparing {
             self.read_back.clear();
@@ -385,7 +399,7 @@ impl Feed {
     }
 
     /// Returns everything that can be sent or has to be read now.
-    pub(super) fn poll(&mut self, mut view: View<'_>) -> Vec<Step> {
+    pub(super) fn poll(&mut self, mut view: ReplicatorFeedContext<'_>) -> Vec<ReplicatorFeedEffect> {
         if !self.retain_all {
             view.start = *view.log.base();
             view.first_snapshot = None;
@@ -399,12 +413,12 @@ impl Feed {
         }
         self.permit_sealing(view, &mut steps);
         self.switch_to_copy(view, &mut steps);
-        self.cut_for_erasure(view, &mut steps);
+        self.truncate_for_erasure(view, &mut steps);
         self.send_executed_by_parent(view, &mut steps);
-        if let State::Comparing { .. } = self.state {
+        if let ReplicatorFeedState::Comparing { .. } = self.state {
             self.compare(view, &mut steps);
         }
-        if let State::Restoring(_) = self.state {
+        if let ReplicatorFeedState::Restoring(_) = self.state {
             self.restore_next(&mut steps);
         }
         if self.is_fed()
@@ -418,34 +432,34 @@ impl Feed {
                 }
                 _ => "its log has reached the snapshot that its executor needs",
             };
-            self.start_over(why, &mut steps);
+            self.restart_stream(why, &mut steps);
         }
-        if let State::Feeding(_) = self.state {
-            while !view.may_wait && self.feed_next(view, &mut steps) {}
+        if let ReplicatorFeedState::Feeding(_) = self.state {
+            while !view.may_delay && self.feed_next(view, &mut steps) {}
             self.send_leading(view, &mut steps);
         }
         steps
     }
 
     /// Whether more operations may be executed than the replicator knows.
-    pub(super) fn has_news(&self, view: View<'_>) -> bool {
+    pub(super) fn has_unsent_commits(&self, view: ReplicatorFeedContext<'_>) -> bool {
         self.commit_sent().is_some_and(|commit| commit < view.committed())
     }
 
     /// The commit index that was last sent to the replicator, while it is fed.
     pub(super) fn commit_sent(&self) -> Option<OperationIndex> {
         match &self.state {
-            State::Feeding(feeding) => Some(feeding.commit_sent()),
+            ReplicatorFeedState::Feeding(feeding) => Some(feeding.commit_sent()),
             _ => None,
         }
     }
 
-    fn restore_next(&mut self, steps: &mut Vec<Step>) {
-        let State::Restoring(restoring) = &mut self.state else {
+    fn restore_next(&mut self, steps: &mut Vec<ReplicatorFeedEffect>) {
+        let ReplicatorFeedState::Restoring(restoring) = &mut self.state else {
             return;
         };
         if restoring.is_snapshot_removed() {
-            return self.start_over(
+            return self.restart_stream(
                 "newer snapshots replaced the snapshot that was being restored",
                 steps,
             );
@@ -454,14 +468,14 @@ impl Feed {
     }
 
     /// Feeds one message. Returns whether there may be another.
-    fn feed_next(&mut self, view: View<'_>, steps: &mut Vec<Step>) -> bool {
-        let State::Feeding(feeding) = &mut self.state else {
+    fn feed_next(&mut self, view: ReplicatorFeedContext<'_>, steps: &mut Vec<ReplicatorFeedEffect>) -> bool {
+        let ReplicatorFeedState::Feeding(feeding) = &mut self.state else {
             return false;
         };
         if let Ok(has_more) = feeding.feed_next(view, &mut self.read_back, steps) {
             return has_more;
         }
-        self.start_over(
+        self.restart_stream(
             "a snapshot replaced operations that the replicator has not received yet",
             steps,
         );
@@ -469,15 +483,15 @@ impl Feed {
     }
 
     /// Ends the stream. The runtime prints the reason in the node's log and tries again later.
-    fn close(&mut self, why: String, steps: &mut Vec<Step>) {
-        self.state = State::Closed;
-        steps.push(Step::End(StreamEnd::Close { why }));
+    fn close(&mut self, why: String, steps: &mut Vec<ReplicatorFeedEffect>) {
+        self.state = ReplicatorFeedState::Closed;
+        steps.push(ReplicatorFeedEffect::End(FeedCloseReason::Close { why }));
     }
 
     /// Ends the stream so that another begins at once. The runtime prints the reason in the node's log.
-    fn start_over(&mut self, why: &str, steps: &mut Vec<Step>) {
-        self.state = State::Closed;
+    fn restart_stream(&mut self, why: &str, steps: &mut Vec<ReplicatorFeedEffect>) {
+        self.state = ReplicatorFeedState::Closed;
         let why = why.to_owned();
-        steps.push(Step::End(StreamEnd::StartOver { why }));
+        steps.push(ReplicatorFeedEffect::End(FeedCloseReason::Restart { why }));
     }
 }

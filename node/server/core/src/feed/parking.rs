@@ -15,7 +15,7 @@ use raftlog_replicate_log::{CommittedParkedSet, ParkedSetReport};
 
 /// The exchange on one stream.
 #[derive(Debug, Default)]
-pub(super) struct ParkingFeed {
+pub(super) struct ParkedSetSync {
     epoch: u64,
     /// The latest report of this epoch.
     report: Option<ParkedSetReport>,
@@ -24,12 +24,12 @@ pub(super) struct ParkingFeed {
     /// The version of the last report of this epoch that is committed.
     confirmed: u64,
     /// The last message to the replicator. Before the first, the replicator assumes the default.
-    sent: Sent,
+    sent: ParkedSetVersion,
 }
 
-/// Identifies a [`CommittedParking`].
+/// Identifies a [`CommittedParkedSet`].
 #[derive(Debug, Clone, Copy, Default)]
-struct Sent {
+struct ParkedSetVersion {
     /// The revision of the committed parked set; `None` below feature level 3.
     revision: Option<u64>,
     epoch: u64,
@@ -43,7 +43,7 @@ fn revision(log: &ReplicaLog) -> Option<u64> {
         .then(|| log.state().committed_parked_revision())
 }
 
-impl ParkingFeed {
+impl ParkedSetSync {
     /// Whether a replicator that knows of commits up to `known` can start from the committed set.
     pub(super) fn can_begin_epoch(log: &ReplicaLog, known: OperationIndex) -> bool {
         revision(log).is_none()
@@ -84,8 +84,8 @@ impl ParkingFeed {
         self.confirmed = self.recorded;
     }
 
-    /// Whether the replicator lacks anything that [`ParkingFeed::next_message`] would tell it.
-    pub(super) fn has_news(&self, log: &ReplicaLog, known: OperationIndex) -> bool {
+    /// Whether the replicator lacks anything that [`ParkedSetSync::next_message`] would tell it.
+    pub(super) fn has_update(&self, log: &ReplicaLog, known: OperationIndex) -> bool {
         let sent = self.sent;
         (sent.revision, sent.epoch, sent.confirmed) != (revision(log), self.epoch, self.confirmed)
             || sent.truncated_at.is_some_and(|at| at < known)
@@ -101,7 +101,7 @@ impl ParkingFeed {
         });
         let epoch = self.epoch;
         let confirmed = self.confirmed;
-        self.sent = Sent {
+        self.sent = ParkedSetVersion {
             revision,
             epoch,
             confirmed,

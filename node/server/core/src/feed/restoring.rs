@@ -3,23 +3,23 @@
 use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
-use super::Step;
+use super::ReplicatorFeedEffect;
 use crate::api::ToReplicator;
-use crate::snapshot::Contents;
+use crate::snapshot::SnapshotContentsInfo;
 
 #[derive(Debug)]
-pub(super) struct Restoring {
+pub(super) struct SnapshotRestoreSender {
     /// The last entry that the snapshot covers.
     last: LogIndex,
-    contents: Contents,
+    contents: SnapshotContentsInfo,
     /// Bytes of the state that were sent.
     offset: u64,
-    chunk: Chunk,
+    chunk: RestoreChunkState,
 }
 
 /// The state of the current chunk.
 #[derive(Debug)]
-enum Chunk {
+enum RestoreChunkState {
     /// Has to be read.
     Unread,
     Reading,
@@ -32,13 +32,13 @@ enum Chunk {
     Complete,
 }
 
-impl Restoring {
-    pub(super) fn new(last: LogIndex, contents: Contents) -> Self {
+impl SnapshotRestoreSender {
+    pub(super) fn new(last: LogIndex, contents: SnapshotContentsInfo) -> Self {
         Self {
             last,
             contents,
             offset: 0,
-            chunk: Chunk::Unread,
+            chunk: RestoreChunkState::Unread,
         }
     }
 
@@ -47,21 +47,21 @@ impl Restoring {
     }
 
     pub(super) fn is_snapshot_removed(&self) -> bool {
-        matches!(self.chunk, Chunk::Removed)
+        matches!(self.chunk, RestoreChunkState::Removed)
     }
 
-    pub(super) fn next_step(&mut self) -> Option<Step> {
-        let data = match std::mem::replace(&mut self.chunk, Chunk::Sent) {
-            Chunk::Unread if self.contents.state_bytes > 0 => {
-                self.chunk = Chunk::Reading;
-                return Some(Step::ReadState {
+    pub(super) fn next_step(&mut self) -> Option<ReplicatorFeedEffect> {
+        let data = match std::mem::replace(&mut self.chunk, RestoreChunkState::Sent) {
+            RestoreChunkState::Unread if self.contents.state_bytes > 0 => {
+                self.chunk = RestoreChunkState::Reading;
+                return Some(ReplicatorFeedEffect::ReadState {
                     last: self.last,
                     offset: self.offset,
                 });
             }
             // An empty state is sent as one empty chunk.
-            Chunk::Unread => Bytes::new(),
-            Chunk::Read(data) => data,
+            RestoreChunkState::Unread => Bytes::new(),
+            RestoreChunkState::Read(data) => data,
             unchanged => {
                 self.chunk = unchanged;
                 return None;
@@ -69,31 +69,31 @@ impl Restoring {
         };
         let offset = self.offset;
         self.offset += data.len() as u64;
-        Some(Step::Send(ToReplicator::Restore { offset, data }))
+        Some(ReplicatorFeedEffect::Send(ToReplicator::Restore { offset, data }))
     }
 
     /// Takes the data of a read; `None` if the snapshot was removed.
     pub(super) fn chunk_read(&mut self, data: Option<Bytes>) {
-        if !matches!(self.chunk, Chunk::Reading) {
+        if !matches!(self.chunk, RestoreChunkState::Reading) {
             return;
         }
         let Some(data) = data else {
-            self.chunk = Chunk::Removed;
+            self.chunk = RestoreChunkState::Removed;
             return;
         };
         // The replicated state follows the replicator's state in the same data.
         let left = self.contents.state_bytes - self.offset;
         let length = data.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        self.chunk = Chunk::Read(data.slice(..length));
+        self.chunk = RestoreChunkState::Read(data.slice(..length));
     }
 
     /// The stream has taken the chunk that was sent.
     pub(super) fn chunk_taken(&mut self) {
-        if matches!(self.chunk, Chunk::Sent) {
+        if matches!(self.chunk, RestoreChunkState::Sent) {
             self.chunk = if self.offset < self.contents.state_bytes {
-                Chunk::Unread
+                RestoreChunkState::Unread
             } else {
-                Chunk::Complete
+                RestoreChunkState::Complete
             };
         }
     }
@@ -101,7 +101,7 @@ impl Restoring {
     /// The last operation in the snapshot, once all chunks were taken and the replicator has executed that far.
     pub(super) fn restored_through(&self, executed: OperationIndex) -> Option<OperationIndex> {
         let last = self.contents.position.index;
-        let is_restored = matches!(self.chunk, Chunk::Complete) && executed >= last;
+        let is_restored = matches!(self.chunk, RestoreChunkState::Complete) && executed >= last;
         is_restored.then_some(last)
     }
 }

@@ -6,18 +6,18 @@ use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::Base;
 use raftlog_replicate_log::LogOperation;
 
-use super::feeding::Feeding;
-use super::read_back::ReadBack;
-use super::restoring::Restoring;
-use super::{Feed, State, Step, View};
+use super::feeding::FeedSendWindow;
+use super::read_back::FeedReadBuffer;
+use super::restoring::SnapshotRestoreSender;
+use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect, ReplicatorFeedState};
 use crate::api::{OperationPosition, ReplicatorPosition, ReplicatorStartAction, StateSnapshot, ToReplicator};
 
 /// Why it is not decided where the replicator continues.
-enum Obstacle {
+enum FeedStartBlocker {
     /// This entry has to be read back from disk first.
     Unread(LogIndex),
     /// The replicator has committed another operation at this position than the cluster.
-    Differs(OperationPosition),
+    Diverged(OperationPosition),
     /// The replicator lacks compacted operations, and no usable snapshot covers them.
     NoSnapshot,
     /// The replicator keeps all operations, and a snapshot would leave a gap in them.
@@ -25,7 +25,7 @@ enum Obstacle {
 }
 
 /// The result of comparing a position in the replicator's log with the node's.
-enum Comparison {
+enum LogPositionMatch {
     Equal,
     Different,
     /// This entry has to be read back from disk first.
@@ -34,10 +34,14 @@ enum Comparison {
     Compacted,
 }
 
-impl Feed {
+impl ReplicatorFeed {
     /// Tells the replicator where it continues, or closes the stream if it cannot.
-    pub(super) fn compare(&mut self, mut view: View<'_>, steps: &mut Vec<Step>) {
-        let State::Comparing {
+    pub(super) fn compare(
+        &mut self,
+        mut view: ReplicatorFeedContext<'_>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
+    ) {
+        let ReplicatorFeedState::Comparing {
             position,
             was_told_to_wait,
         } = self.state
@@ -81,12 +85,12 @@ impl Feed {
         ) {
             Ok(ReplicatorStartAction::WaitUntil(_)) if was_told_to_wait => {}
             Ok(action) => self.start(position, action, snapshot_follows, view, steps),
-            Err(Obstacle::Unread(index)) => steps.extend(self.read_back.request(index, index)),
-            Err(Obstacle::Differs(position)) => {
-                let why = difference(position, view, &self.read_back);
+            Err(FeedStartBlocker::Unread(index)) => steps.extend(self.read_back.request(index, index)),
+            Err(FeedStartBlocker::Diverged(position)) => {
+                let why = describe_divergence(position, view, &self.read_back);
                 self.close(why, steps);
             }
-            Err(Obstacle::Gap) => {
+            Err(FeedStartBlocker::Gap) => {
                 let why = format!(
                     "its replicator keeps all operations and has those up to index {}, but this node's log begins with index {}: \
                      they may be the only copy; if you can lose them, start the replicator with an empty directory, or replace this member \
@@ -97,7 +101,7 @@ impl Feed {
                 self.gap = Some(why.clone());
                 self.close(why, steps);
             }
-            Err(Obstacle::NoSnapshot) => {
+            Err(FeedStartBlocker::NoSnapshot) => {
                 let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are damaged, or of \
                            another member's log; if you can lose the operations that no other member has, replace this member with \
                            'raftctl member replace NODE'";
@@ -108,7 +112,11 @@ impl Feed {
 
     /// Whether the replicator's data belong to this cluster, or to the cluster that this cluster was recovered from and to no later
     /// operation than the last that both share.
-    pub(super) fn is_own_cluster(&self, position: &ReplicatorPosition, view: View<'_>) -> bool {
+    pub(super) fn is_own_cluster(
+        &self,
+        position: &ReplicatorPosition,
+        view: ReplicatorFeedContext<'_>,
+    ) -> bool {
         let shared = view
             .parent()
             .filter(|parent| position.commit.index <= parent.operation_index);
@@ -122,12 +130,12 @@ impl Feed {
         position: ReplicatorPosition,
         action: ReplicatorStartAction,
         snapshot_follows: bool,
-        view: View<'_>,
-        steps: &mut Vec<Step>,
+        view: ReplicatorFeedContext<'_>,
+        steps: &mut Vec<ReplicatorFeedEffect>,
     ) {
         let commit = view.committed();
         let feeding = |agreed| {
-            State::Feeding(Feeding::after(
+            ReplicatorFeedState::Feeding(FeedSendWindow::after(
                 agreed,
                 commit,
                 entry_to_feed(agreed, view, &self.read_back),
@@ -135,12 +143,12 @@ impl Feed {
         };
         self.gap = None;
         self.state = match (action, view.snapshot) {
-            (ReplicatorStartAction::WaitUntil(_), _) => State::Comparing {
+            (ReplicatorStartAction::WaitUntil(_), _) => ReplicatorFeedState::Comparing {
                 position,
                 was_told_to_wait: true,
             },
             (ReplicatorStartAction::Restore(_), Some((last, contents))) => {
-                State::Restoring(Restoring::new(last, contents))
+                ReplicatorFeedState::Restoring(SnapshotRestoreSender::new(last, contents))
             }
             (ReplicatorStartAction::Restore(_), None) => {
                 unreachable!("only an existing snapshot is restored")
@@ -158,7 +166,7 @@ impl Feed {
             // These entries were read to compare positions, and need not be the next to feed.
             self.read_back.clear();
         }
-        steps.push(Step::Send(ToReplicator::Start {
+        steps.push(ReplicatorFeedEffect::Send(ToReplicator::Start {
             action,
             commit,
             attributes_from: view.log.state().committed_attributes_from(),
@@ -169,14 +177,16 @@ impl Feed {
 
 fn find_start(
     position: &ReplicatorPosition,
-    view: View<'_>,
-    read_back: &ReadBack,
-) -> Result<ReplicatorStartAction, Obstacle> {
+    view: ReplicatorFeedContext<'_>,
+    read_back: &FeedReadBuffer,
+) -> Result<ReplicatorStartAction, FeedStartBlocker> {
     let ReplicatorPosition { last, commit, .. } = *position;
     if position.needs_state {
         return match view.snapshot {
             // This member is new, and its replicator has kept its data. The leader will send it a snapshot first.
-            None if commit.index > view.held() => Ok(ReplicatorStartAction::WaitUntil(commit.index)),
+            None if commit.index > view.last_persisted() => {
+                Ok(ReplicatorStartAction::WaitUntil(commit.index))
+            }
             // This member's snapshot ends before the replicator's log begins. The leader has to send a newer
             // snapshot.
             Some((_, contents)) if contents.position.index < position.log_begins_after() => {
@@ -187,68 +197,72 @@ fn find_start(
     }
     let replace_log = || {
         if position.retain_all && commit.index > position.log_begins_after() {
-            return Err(Obstacle::Gap);
+            return Err(FeedStartBlocker::Gap);
         }
         restore(view)
     };
-    if last.index <= view.held() {
+    if last.index <= view.last_persisted() {
         match compare_position(last, view, read_back) {
-            Comparison::Equal => return Ok(ReplicatorStartAction::ResumeFrom(last.index + 1)),
-            Comparison::Compacted => return replace_log(),
-            Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
-            Comparison::Different => {}
+            LogPositionMatch::Equal => return Ok(ReplicatorStartAction::ResumeFrom(last.index + 1)),
+            LogPositionMatch::Compacted => return replace_log(),
+            LogPositionMatch::Unread(index) => return Err(FeedStartBlocker::Unread(index)),
+            LogPositionMatch::Different => {}
         }
     }
-    if commit.index > view.held() {
+    if commit.index > view.last_persisted() {
         plant!(
             view.planted,
             CutBelowCommit,
-            return Ok(ReplicatorStartAction::TruncateTo(view.held()))
+            return Ok(ReplicatorStartAction::TruncateTo(view.last_persisted()))
         );
         return Ok(ReplicatorStartAction::WaitUntil(commit.index));
     }
     match compare_position(commit, view, read_back) {
-        Comparison::Equal => return Ok(ReplicatorStartAction::TruncateTo(commit.index)),
-        Comparison::Compacted => return replace_log(),
-        Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
-        Comparison::Different => {}
+        LogPositionMatch::Equal => return Ok(ReplicatorStartAction::TruncateTo(commit.index)),
+        LogPositionMatch::Compacted => return replace_log(),
+        LogPositionMatch::Unread(index) => return Err(FeedStartBlocker::Unread(index)),
+        LogPositionMatch::Different => {}
     }
     if commit.index <= view.committed() {
-        return Err(Obstacle::Differs(commit));
+        return Err(FeedStartBlocker::Diverged(commit));
     }
     // This node's log has another, uncommitted entry there, which the leader will replace.
     Ok(ReplicatorStartAction::WaitUntil(commit.index))
 }
 
-fn restore(view: View<'_>) -> Result<ReplicatorStartAction, Obstacle> {
-    let (_, contents) = view.snapshot.ok_or(Obstacle::NoSnapshot)?;
+fn restore(view: ReplicatorFeedContext<'_>) -> Result<ReplicatorStartAction, FeedStartBlocker> {
+    let (_, contents) = view.snapshot.ok_or(FeedStartBlocker::NoSnapshot)?;
     Ok(ReplicatorStartAction::Restore(StateSnapshot {
         position: contents.position,
         size: contents.state_bytes,
     }))
 }
 
-fn compare_position(position: OperationPosition, view: View<'_>, read_back: &ReadBack) -> Comparison {
+fn compare_position(
+    position: OperationPosition,
+    view: ReplicatorFeedContext<'_>,
+    read_back: &FeedReadBuffer,
+) -> LogPositionMatch {
     if position.index < view.start.operation_index {
-        return Comparison::Compacted;
+        return LogPositionMatch::Compacted;
     }
     let is_equal = match known_end(position.index, view) {
         // The running hash includes the term.
         Some(end) => position.running_hash == end.running_hash,
         None => match entry_with(position.index, view, read_back) {
             Ok(entry) => entry.and_then(|entry| position_in(entry, position.index)) == Some(position),
-            Err(index) => return Comparison::Unread(index),
+            Err(index) => return LogPositionMatch::Unread(index),
         },
     };
     if is_equal {
-        Comparison::Equal
+        LogPositionMatch::Equal
     } else {
-        Comparison::Different
+        LogPositionMatch::Different
     }
 }
 
 /// The base or the start of the log, if `operation` is the last operation that it covers.
-fn known_end(operation: OperationIndex, view: View<'_>) -> Option<Base> {
+fn known_end(operation: OperationIndex, view: ReplicatorFeedContext<'_>) -> Option<Base> {
     let ends = [*view.log.base(), view.start];
     ends.into_iter().find(|end| end.operation_index == operation)
 }
@@ -256,8 +270,8 @@ fn known_end(operation: OperationIndex, view: View<'_>) -> Option<Base> {
 /// The entry with an operation after the start of the log; `None` beyond its end. The error is an entry to read back first.
 fn entry_with<'a>(
     operation: OperationIndex,
-    view: View<'a>,
-    read_back: &'a ReadBack,
+    view: ReplicatorFeedContext<'a>,
+    read_back: &'a FeedReadBuffer,
 ) -> Result<Option<&'a LogEntry>, LogIndex> {
     let base = view.log.base();
     if operation <= base.operation_index {
@@ -272,7 +286,11 @@ fn entry_with<'a>(
 }
 
 /// The entry from which the feed searches for the operation after `agreed`. Both logs were found to be equal up to `agreed`.
-fn entry_to_feed(agreed: OperationIndex, view: View<'_>, read_back: &ReadBack) -> LogIndex {
+fn entry_to_feed(
+    agreed: OperationIndex,
+    view: ReplicatorFeedContext<'_>,
+    read_back: &FeedReadBuffer,
+) -> LogIndex {
     let base = view.log.base();
     if agreed >= base.operation_index {
         return base.position.index + 1;
@@ -292,7 +310,11 @@ fn position_in(entry: &LogEntry, index: OperationIndex) -> Option<OperationPosit
 }
 
 /// The reason for closing the stream to a replicator that has committed another operation at this position than the cluster.
-fn difference(position: OperationPosition, view: View<'_>, read_back: &ReadBack) -> String {
+fn describe_divergence(
+    position: OperationPosition,
+    view: ReplicatorFeedContext<'_>,
+    read_back: &FeedReadBuffer,
+) -> String {
     let index = position.index;
     let entry = entry_with(index, view, read_back).ok().flatten();
     let end = known_end(index, view).unwrap_or(*view.log.base());

@@ -1,5 +1,5 @@
-//! How a new node joins or forms a cluster. It asks all initial peers for their state. If a peer belongs to a cluster that lists this
-//! member, the node joins it. If all peers answer and none belongs to a cluster, the node with the lowest number forms a cluster.
+//! How a new node joins or forms a cluster. It probes all initial peers for their state. If a peer belongs to a cluster that lists this
+//! member, the node joins it. If all peers respond and none belongs to a cluster, the node with the lowest number forms a cluster.
 //!
 //! The first start deliberately needs all initial peers: a node that has lost its disk is a new member, and must not help to form a second
 //! cluster next to its old cluster.
@@ -11,14 +11,14 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::Member;
 use raftlog_time::{ExponentialBackoff, MonotonicTime};
 
-use crate::api::PeerReport;
+use crate::api::PeerFormationState;
 
 /// The interval between two rounds of requests to all peers begins at this minimum, and doubles up to the maximum.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(crate) struct Formation {
+pub(crate) struct ClusterFormationState {
     own: Member,
     peers: BTreeMap<NodeNumber, String>,
     /// The node has initial peers. Without them it waits to be bootstrapped or added.
@@ -26,16 +26,16 @@ pub(crate) struct Formation {
     /// A member with this data directory was removed from a cluster, so this node does not form another cluster.
     was_removed: bool,
     /// The reports of the current round.
-    reports: BTreeMap<NodeNumber, PeerReport>,
-    /// The reports of the round before, for [`Formation::waiting_for`].
-    last_reports: BTreeMap<NodeNumber, PeerReport>,
+    reports: BTreeMap<NodeNumber, PeerFormationState>,
+    /// The reports of the round before, for [`ClusterFormationState::waiting_for`].
+    last_reports: BTreeMap<NodeNumber, PeerFormationState>,
     due: MonotonicTime,
     round_intervals: ExponentialBackoff,
 }
 
 /// The result of a round.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Decision {
+pub(crate) enum FormationDecision {
     Wait,
     /// Form a cluster of these members, under a new cluster ID.
     Form(Vec<Member>),
@@ -43,7 +43,7 @@ pub(crate) enum Decision {
     Join(ClusterId, Vec<Member>),
 }
 
-impl Formation {
+impl ClusterFormationState {
     /// `peers` are the initial voters, including this node. Without any, the node waits to be bootstrapped or added.
     pub(crate) fn new(own: Member, mut peers: BTreeMap<NodeNumber, String>, now: MonotonicTime) -> Self {
         let has_peers = !peers.is_empty();
@@ -65,7 +65,7 @@ impl Formation {
         self.was_removed = true;
     }
 
-    /// When [`Formation::begin_round`] is due.
+    /// When [`ClusterFormationState::begin_round`] is due.
     pub(crate) fn due(&self) -> MonotonicTime {
         if self.has_peers {
             self.due
@@ -74,8 +74,7 @@ impl Formation {
         }
     }
 
-    /// Begins a round and returns the peers to ask. Only reports of one round count together, because older reports may be
-    /// outdated.
+    /// Begins a round and returns the peers to probe. Only reports of one round count together, because older reports may be outdated.
     pub(crate) fn begin_round(&mut self, now: MonotonicTime) -> Vec<(NodeNumber, String)> {
         self.due = now + self.round_intervals.fail();
         if !self.reports.is_empty() {
@@ -87,18 +86,18 @@ impl Formation {
             .collect()
     }
 
-    /// Takes a peer's answer.
-    pub(crate) fn report(&mut self, node: NodeNumber, report: PeerReport) {
+    /// Takes a peer's response.
+    pub(crate) fn report(&mut self, node: NodeNumber, report: PeerFormationState) {
         if self.peers.contains_key(&node) {
             self.reports.insert(node, report);
         }
     }
 
     /// Decides by the reports of this round.
-    pub(crate) fn decide(&self) -> Decision {
+    pub(crate) fn decide(&self) -> FormationDecision {
         for report in self.reports.values() {
             // The cluster lists this member if it missed the Bootstrap request, or was added since.
-            if let PeerReport::Formed {
+            if let PeerFormationState::Formed {
                 cluster_id,
                 member_ids,
                 bootstrap,
@@ -106,13 +105,13 @@ impl Formation {
                 && member_ids.contains(&self.own.id)
                 && !bootstrap.is_empty()
             {
-                return Decision::Join(*cluster_id, bootstrap.clone());
+                return FormationDecision::Join(*cluster_id, bootstrap.clone());
             }
         }
         let mut members = vec![self.own.clone()];
         for &node in self.peers.keys() {
             match self.reports.get(&node) {
-                Some(PeerReport::Unformed {
+                Some(PeerFormationState::Unformed {
                     member_id,
                     peer_address,
                     client_address,
@@ -125,18 +124,18 @@ impl Formation {
                         voter: true,
                     });
                 }
-                _ => return Decision::Wait,
+                _ => return FormationDecision::Wait,
             }
         }
         let lowest = self.peers.keys().all(|&node| self.own.node < node);
         if lowest && self.has_peers && !self.was_removed {
-            Decision::Form(members)
+            FormationDecision::Form(members)
         } else {
-            Decision::Wait
+            FormationDecision::Wait
         }
     }
 
-    /// The reason why the node waits, for people.
+    /// A human-readable reason why the node waits.
     pub(crate) fn waiting_for(&self) -> String {
         if !self.has_peers {
             return "belongs to no cluster and has no --peer; it waits to be bootstrapped or added"
@@ -153,20 +152,20 @@ impl Formation {
         let mut seen: Vec<(NodeNumber, MemberId)> = vec![(self.own.node, self.own.id)];
         for (&node, address) in &self.peers {
             match reports.get(&node) {
-                Some(PeerReport::Formed {
+                Some(PeerFormationState::Formed {
                     cluster_id,
                     member_ids,
                     ..
                 }) => {
                     return self.not_listed(*cluster_id, node, member_ids);
                 }
-                Some(PeerReport::Unformed { member_id, .. }) => {
+                Some(PeerFormationState::Unformed { member_id, .. }) => {
                     if let Some((other, _)) = seen.iter().find(|(_, id)| id == member_id) {
                         duplicates.push(format!("nodes {other} and {node} are both member {member_id}"));
                     }
                     seen.push((node, *member_id));
                 }
-                Some(PeerReport::WasRemoved) => removed.push(format!("Node {node}")),
+                Some(PeerFormationState::WasRemoved) => removed.push(format!("Node {node}")),
                 _ => missing.push(format!("Node {node} at {address}")),
             }
         }
@@ -232,14 +231,14 @@ mod tests {
         }
     }
 
-    fn unformed(node: NodeNumber) -> PeerReport {
+    fn unformed(node: NodeNumber) -> PeerFormationState {
         let Member {
             id,
             peer_address,
             client_address,
             ..
         } = member(node);
-        PeerReport::Unformed {
+        PeerFormationState::Unformed {
             member_id: id,
             peer_address,
             client_address,
@@ -250,10 +249,10 @@ mod tests {
         ClusterId::new(99).unwrap()
     }
 
-    fn formed(nodes: &[NodeNumber]) -> PeerReport {
+    fn formed(nodes: &[NodeNumber]) -> PeerFormationState {
         let bootstrap: Vec<Member> = nodes.iter().map(|&node| member(node)).collect();
         let member_ids = bootstrap.iter().map(|member| member.id).collect();
-        PeerReport::Formed {
+        PeerFormationState::Formed {
             cluster_id: cluster(),
             member_ids,
             bootstrap,
@@ -261,25 +260,25 @@ mod tests {
     }
 
     /// Node 1 was added to a cluster of nodes 2 and 3.
-    fn added() -> PeerReport {
-        PeerReport::Formed {
+    fn added() -> PeerFormationState {
+        PeerFormationState::Formed {
             cluster_id: cluster(),
             member_ids: (1..=3).map(|node| member(node).id).collect(),
             bootstrap: vec![member(2), member(3)],
         }
     }
 
-    fn formed_without_bootstrap() -> PeerReport {
-        PeerReport::Formed {
+    fn formed_without_bootstrap() -> PeerFormationState {
+        PeerFormationState::Formed {
             cluster_id: cluster(),
             member_ids: vec![member(1).id],
             bootstrap: Vec::new(),
         }
     }
 
-    fn formation(node: NodeNumber, reports: &[(NodeNumber, PeerReport)]) -> Formation {
+    fn formation(node: NodeNumber, reports: &[(NodeNumber, PeerFormationState)]) -> ClusterFormationState {
         let peers = (1..=3).map(|node| (node, format!("node{node}:5002"))).collect();
-        let mut formation = Formation::new(member(node), peers, MonotonicTime(0));
+        let mut formation = ClusterFormationState::new(member(node), peers, MonotonicTime(0));
         assert_eq!(
             formation.begin_round(MonotonicTime(0)).len(),
             2,
@@ -294,26 +293,31 @@ mod tests {
     #[test]
     fn lowest_node_forms_the_cluster_and_listed_members_join_it() {
         let all: Vec<Member> = (1..=3).map(member).collect();
-        let join = Decision::Join(cluster(), all.clone());
+        let join = FormationDecision::Join(cluster(), all.clone());
         let cases = [
             (
                 "all unformed, lowest node",
                 1,
                 vec![(2, unformed(2)), (3, unformed(3))],
-                Decision::Form(all),
+                FormationDecision::Form(all),
             ),
             (
                 "all unformed, other node",
                 2,
                 vec![(1, unformed(1)), (3, unformed(3))],
-                Decision::Wait,
+                FormationDecision::Wait,
             ),
-            ("no answer yet", 1, vec![(2, unformed(2))], Decision::Wait),
+            (
+                "no answer yet",
+                1,
+                vec![(2, unformed(2))],
+                FormationDecision::Wait,
+            ),
             (
                 "peer unreachable",
                 1,
-                vec![(2, unformed(2)), (3, PeerReport::Unreachable)],
-                Decision::Wait,
+                vec![(2, unformed(2)), (3, PeerFormationState::Unreachable)],
+                FormationDecision::Wait,
             ),
             (
                 "initial member of a formed cluster",
@@ -324,14 +328,14 @@ mod tests {
             (
                 "added to a formed cluster",
                 1,
-                vec![(2, added()), (3, PeerReport::Unreachable)],
-                Decision::Join(cluster(), vec![member(2), member(3)]),
+                vec![(2, added()), (3, PeerFormationState::Unreachable)],
+                FormationDecision::Join(cluster(), vec![member(2), member(3)]),
             ),
             (
                 "formed, without its initial members",
                 1,
                 vec![(2, formed_without_bootstrap())],
-                Decision::Wait,
+                FormationDecision::Wait,
             ),
             (
                 "formed, another peer unformed",
@@ -343,19 +347,19 @@ mod tests {
                 "formed without this member",
                 1,
                 vec![(2, unformed(2)), (3, formed(&[2, 3]))],
-                Decision::Wait,
+                FormationDecision::Wait,
             ),
             (
                 "two peers with the same member ID",
                 1,
                 vec![(2, unformed(2)), (3, unformed(2))],
-                Decision::Wait,
+                FormationDecision::Wait,
             ),
             (
                 "peer with the own member ID",
                 1,
                 vec![(2, unformed(1)), (3, unformed(3))],
-                Decision::Wait,
+                FormationDecision::Wait,
             ),
         ];
         for (name, node, reports, decision) in cases {
@@ -367,22 +371,22 @@ mod tests {
     fn removed_members_form_no_cluster() {
         let others = [(2, unformed(2)), (3, unformed(3))];
         let mut lowest = formation(1, &others);
-        assert!(matches!(lowest.decide(), Decision::Form(_)));
+        assert!(matches!(lowest.decide(), FormationDecision::Form(_)));
         lowest.forbid_forming();
-        assert_eq!(lowest.decide(), Decision::Wait);
+        assert_eq!(lowest.decide(), FormationDecision::Wait);
         let reason = lowest.waiting_for();
         assert!(
             reason.contains("removed-") && reason.contains("waits to be added"),
             "{reason}"
         );
-        let peer = formation(1, &[(2, unformed(2)), (3, PeerReport::WasRemoved)]);
-        assert_eq!(peer.decide(), Decision::Wait);
+        let peer = formation(1, &[(2, unformed(2)), (3, PeerFormationState::WasRemoved)]);
+        assert_eq!(peer.decide(), FormationDecision::Wait);
         let reason = peer.waiting_for();
         assert!(reason.contains("removed from a cluster: Node 3"), "{reason}");
         // A cluster may list it again.
-        let mut added_again = formation(1, &[(2, added()), (3, PeerReport::WasRemoved)]);
+        let mut added_again = formation(1, &[(2, added()), (3, PeerFormationState::WasRemoved)]);
         added_again.forbid_forming();
-        assert!(matches!(added_again.decide(), Decision::Join(..)));
+        assert!(matches!(added_again.decide(), FormationDecision::Join(..)));
     }
 
     #[test]
@@ -392,7 +396,7 @@ mod tests {
         formation.report(3, unformed(3));
         assert_eq!(
             formation.decide(),
-            Decision::Wait,
+            FormationDecision::Wait,
             "Node 2 may have changed since"
         );
     }
@@ -401,7 +405,7 @@ mod tests {
     fn waiting_for_names_the_reason() {
         let cases = [
             (
-                vec![(2, unformed(2)), (3, PeerReport::Unreachable)],
+                vec![(2, unformed(2)), (3, PeerFormationState::Unreachable)],
                 "missing: Node 3 at node3:5002",
             ),
             (

@@ -7,12 +7,12 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_time::MonotonicTime;
 
-use super::api::BootstrapRefusal;
-use formation::Formation;
+use super::api::BootstrapRejection;
+use formation::ClusterFormationState;
 
 #[derive(Debug)]
-pub(super) struct Joining {
-    pub(super) formation: Formation,
+pub(super) struct ClusterJoinState {
+    pub(super) formation: ClusterFormationState,
     /// The membership that is being stored.
     pub(super) pending: Option<PendingMembership>,
     /// Why the node declined an invitation.
@@ -29,8 +29,8 @@ pub(super) struct PendingMembership {
     pub(super) cluster: ClusterId,
     pub(super) members: Vec<Member>,
     /// This node forms the cluster: it bootstraps the other members once its own membership is on disk.
-    pub(super) forms: bool,
-    /// Bootstrap requests that are answered once the membership is on disk.
+    pub(super) is_founder: bool,
+    /// Bootstrap requests that get their response once the membership is on disk.
     pub(super) requests: Vec<RequestId>,
 }
 
@@ -40,14 +40,14 @@ impl PendingMembership {
         Self {
             cluster,
             members,
-            forms: false,
+            is_founder: false,
             requests: Vec::new(),
         }
     }
 }
 
-impl Joining {
-    pub(super) fn new(formation: Formation) -> Self {
+impl ClusterJoinState {
+    pub(super) fn new(formation: ClusterFormationState) -> Self {
         Self {
             formation,
             pending: None,
@@ -66,7 +66,7 @@ impl Joining {
         }
     }
 
-    /// Why the node has not joined a cluster, for people.
+    /// A human-readable reason why the node has not joined a cluster.
     pub(super) fn waiting_for(&self) -> String {
         let declined = self.declined.clone();
         declined.unwrap_or_else(|| self.formation.waiting_for())
@@ -79,14 +79,14 @@ impl Joining {
         id: RequestId,
         cluster: ClusterId,
         members: Vec<Member>,
-    ) -> Result<Option<PendingMembership>, BootstrapRefusal> {
+    ) -> Result<Option<PendingMembership>, BootstrapRejection> {
         check_members(own_id, &members)?;
         match &mut self.pending {
             Some(pending) if is_same_cluster(pending.cluster, &pending.members, cluster, &members) => {
                 pending.requests.push(id);
                 Ok(None)
             }
-            Some(pending) => Err(BootstrapRefusal::AlreadyFormed(pending.cluster)),
+            Some(pending) => Err(BootstrapRejection::AlreadyFormed(pending.cluster)),
             None => Ok(Some(PendingMembership {
                 requests: vec![id],
                 ..PendingMembership::of_formed(cluster, members)
@@ -106,8 +106,8 @@ pub(super) fn is_same_cluster(
     cluster == other && sorted(members) == sorted(others)
 }
 
-fn check_members(own_id: MemberId, members: &[Member]) -> Result<(), BootstrapRefusal> {
-    let invalid = |why: String| Err(BootstrapRefusal::Invalid(why));
+fn check_members(own_id: MemberId, members: &[Member]) -> Result<(), BootstrapRejection> {
+    let invalid = |why: String| Err(BootstrapRejection::Invalid(why));
     let configuration = Configuration::new(LogIndex(0), members.to_vec());
     if configuration.members().len() != members.len() {
         return invalid("two members have the same member ID".to_owned());

@@ -11,9 +11,9 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{Corruption, Snapshots};
 use raftlog_storage::{Append, Disk, OpenError};
 
-use super::REPLACE;
+use super::REPLACE_MEMBER_ADVICE;
 use crate::snapshot::{contents, replicated_state};
-use crate::store::Store;
+use crate::store::NodeStorage;
 
 /// Finds the oldest intact snapshot that covers the entries up to `compacted`, which are no longer in the log. `None` if nothing was
 /// compacted.
@@ -54,7 +54,7 @@ pub(super) fn find(
     }
     let why = why.unwrap_or_else(|| format!("{} is missing, or a later snapshot", snapshots.file(compacted)));
     Err(OpenError::Identity(format!(
-        "{why}; the first {compacted} entries of the log were compacted, and no other snapshot covers them: {REPLACE}"
+        "{why}; the first {compacted} entries of the log were compacted, and no other snapshot covers them: {REPLACE_MEMBER_ADVICE}"
     )))
 }
 
@@ -82,7 +82,7 @@ pub(super) fn find_later(
 /// snapshot from the leader and before it truncated the log. Each step is on disk before the next. Returns the number of appends.
 pub(super) fn discard_log(
     disk: &mut dyn Disk,
-    store: &mut Store,
+    store: &mut NodeStorage,
     base: LogPosition,
 ) -> Result<u64, OpenError> {
     let mut appends = 0;

@@ -20,25 +20,25 @@ use raftlog_storage::identity::Identity;
 use raftlog_storage::snapshots::{Corruption, Snapshots};
 use raftlog_storage::{Disk, OpenError, Wal, WalOptions};
 
-use super::api::Bounds;
+use super::api::NodeLimits;
 
-use super::log_budget::LogBudget;
-use super::log_size::LogSize;
+use super::log_budget::LogSizeBudget;
+use super::log_size::LogSizeEstimator;
 use super::snapshot::replicated_state::unsupported;
-use super::store::Store;
+use super::store::NodeStorage;
 
 pub(super) use new_cluster::single_voter;
-use replay::Replay;
+use replay::WalReplayer;
 
 /// Advice for a member that cannot recover by itself.
-pub(super) const REPLACE: &str = "check the disk; if you can lose the operations that no other member has, move the data directory away, \
+pub(super) const REPLACE_MEMBER_ADVICE: &str = "check the disk; if you can lose the operations that no other member has, move the data directory away, \
     start the node with an empty directory, and run 'raftctl member replace NODE'";
 
 /// The contents of a member's disk.
-pub(super) struct Recovered {
+pub(super) struct RecoveredNodeState {
     pub(super) log: ReplicaLog,
     pub(super) hard_state: HardState,
-    /// See [`Store::history_start`].
+    /// See [`NodeStorage::history_start`].
     pub(super) history_start: Base,
     /// Some configuration of this log lists this member.
     pub(super) was_listed: bool,
@@ -48,20 +48,20 @@ pub(super) struct Recovered {
     pub(super) appends: u64,
     /// The replicated state at the base of the log.
     pub(super) base_replicated_state: ReplicatedState,
-    pub(super) log_size: LogSize,
+    pub(super) log_size: LogSizeEstimator,
     /// See [`Wal::reserved_bytes`].
     pub(super) reserved_bytes: u64,
     /// Corrupt snapshots that the member does not need.
     pub(super) corruptions: Vec<Corruption>,
 }
 
-impl Recovered {
+impl RecoveredNodeState {
     /// The empty log of a node that has just become a member. Its first batch was one append.
     pub(super) fn new_member(
         bootstrap: Configuration,
-        bounds: Bounds,
-        log_budget: &LogBudget,
-        store: &Store,
+        bounds: NodeLimits,
+        log_budget: &LogSizeBudget,
+        store: &NodeStorage,
     ) -> Self {
         let replicated_state = initial_replicated_state(bootstrap, bounds);
         Self {
@@ -81,9 +81,9 @@ impl Recovered {
 
 /// Settings that affect how the disk is read.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Settings {
-    pub(super) bounds: Bounds,
-    /// A directory of any other feature level is refused and left unchanged.
+pub(super) struct NodeRecoveryConfig {
+    pub(super) limits: NodeLimits,
+    /// A directory of any other feature level is rejected and left unchanged.
     pub(super) supports: Supports,
     /// Whether the node keeps its whole log. `None` for tools, which do not know, and read and keep everything that is there.
     pub(super) retain_all: Option<bool>,
@@ -95,9 +95,9 @@ pub(super) struct Settings {
 pub(super) fn recover(
     disk: &mut dyn Disk,
     identity: &Identity,
-    settings: Settings,
-    log_budget: &LogBudget,
-) -> Result<(Store, Recovered), OpenError> {
+    settings: NodeRecoveryConfig,
+    log_budget: &LogSizeBudget,
+) -> Result<(NodeStorage, RecoveredNodeState), OpenError> {
     let (mut store, mut recovered) = read(disk, identity, settings, log_budget)?;
     new_cluster::begin(disk, identity, &mut store, &mut recovered)?;
     let configuration = &recovered.log.replicated_state().configuration;
@@ -116,11 +116,11 @@ pub(super) fn recover(
 pub(super) fn read(
     disk: &mut dyn Disk,
     identity: &Identity,
-    settings: Settings,
-    log_budget: &LogBudget,
-) -> Result<(Store, Recovered), OpenError> {
-    let Settings {
-        bounds,
+    settings: NodeRecoveryConfig,
+    log_budget: &LogSizeBudget,
+) -> Result<(NodeStorage, RecoveredNodeState), OpenError> {
+    let NodeRecoveryConfig {
+        limits: bounds,
         supports,
         retain_all,
         planted,
@@ -140,7 +140,7 @@ pub(super) fn read(
             )
         });
     let log = ReplicaLog::after_snapshot(base, replicated_state.clone(), bounds.recent_bytes_max);
-    let mut replay = Replay::new(identity.member, log, log_budget.log_size(base.index), compacted);
+    let mut replay = WalReplayer::new(identity.member, log, log_budget.log_size(base.index), compacted);
     let options = WalOptions {
         reserved_bytes_max: bounds.uncommitted_bytes_max as u64,
         skip_through: retain_all.then_some(base.index.0),
@@ -161,7 +161,7 @@ pub(super) fn read(
     if let Some(problem) = replay.mismatch {
         let file = snapshots.file(base.index);
         return Err(OpenError::Identity(format!(
-            "{file} does not match the log that follows it: {problem}; {REPLACE}"
+            "{file} does not match the log that follows it: {problem}; {REPLACE_MEMBER_ADVICE}"
         )));
     }
     if retain_all && recovery.suspect_tail && replay.ends_before_newest(&snapshots) {
@@ -170,7 +170,7 @@ pub(super) fn read(
         snapshots.write_now(disk)?;
         return read(disk, identity, settings, log_budget);
     }
-    let mut store = Store::open(disk, wal, snapshots)?;
+    let mut store = NodeStorage::open(disk, wal, snapshots)?;
     let mut appends = if replay.has_base_entry {
         0
     } else {
@@ -194,7 +194,7 @@ pub(super) fn read(
     log_size.scale_to(store.wal.bytes_per_record_from(base + 1).saturating_mul(entries));
     let configuration = &log.replicated_state().configuration;
     let was_listed = replay.was_listed || configuration.member(identity.member).is_some();
-    let recovered = Recovered {
+    let recovered = RecoveredNodeState {
         history_start: store.history_start(&log),
         log,
         hard_state: replay.hard_state,
@@ -210,7 +210,7 @@ pub(super) fn read(
 }
 
 /// The replicated state of a cluster's empty log.
-fn initial_replicated_state(bootstrap: Configuration, bounds: Bounds) -> ReplicatedState {
+fn initial_replicated_state(bootstrap: Configuration, bounds: NodeLimits) -> ReplicatedState {
     ReplicatedState {
         sessions: SessionTable::with_limit(bounds.sessions_max),
         ..ReplicatedState::new(bootstrap)

@@ -9,16 +9,16 @@ use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Append, Disk, OpenError};
 
-use super::Recovered;
-use crate::store::Store;
+use super::RecoveredNodeState;
+use crate::store::NodeStorage;
 
-/// Appends the entry if the identity asks for it and the log does not have it yet. Entries that a corrupt end of the log has lost are
-/// given up with this.
+/// Appends the entry if the identity requires it and the log does not have it yet. This abandons any entries that were lost in a corrupt
+/// tail of the log.
 pub(super) fn begin(
     disk: &mut dyn Disk,
     identity: &Identity,
-    store: &mut Store,
-    recovered: &mut Recovered,
+    store: &mut NodeStorage,
+    recovered: &mut RecoveredNodeState,
 ) -> Result<(), OpenError> {
     let Some(from) = identity.recovered else {
         return Ok(());

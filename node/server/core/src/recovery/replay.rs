@@ -1,6 +1,6 @@
 //! Rebuilds the log from the records on disk, over a base snapshot.
 //!
-//! Records up to the base are skipped. They may have diverged from the entries that the snapshot covers and have been given up since, so
+//! Records up to the base are skipped. They may have diverged from the entries that the snapshot covers and have been discarded since, so
 //! records after the base count only once the log has reached the base's own entry.
 
 use anyhow::{anyhow, bail};
@@ -12,9 +12,9 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::Visit;
 use raftlog_storage::snapshots::Snapshots;
 
-use crate::log_size::LogSize;
+use crate::log_size::LogSizeEstimator;
 
-pub(super) struct Replay {
+pub(super) struct WalReplayer {
     member: MemberId,
     base: LogPosition,
     pub(super) log: ReplicaLog,
@@ -25,12 +25,17 @@ pub(super) struct Replay {
     pub(super) mismatch: Option<String>,
     pub(super) hard_state: HardState,
     pub(super) was_listed: bool,
-    pub(super) log_size: LogSize,
+    pub(super) log_size: LogSizeEstimator,
 }
 
-impl Replay {
+impl WalReplayer {
     /// The log on disk begins after `compacted`. Up to there, it held the entries that the snapshots cover.
-    pub(super) fn new(member: MemberId, log: ReplicaLog, log_size: LogSize, compacted: LogIndex) -> Self {
+    pub(super) fn new(
+        member: MemberId,
+        log: ReplicaLog,
+        log_size: LogSizeEstimator,
+        compacted: LogIndex,
+    ) -> Self {
         let base = log.base().position;
         Self {
             member,
@@ -174,21 +179,21 @@ mod tests {
     }
 
     /// Over a base at that index, of term 2 if there is a base, where the log on disk was compacted through `compacted`.
-    fn replay_over(base: u64, compacted: LogIndex) -> Replay {
+    fn replay_over(base: u64, compacted: LogIndex) -> WalReplayer {
         let position = LogPosition {
             index: LogIndex(base),
             term: if base > 0 { Term(2) } else { Term(0) },
         };
         let log = ReplicaLog::after_snapshot(position, ReplicatedState::default(), 0);
-        Replay::new(
+        WalReplayer::new(
             MemberId::new(1).unwrap(),
             log,
-            LogSize::new(LogIndex(base), 1),
+            LogSizeEstimator::new(LogIndex(base), 1),
             compacted,
         )
     }
 
-    struct Case {
+    struct ReplayTestCase {
         name: &'static str,
         compacted: LogIndex,
         visits: Vec<Vec<Visit<LogEntry>>>,
@@ -198,13 +203,13 @@ mod tests {
     }
 
     /// Cases over a base at entry 7 of term 2.
-    fn cases() -> [Case; 10] {
+    fn cases() -> [ReplayTestCase; 10] {
         let records = |range: std::ops::RangeInclusive<u64>, term| {
             range
                 .map(move |index| Visit::Record(entry(index, term)))
                 .collect::<Vec<_>>()
         };
-        let case = |name, compacted, visits, has_base_entry, last, is_mismatch| Case {
+        let case = |name, compacted, visits, has_base_entry, last, is_mismatch| ReplayTestCase {
             name,
             compacted,
             visits,

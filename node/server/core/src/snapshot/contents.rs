@@ -16,38 +16,38 @@ use raftlog_storage::snapshots::Manifest;
 use crate::api::OperationPosition;
 
 /// Version of the metadata and of the data that they describe.
-const CONTENTS_VERSION: u8 = 1;
-const CONTENTS_VERSION_WITH_ATTRIBUTES: u8 = 2;
+const METADATA_VERSION: u8 = 1;
+const METADATA_VERSION_WITH_ATTRIBUTES: u8 = 2;
 /// Length of the metadata of version 1.
-const CONTENTS_BYTES: usize = 1 + 6 * 8;
-/// Larger indexes are refused, so that the entries that follow a snapshot always have an index.
+const METADATA_BYTES: usize = 1 + 6 * 8;
+/// Larger indexes are rejected, so that the entries that follow a snapshot always have an index.
 const INDEX_MAX: LogIndex = LogIndex(u64::MAX / 2);
 
 /// The member that took a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Origin {
+pub(crate) struct SnapshotOrigin {
     pub(crate) cluster: ClusterId,
     pub(crate) member: MemberId,
 }
 
 /// The decoded metadata of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Contents {
+pub(crate) struct SnapshotContentsInfo {
     /// The last operation in the snapshot.
     pub(crate) position: OperationPosition,
     /// Length of the replicator's state. The rest of the data is the replicated state.
     pub(crate) state_bytes: u64,
-    pub(crate) origin: Origin,
+    pub(crate) origin: SnapshotOrigin,
 }
 
-impl Contents {
+impl SnapshotContentsInfo {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(CONTENTS_BYTES);
+        let mut out = Vec::with_capacity(METADATA_BYTES);
         let has_attributes = self.position.attributes_hash != 0;
         out.put_u8(if has_attributes {
-            CONTENTS_VERSION_WITH_ATTRIBUTES
+            METADATA_VERSION_WITH_ATTRIBUTES
         } else {
-            CONTENTS_VERSION
+            METADATA_VERSION
         });
         out.put_u64_le(self.position.index.0);
         out.put_u64_le(self.position.term.0);
@@ -67,8 +67,8 @@ impl Contents {
         let length = from.len();
         let version = from.try_get_u8().ok();
         let has_attributes =
-            (length, version) == (CONTENTS_BYTES + 8, Some(CONTENTS_VERSION_WITH_ATTRIBUTES));
-        if !has_attributes && (length, version) != (CONTENTS_BYTES, Some(CONTENTS_VERSION)) {
+            (length, version) == (METADATA_BYTES + 8, Some(METADATA_VERSION_WITH_ATTRIBUTES));
+        if !has_attributes && (length, version) != (METADATA_BYTES, Some(METADATA_VERSION)) {
             bail!("its metadata are of another version");
         }
         let mut position = OperationPosition {
@@ -83,7 +83,7 @@ impl Contents {
         let (Some(cluster), Some(member)) = (cluster, member) else {
             bail!("its metadata do not say where it was taken");
         };
-        let origin = Origin { cluster, member };
+        let origin = SnapshotOrigin { cluster, member };
         if has_attributes {
             position.attributes_hash = from.get_u64_le();
         }
@@ -133,7 +133,7 @@ pub(crate) fn position(manifest: &Manifest) -> LogPosition {
 pub(crate) fn base(manifest: &Manifest) -> anyhow::Result<Base> {
     let OperationPosition {
         index, running_hash, ..
-    } = Contents::of(manifest)?.position;
+    } = SnapshotContentsInfo::of(manifest)?.position;
     Ok(Base {
         position: position(manifest),
         operation_index: index,
@@ -147,7 +147,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    pub(in crate::snapshot) fn manifest(contents: Contents, bytes: u64) -> Manifest {
+    pub(in crate::snapshot) fn manifest(contents: SnapshotContentsInfo, bytes: u64) -> Manifest {
         Manifest {
             index: LogIndex(9),
             term: Term(3),
@@ -156,15 +156,15 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::snapshot) fn origin() -> Origin {
-        Origin {
+    pub(in crate::snapshot) fn origin() -> SnapshotOrigin {
+        SnapshotOrigin {
             cluster: ClusterId::new(21).unwrap(),
             member: MemberId::new(22).unwrap(),
         }
     }
 
-    fn contents() -> Contents {
-        Contents {
+    fn contents() -> SnapshotContentsInfo {
+        SnapshotContentsInfo {
             position: OperationPosition {
                 index: OperationIndex(7),
                 term: Term(2),
@@ -179,7 +179,7 @@ pub(super) mod tests {
     #[test]
     fn metadata_that_contradict_the_manifest_are_refused() {
         let valid = contents();
-        let with = |position| Contents { position, ..valid };
+        let with = |position| SnapshotContentsInfo { position, ..valid };
         let cases = [
             ("valid", valid, 4, true),
             ("state longer than the snapshot", valid, 3, false),
@@ -212,7 +212,7 @@ pub(super) mod tests {
             ),
         ];
         for (name, contents, bytes, accepted) in cases {
-            let decoded = Contents::of(&manifest(contents, bytes));
+            let decoded = SnapshotContentsInfo::of(&manifest(contents, bytes));
             assert_eq!(decoded.is_ok(), accepted, "{name}: {decoded:?}");
             assert!(decoded.ok().is_none_or(|decoded| decoded == contents), "{name}");
         }
@@ -221,13 +221,13 @@ pub(super) mod tests {
     #[test]
     fn metadata_without_a_member_or_too_short_are_refused() {
         let mut without_member = contents().encode().to_vec();
-        without_member[CONTENTS_BYTES - 8..].fill(0);
+        without_member[METADATA_BYTES - 8..].fill(0);
         for metadata in [without_member.into(), Bytes::from_static(b"\x01")] {
             let manifest = Manifest {
                 metadata,
                 ..manifest(contents(), 4)
             };
-            assert!(Contents::of(&manifest).is_err(), "{manifest:?}");
+            assert!(SnapshotContentsInfo::of(&manifest).is_err(), "{manifest:?}");
         }
     }
 }

@@ -6,16 +6,16 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::Manifest;
 
-use super::contents::{self, Contents};
+use super::contents::{self, SnapshotContentsInfo};
 
 /// Where the operations before a snapshot have to be.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Gate {
+pub(crate) enum SnapshotInstallGate {
     /// In the node's log, if it keeps all operations.
     Log,
     /// On the disk of the replicator.
     Replicator {
-        /// The node may give up the operations up to here.
+        /// The node may discard the operations up to here.
         kept_through: Option<OperationIndex>,
         /// The leader's history begins after this operation.
         offered_after: OperationIndex,
@@ -23,15 +23,15 @@ pub(crate) enum Gate {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum SnapshotInstallDecision {
     Install,
     /// The replicator has to copy operations first.
     Wait,
-    Refuse,
+    Reject,
 }
 
-impl Gate {
-    pub(crate) fn verdict(self, raft: &RaftReplica, manifest: &Manifest) -> Verdict {
+impl SnapshotInstallGate {
+    pub(crate) fn decide(self, raft: &RaftReplica, manifest: &Manifest) -> SnapshotInstallDecision {
         let position = contents::position(manifest);
         let Self::Replicator {
             kept_through,
@@ -39,24 +39,24 @@ impl Gate {
         } = self
         else {
             return if raft.leaves_gap(position) {
-                Verdict::Refuse
+                SnapshotInstallDecision::Reject
             } else {
-                Verdict::Install
+                SnapshotInstallDecision::Install
             };
         };
-        let is_kept =
-            Contents::of(manifest).is_ok_and(|contents| Some(contents.position.index) <= kept_through);
+        let is_kept = SnapshotContentsInfo::of(manifest)
+            .is_ok_and(|contents| Some(contents.position.index) <= kept_through);
         plant!(raft.config().planted, SnapshotBeforeCopy, let is_kept = true);
         let reached = raft
             .log()
             .committed_operations()
             .max(kept_through.unwrap_or_default());
         if is_kept || raft.holds(position) {
-            Verdict::Install
+            SnapshotInstallDecision::Install
         } else if reached < offered_after && raft.leaves_gap(position) {
-            Verdict::Refuse
+            SnapshotInstallDecision::Reject
         } else {
-            Verdict::Wait
+            SnapshotInstallDecision::Wait
         }
     }
 }

@@ -8,4 +8,4 @@ pub(super) mod receiver;
 pub(super) mod replicated_state;
 pub(super) mod sender;
 
-pub(super) use contents::{Contents, Origin};
+pub(super) use contents::{SnapshotContentsInfo, SnapshotOrigin};

@@ -2,7 +2,7 @@
 //! is saved, its replicated state is read back, and consensus starts from it. Each step is on disk before the next begins, so the process
 //! may end at any point: after a restart the transfer resumes, or recovery finds the saved snapshot.
 //!
-//! The leader prints the reason of a refusal in its log.
+//! The leader prints the reason of a rejection in its log.
 
 use anyhow::bail;
 use bytes::Bytes;
@@ -15,33 +15,33 @@ use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_storage::snapshots::{DataLength, Manifest, Refused, SnapshotEvent, Snapshots};
 use raftlog_time::MonotonicTime;
 
-use super::contents::{self, Contents};
-use super::gate::{Gate, Verdict};
+use super::contents::{self, SnapshotContentsInfo};
+use super::gate::{SnapshotInstallDecision, SnapshotInstallGate};
 use super::replicated_state::{self, ReplicatedStateError};
-use crate::api::{InstallSnapshot, SnapshotAnswer, SnapshotId, SnapshotPart};
+use crate::api::{InstallSnapshot, InstallSnapshotStatus, SnapshotId, SnapshotPart};
 
 /// Marks the IDs of the receiver's reads.
 const READ_ID_BIT: u64 = 1 << 61;
-const GAP: &str = "it keeps all operations, and the snapshot would leave a gap in them";
+const GAP_REJECTION: &str = "it keeps all operations, and the snapshot would leave a gap in them";
 
 /// The snapshot that is being received, if any.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotReceiver {
-    incoming: Option<Incoming>,
+    incoming: Option<IncomingLeaderSnapshot>,
     last_read: u64,
-    /// The commit index when the last offer was refused because it would leave a gap.
+    /// The commit index when the last offer was rejected because it would leave a gap.
     gap_after: Option<LogIndex>,
 }
 
 #[derive(Debug)]
-struct Incoming {
+struct IncomingLeaderSnapshot {
     from: MemberId,
     manifest: Manifest,
-    stage: Stage,
+    stage: SnapshotInstallStage,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum SnapshotInstallStage {
     Receiving,
     /// All data are here. The log is being truncated where it contradicts them.
     TruncatingLog(Ticket),
@@ -56,22 +56,22 @@ enum Stage {
 
 /// The next action for the node.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Step {
+pub(crate) enum SnapshotReceiverEffect {
     /// Send a response to the leader.
-    Respond(MemberId, SnapshotId, SnapshotAnswer),
+    Respond(MemberId, SnapshotId, InstallSnapshotStatus),
     /// Start consensus from the snapshot, which is on disk.
     Install(MemberId, Manifest, Box<ReplicatedState>),
     /// Stop the node: the snapshot on disk cannot be used.
     Stop(String),
 }
 
-impl Incoming {
+impl IncomingLeaderSnapshot {
     fn id(&self) -> SnapshotId {
         SnapshotId::of(&self.manifest)
     }
 
-    fn respond(&self, answer: SnapshotAnswer) -> Step {
-        Step::Respond(self.from, self.id(), answer)
+    fn respond(&self, response: InstallSnapshotStatus) -> SnapshotReceiverEffect {
+        SnapshotReceiverEffect::Respond(self.from, self.id(), response)
     }
 
     /// Whether the store is receiving this snapshot, and not a snapshot that was taken here since.
@@ -84,7 +84,7 @@ impl Incoming {
 
 impl SnapshotReceiver {
     /// Whether a snapshot is being received. Meanwhile this member takes none.
-    pub(crate) fn is_under_way(&self) -> bool {
+    pub(crate) fn is_in_progress(&self) -> bool {
         self.incoming.is_some()
     }
 
@@ -93,8 +93,8 @@ impl SnapshotReceiver {
         self.incoming.as_ref().map(|incoming| &incoming.manifest)
     }
 
-    /// Whether this member has refused a snapshot that would leave a gap, and has got no further since.
-    pub(crate) fn has_refused_gap(&self, raft: &RaftReplica) -> bool {
+    /// Whether this member has rejected a snapshot that would leave a gap, and has got no further since.
+    pub(crate) fn has_rejected_gap(&self, raft: &RaftReplica) -> bool {
         self.gap_after == Some(raft.commit())
     }
 
@@ -103,10 +103,10 @@ impl SnapshotReceiver {
         &mut self,
         now: MonotonicTime,
         message: InstallSnapshot,
-        gate: Gate,
+        gate: SnapshotInstallGate,
         raft: &mut RaftReplica,
         snapshots: &mut Snapshots,
-    ) -> Vec<Step> {
+    ) -> Vec<SnapshotReceiverEffect> {
         let InstallSnapshot { from, term, part, .. } = message;
         raft.observe_peer_term(now, term);
         let id = match &part {
@@ -114,16 +114,18 @@ impl SnapshotReceiver {
             SnapshotPart::Data { id, .. } => *id,
         };
         // Consensus has adopted a later term by now, unless no election can have reached it.
-        let answer = if term == raft.term() {
+        let response = if term == raft.term() {
             match part {
                 SnapshotPart::Offer(manifest) => self.offer(from, manifest, gate, raft, snapshots),
                 SnapshotPart::Data { id, offset, data } => self.data(id, offset, &data, snapshots),
             }
         } else {
-            Some(SnapshotAnswer::Refused("it is in another term".to_owned()))
+            Some(InstallSnapshotStatus::Rejected(
+                "it is in another term".to_owned(),
+            ))
         };
-        let mut steps: Vec<Step> = answer
-            .map(|answer| Step::Respond(from, id, answer))
+        let mut steps: Vec<SnapshotReceiverEffect> = response
+            .map(|response| SnapshotReceiverEffect::Respond(from, id, response))
             .into_iter()
             .collect();
         steps.extend(self.truncate_log(now, gate, raft, snapshots));
@@ -134,45 +136,48 @@ impl SnapshotReceiver {
         &mut self,
         from: MemberId,
         manifest: Manifest,
-        gate: Gate,
+        gate: SnapshotInstallGate,
         raft: &RaftReplica,
         snapshots: &mut Snapshots,
-    ) -> Option<SnapshotAnswer> {
-        let refused = |why: String| Some(SnapshotAnswer::Refused(why));
+    ) -> Option<InstallSnapshotStatus> {
+        let rejected = |why: String| Some(InstallSnapshotStatus::Rejected(why));
         if raft.role() == RoleName::Leader {
-            return refused("it is the leader".to_owned());
+            return rejected("it is the leader".to_owned());
         }
         if !raft.accepts_snapshot(manifest.index) {
-            return Some(SnapshotAnswer::Installed);
+            return Some(InstallSnapshotStatus::Installed);
         }
         if let Some(incoming) = &mut self.incoming
-            && !matches!(incoming.stage, Stage::Receiving)
+            && !matches!(incoming.stage, SnapshotInstallStage::Receiving)
         {
             if incoming.manifest != manifest {
-                return refused("it is installing another snapshot".to_owned());
+                return rejected("it is installing another snapshot".to_owned());
             }
             // The response follows when the snapshot is installed.
             incoming.from = from;
             return None;
         }
-        self.gap_after = (gate.verdict(raft, &manifest) == Verdict::Refuse).then(|| raft.commit());
+        self.gap_after =
+            (gate.decide(raft, &manifest) == SnapshotInstallDecision::Reject).then(|| raft.commit());
         if self.gap_after.is_some() {
-            return refused(GAP.to_owned());
+            return rejected(GAP_REJECTION.to_owned());
         }
-        if let Err(why) = Contents::of(&manifest).and_then(|contents| check(&manifest, &contents, raft)) {
-            return refused(why.to_string());
+        if let Err(why) =
+            SnapshotContentsInfo::of(&manifest).and_then(|contents| check(&manifest, &contents, raft))
+        {
+            return rejected(why.to_string());
         }
         match snapshots.begin(manifest.clone(), DataLength::Announced) {
             Ok(offset) => {
-                let stage = Stage::Receiving;
-                self.incoming = Some(Incoming {
+                let stage = SnapshotInstallStage::Receiving;
+                self.incoming = Some(IncomingLeaderSnapshot {
                     from,
                     manifest,
                     stage,
                 });
-                Some(SnapshotAnswer::GoOnAt(offset))
+                Some(InstallSnapshotStatus::ResumeAt(offset))
             }
-            Err(why) => refused(why.to_string()),
+            Err(why) => rejected(why.to_string()),
         }
     }
 
@@ -183,9 +188,9 @@ impl SnapshotReceiver {
         offset: u64,
         data: &Bytes,
         snapshots: &mut Snapshots,
-    ) -> Option<SnapshotAnswer> {
+    ) -> Option<InstallSnapshotStatus> {
         let incoming = self.incoming.as_ref()?;
-        if incoming.id() != id || !matches!(incoming.stage, Stage::Receiving) {
+        if incoming.id() != id || !matches!(incoming.stage, SnapshotInstallStage::Receiving) {
             return None;
         }
         if !incoming.is_received_by(snapshots) {
@@ -196,7 +201,7 @@ impl SnapshotReceiver {
             Ok(()) | Err(Refused::OutOfOrder { .. } | Refused::Busy) => None,
             Err(why) => {
                 self.incoming = None;
-                Some(SnapshotAnswer::Refused(why.to_string()))
+                Some(InstallSnapshotStatus::Rejected(why.to_string()))
             }
         }
     }
@@ -205,25 +210,30 @@ impl SnapshotReceiver {
     pub(crate) fn truncate_log(
         &mut self,
         now: MonotonicTime,
-        gate: Gate,
+        gate: SnapshotInstallGate,
         raft: &mut RaftReplica,
         snapshots: &mut Snapshots,
-    ) -> Option<Step> {
+    ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_mut()?;
         let all = (incoming.manifest.index, incoming.manifest.whole.bytes);
-        if !matches!(incoming.stage, Stage::Receiving) || snapshots.incoming() != Some(all) {
+        if !matches!(incoming.stage, SnapshotInstallStage::Receiving) || snapshots.incoming() != Some(all) {
             return None;
         }
         let position = contents::position(&incoming.manifest);
-        match gate.verdict(raft, &incoming.manifest) {
-            Verdict::Install => {}
-            Verdict::Wait => return None,
+        match gate.decide(raft, &incoming.manifest) {
+            SnapshotInstallDecision::Install => {}
+            SnapshotInstallDecision::Wait => return None,
             // Another leader has sent entries meanwhile.
-            Verdict::Refuse => return self.end(snapshots, SnapshotAnswer::Refused(GAP.to_owned())),
+            SnapshotInstallDecision::Reject => {
+                return self.end(
+                    snapshots,
+                    InstallSnapshotStatus::Rejected(GAP_REJECTION.to_owned()),
+                );
+            }
         }
         match raft.prepare_snapshot(now, position) {
             Some(ticket) => {
-                incoming.stage = Stage::TruncatingLog(ticket);
+                incoming.stage = SnapshotInstallStage::TruncatingLog(ticket);
                 None
             }
             None => self.abandon(snapshots),
@@ -231,16 +241,20 @@ impl SnapshotReceiver {
     }
 
     /// The log has received all entries that the snapshot covers.
-    fn abandon(&mut self, snapshots: &mut Snapshots) -> Option<Step> {
-        self.end(snapshots, SnapshotAnswer::Installed)
+    fn abandon(&mut self, snapshots: &mut Snapshots) -> Option<SnapshotReceiverEffect> {
+        self.end(snapshots, InstallSnapshotStatus::Installed)
     }
 
-    fn end(&mut self, snapshots: &mut Snapshots, answer: SnapshotAnswer) -> Option<Step> {
+    fn end(
+        &mut self,
+        snapshots: &mut Snapshots,
+        response: InstallSnapshotStatus,
+    ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.take()?;
         if incoming.is_received_by(snapshots) {
             snapshots.abandon();
         }
-        Some(incoming.respond(answer))
+        Some(incoming.respond(response))
     }
 
     /// Continues once the disk or consensus has made progress.
@@ -249,19 +263,25 @@ impl SnapshotReceiver {
         now: MonotonicTime,
         raft: &RaftReplica,
         snapshots: &mut Snapshots,
-    ) -> Option<Step> {
+    ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_ref()?;
         match incoming.stage {
             // Another leader may have sent the entries, this member may lead, or its log may have space again.
-            Stage::Receiving if !raft.accepts_snapshot(incoming.manifest.index) => self.abandon(snapshots),
+            SnapshotInstallStage::Receiving if !raft.accepts_snapshot(incoming.manifest.index) => {
+                self.abandon(snapshots)
+            }
             // The sender no longer leads, or cannot be reached. The received data stay on disk in case the same snapshot is offered
             // again. Meanwhile this member may take its own snapshot.
-            Stage::Receiving if raft.leader() != Some(incoming.from) || !raft.has_live_leader(now) => {
+            SnapshotInstallStage::Receiving
+                if raft.leader() != Some(incoming.from) || !raft.has_live_leader(now) =>
+            {
                 self.incoming = None;
                 None
             }
-            Stage::TruncatingLog(ticket) if raft.is_persisted(ticket) => self.save(raft, snapshots),
-            Stage::ReadingReplicatedState {
+            SnapshotInstallStage::TruncatingLog(ticket) if raft.is_persisted(ticket) => {
+                self.save(raft, snapshots)
+            }
+            SnapshotInstallStage::ReadingReplicatedState {
                 is_reading: false, ..
             } => self.read_replicated_state(snapshots, raft.config().supports),
             _ => None,
@@ -269,7 +289,7 @@ impl SnapshotReceiver {
     }
 
     /// The truncation of the log is on disk.
-    fn save(&mut self, raft: &RaftReplica, snapshots: &mut Snapshots) -> Option<Step> {
+    fn save(&mut self, raft: &RaftReplica, snapshots: &mut Snapshots) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_mut()?;
         if !raft.accepts_snapshot(incoming.manifest.index) {
             return self.abandon(snapshots);
@@ -280,26 +300,30 @@ impl SnapshotReceiver {
         }
         match snapshots.finish() {
             Ok(()) => {
-                incoming.stage = Stage::Saving;
+                incoming.stage = SnapshotInstallStage::Saving;
                 None
             }
             Err(why) => {
                 let incoming = self.incoming.take()?;
-                Some(incoming.respond(SnapshotAnswer::Refused(why.to_string())))
+                Some(incoming.respond(InstallSnapshotStatus::Rejected(why.to_string())))
             }
         }
     }
 
     /// Takes an event of the snapshot store.
-    pub(crate) fn snapshot_event(&mut self, event: &SnapshotEvent, snapshots: &Snapshots) -> Option<Step> {
+    pub(crate) fn snapshot_event(
+        &mut self,
+        event: &SnapshotEvent,
+        snapshots: &Snapshots,
+    ) -> Option<SnapshotReceiverEffect> {
         let own_read = READ_ID_BIT | self.last_read;
         let incoming = self.incoming.as_mut()?;
         match event {
             SnapshotEvent::Fsynced(bytes) if incoming.is_received_by(snapshots) => {
-                Some(incoming.respond(SnapshotAnswer::Received(*bytes)))
+                Some(incoming.respond(InstallSnapshotStatus::Received(*bytes)))
             }
             SnapshotEvent::Saved(index) if *index == incoming.manifest.index => {
-                incoming.stage = Stage::ReadingReplicatedState {
+                incoming.stage = SnapshotInstallStage::ReadingReplicatedState {
                     decoder: Box::new(ReplicatedStateDecoder::new(*index)),
                     bytes: 0,
                     is_reading: false,
@@ -307,7 +331,7 @@ impl SnapshotReceiver {
                 None
             }
             SnapshotEvent::Read { id, data } if *id == own_read => {
-                if let Stage::ReadingReplicatedState {
+                if let SnapshotInstallStage::ReadingReplicatedState {
                     decoder,
                     bytes,
                     is_reading,
@@ -320,16 +344,20 @@ impl SnapshotReceiver {
                 None
             }
             SnapshotEvent::Corrupt { id, corruption } if *id == own_read => {
-                Some(Step::Stop(corruption.to_string()))
+                Some(SnapshotReceiverEffect::Stop(corruption.to_string()))
             }
             _ => None,
         }
     }
 
     /// Reads the next chunk of the replicated state, or decodes it when it is complete.
-    fn read_replicated_state(&mut self, snapshots: &mut Snapshots, supports: Supports) -> Option<Step> {
+    fn read_replicated_state(
+        &mut self,
+        snapshots: &mut Snapshots,
+        supports: Supports,
+    ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_mut()?;
-        let Stage::ReadingReplicatedState {
+        let SnapshotInstallStage::ReadingReplicatedState {
             decoder,
             bytes,
             is_reading,
@@ -342,7 +370,7 @@ impl SnapshotReceiver {
             .manifests()
             .find(|saved| saved.index == incoming.manifest.index);
         let manifest = &saved.unwrap_or(&incoming.manifest).clone();
-        let start = match Contents::of(manifest) {
+        let start = match SnapshotContentsInfo::of(manifest) {
             Ok(contents) => contents.state_bytes,
             Err(why) => return Some(unusable(snapshots, manifest, &why.to_string())),
         };
@@ -361,17 +389,23 @@ impl SnapshotReceiver {
         let decoder = std::mem::replace(decoder.as_mut(), ReplicatedStateDecoder::new(manifest.index));
         match replicated_state::decoded(manifest, decoder, supports) {
             Ok(replicated_state) => {
-                let Incoming { from, manifest, .. } = self.incoming.take()?;
-                Some(Step::Install(from, manifest, Box::new(replicated_state)))
+                let IncomingLeaderSnapshot { from, manifest, .. } = self.incoming.take()?;
+                Some(SnapshotReceiverEffect::Install(
+                    from,
+                    manifest,
+                    Box::new(replicated_state),
+                ))
             }
             Err(ReplicatedStateError::Corrupt(why)) => Some(unusable(snapshots, manifest, &why)),
-            Err(ReplicatedStateError::Unsupported(why)) => Some(Step::Stop(why.to_string())),
+            Err(ReplicatedStateError::Unsupported(why)) => {
+                Some(SnapshotReceiverEffect::Stop(why.to_string()))
+            }
         }
     }
 }
 
 /// Checks that a leader's snapshot agrees with the entries that are committed here.
-fn check(manifest: &Manifest, contents: &Contents, raft: &RaftReplica) -> anyhow::Result<()> {
+fn check(manifest: &Manifest, contents: &SnapshotContentsInfo, raft: &RaftReplica) -> anyhow::Result<()> {
     let log = raft.log();
     let last = manifest.index;
     let position = contents.position;
@@ -397,9 +431,9 @@ fn check(manifest: &Manifest, contents: &Contents, raft: &RaftReplica) -> anyhow
     Ok(())
 }
 
-fn unusable(snapshots: &Snapshots, manifest: &Manifest, why: &str) -> Step {
+fn unusable(snapshots: &Snapshots, manifest: &Manifest, why: &str) -> SnapshotReceiverEffect {
     let file = snapshots.file(manifest.index);
-    Step::Stop(format!(
+    SnapshotReceiverEffect::Stop(format!(
         "{file} cannot be used: {why}: check the disk and start again"
     ))
 }

@@ -6,7 +6,7 @@ use raftlog_raft::feature::{Supports, Unsupported};
 use raftlog_storage::snapshots::{Manifest, Snapshots};
 use raftlog_storage::{Disk, OpenError};
 
-use super::contents::Contents;
+use super::contents::SnapshotContentsInfo;
 
 /// Why the replicated state of a snapshot cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(crate) fn decoded(
     decoder: ReplicatedStateDecoder,
     supports: Supports,
 ) -> Result<ReplicatedState, ReplicatedStateError> {
-    let position = Contents::of(manifest)?.position;
+    let position = SnapshotContentsInfo::of(manifest)?.position;
     let check_level = |level| supports.check(level).map_err(ReplicatedStateError::Unsupported);
     let replicated_state = match decoder.finish() {
         Ok(replicated_state) => replicated_state,
@@ -80,7 +80,7 @@ pub(crate) fn read(
         offset: 0,
         problem,
     };
-    let mut offset = Contents::of(manifest)
+    let mut offset = SnapshotContentsInfo::of(manifest)
         .map_err(|why| corrupt(why.to_string()))?
         .state_bytes;
     let mut decoder = ReplicatedStateDecoder::new(manifest.index);
@@ -124,7 +124,7 @@ mod tests {
                 running_hash: 11,
                 attributes_hash: 0,
             };
-            let contents = Contents {
+            let contents = SnapshotContentsInfo {
                 position,
                 state_bytes: 0,
                 origin: origin(),

@@ -10,24 +10,24 @@ use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_storage::snapshots::{Manifest, Refused, Snapshots};
 use raftlog_time::MonotonicTime;
 
-use crate::api::{SnapshotAnswer, SnapshotId, SnapshotPart};
+use crate::api::{InstallSnapshotStatus, SnapshotId, SnapshotPart};
 
 /// Data sent to one follower that it has not reported as stored.
 const WINDOW_BYTES: u64 = 1 << 20;
 /// Consensus requests a snapshot with every heartbeat. After this many requests without a response, the follower is offered the snapshot
 /// again. A broken connection interrupts the transfer at once; this covers other losses.
 const UNANSWERED_REQUESTS_MAX: u32 = 10;
-/// Each unanswered offer multiplies that number by [`PATIENCE_FACTOR`], up to this multiple: over a slow link, a chunk takes longer than a
-/// few heartbeats, and another offer would begin it again.
-const PATIENCE_MAX: u32 = 16;
-const PATIENCE_FACTOR: u32 = 2;
+/// Each offer without a response multiplies that number by [`BACKOFF_FACTOR`], up to this multiple: over a slow link, a chunk takes longer
+/// than a few heartbeats, and another offer would begin it again.
+const BACKOFF_MAX: u32 = 16;
+const BACKOFF_FACTOR: u32 = 2;
 /// Marks the IDs of the sender's reads.
 const READ_ID_BIT: u64 = 1 << 62;
 
 /// All transfers of this leader.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotSender {
-    transfers: BTreeMap<MemberId, Transfer>,
+    transfers: BTreeMap<MemberId, OutgoingSnapshot>,
     /// Pending reads: the follower, the snapshot and the offset.
     reads: BTreeMap<u64, (MemberId, SnapshotId, u64)>,
     last_read: u64,
@@ -35,7 +35,7 @@ pub(crate) struct SnapshotSender {
 
 /// The transfer to one follower.
 #[derive(Debug)]
-struct Transfer {
+struct OutgoingSnapshot {
     manifest: Manifest,
     /// Offset of the next chunk to send; `None` until the follower has named the first.
     next: Option<u64>,
@@ -45,14 +45,14 @@ struct Transfer {
     /// Requests of consensus since the follower's last response.
     unanswered: u32,
     /// Multiple of [`UNANSWERED_REQUESTS_MAX`] before the next offer.
-    patience: u32,
-    /// The reason of the follower's last refusal.
-    refused: Option<String>,
+    backoff: u32,
+    /// The reason of the follower's last rejection.
+    rejected: Option<String>,
     /// When consensus requested it last.
     requested_at: MonotonicTime,
 }
 
-impl Transfer {
+impl OutgoingSnapshot {
     fn new(manifest: Manifest, now: MonotonicTime) -> Self {
         Self {
             manifest,
@@ -60,8 +60,8 @@ impl Transfer {
             received: 0,
             is_reading: false,
             unanswered: 0,
-            patience: 1,
-            refused: None,
+            backoff: 1,
+            rejected: None,
             requested_at: now,
         }
     }
@@ -80,21 +80,21 @@ impl Transfer {
 
 /// The state of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sending {
+pub(crate) enum SnapshotSendProgress {
     /// The follower is receiving the snapshot that ends with the entry `last`, and has this many bytes of it on its disk.
-    To { last: LogIndex, received: u64 },
-    /// The follower refuses the snapshot.
-    Refused,
+    InProgress { last: LogIndex, received: u64 },
+    /// The follower rejects the snapshot.
+    Rejected,
 }
 
 /// The state of a transfer after a response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    UnderWay,
+pub(crate) enum SnapshotSendOutcome {
+    InProgress,
     /// The follower has everything that the snapshot covers.
     Done,
-    /// The follower refuses the snapshot, for a reason that it has not given before.
-    Refused(String),
+    /// The follower rejects the snapshot, for a reason that it has not given before.
+    Rejected(String),
 }
 
 impl SnapshotSender {
@@ -122,67 +122,74 @@ impl SnapshotSender {
         let Some(transfer) = under_way else {
             let manifest = offered.clone();
             self.transfers
-                .insert(member, Transfer::new(manifest.clone(), now));
+                .insert(member, OutgoingSnapshot::new(manifest.clone(), now));
             return Some((SnapshotPart::Offer(manifest), true));
         };
         transfer.requested_at = now;
         transfer.unanswered += 1;
-        if transfer.unanswered < UNANSWERED_REQUESTS_MAX * transfer.patience {
+        if transfer.unanswered < UNANSWERED_REQUESTS_MAX * transfer.backoff {
             return None;
         }
         transfer.unanswered = 0;
-        transfer.patience = (transfer.patience * PATIENCE_FACTOR).min(PATIENCE_MAX);
+        transfer.backoff = (transfer.backoff * BACKOFF_FACTOR).min(BACKOFF_MAX);
         transfer.next = None;
         Some((SnapshotPart::Offer(transfer.manifest.clone()), false))
     }
 
     /// Takes a follower's response.
-    pub(crate) fn response(&mut self, from: MemberId, id: SnapshotId, answer: SnapshotAnswer) -> Outcome {
+    pub(crate) fn response(
+        &mut self,
+        from: MemberId,
+        id: SnapshotId,
+        answer: InstallSnapshotStatus,
+    ) -> SnapshotSendOutcome {
         let Some(transfer) = self
             .transfers
             .get_mut(&from)
             .filter(|transfer| transfer.id() == id)
         else {
-            return Outcome::UnderWay;
+            return SnapshotSendOutcome::InProgress;
         };
         transfer.unanswered = 0;
         let bytes = transfer.manifest.whole.bytes;
         match answer {
-            SnapshotAnswer::GoOnAt(offset) if offset <= bytes => {
+            InstallSnapshotStatus::ResumeAt(offset) if offset <= bytes => {
                 transfer.next = Some(offset);
                 transfer.received = offset;
-                transfer.refused = None;
-                Outcome::UnderWay
+                transfer.rejected = None;
+                SnapshotSendOutcome::InProgress
             }
-            SnapshotAnswer::Received(offset) if offset <= bytes => {
+            InstallSnapshotStatus::Received(offset) if offset <= bytes => {
                 transfer.received = transfer.received.max(offset);
-                transfer.patience = 1;
-                Outcome::UnderWay
+                transfer.backoff = 1;
+                SnapshotSendOutcome::InProgress
             }
             // An offset beyond the end breaks the protocol: ignored.
-            SnapshotAnswer::GoOnAt(_) | SnapshotAnswer::Received(_) => Outcome::UnderWay,
-            SnapshotAnswer::Installed => {
-                self.transfers.remove(&from);
-                Outcome::Done
+            InstallSnapshotStatus::ResumeAt(_) | InstallSnapshotStatus::Received(_) => {
+                SnapshotSendOutcome::InProgress
             }
-            SnapshotAnswer::Refused(why) => {
+            InstallSnapshotStatus::Installed => {
+                self.transfers.remove(&from);
+                SnapshotSendOutcome::Done
+            }
+            InstallSnapshotStatus::Rejected(why) => {
                 transfer.next = None;
-                if transfer.refused.as_ref() == Some(&why) {
-                    return Outcome::UnderWay;
+                if transfer.rejected.as_ref() == Some(&why) {
+                    return SnapshotSendOutcome::InProgress;
                 }
-                transfer.refused = Some(why.clone());
-                Outcome::Refused(why)
+                transfer.rejected = Some(why.clone());
+                SnapshotSendOutcome::Rejected(why)
             }
         }
     }
 
     /// The state of the transfer to a follower, if there is any.
-    pub(crate) fn sending(&self, member: MemberId) -> Option<Sending> {
+    pub(crate) fn progress(&self, member: MemberId) -> Option<SnapshotSendProgress> {
         let transfer = self.transfers.get(&member)?;
-        Some(if transfer.refused.is_some() {
-            Sending::Refused
+        Some(if transfer.rejected.is_some() {
+            SnapshotSendProgress::Rejected
         } else {
-            Sending::To {
+            SnapshotSendProgress::InProgress {
                 last: transfer.manifest.index,
                 received: transfer.received,
             }
@@ -194,7 +201,7 @@ impl SnapshotSender {
         let of = self
             .transfers
             .iter()
-            .filter(move |(_, transfer)| transfer.manifest.index == last && transfer.refused.is_none());
+            .filter(move |(_, transfer)| transfer.manifest.index == last && transfer.rejected.is_none());
         of.map(|(&member, _)| member)
     }
 
@@ -203,7 +210,7 @@ impl SnapshotSender {
         if let Some(transfer) = self.transfers.get_mut(&member) {
             transfer.next = None;
             // This is as many unanswered requests as any transfer waits for.
-            transfer.unanswered = UNANSWERED_REQUESTS_MAX * PATIENCE_MAX;
+            transfer.unanswered = UNANSWERED_REQUESTS_MAX * BACKOFF_MAX;
         }
     }
 

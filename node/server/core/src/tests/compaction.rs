@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::pod::Pod;
+use super::pod::NodeReplicatorFixture;
 use crate::{ProposalRejection, SnapshotPolicy};
 use raftlog_raft::ids::OperationIndex;
 
@@ -15,13 +15,13 @@ fn every_bytes(bytes: u64) -> SnapshotPolicy {
 
 #[test]
 fn full_log_refuses_operations_until_the_replicator_executes() {
-    let mut pod = Pod::with_policy(every_bytes(1 << 20), 10);
+    let mut pod = NodeReplicatorFixture::with_policy(every_bytes(1 << 20), 10);
     pod.replicator.is_stuck = true;
-    let refused = (0..100)
+    let rejected = (0..100)
         .map(|_| pod.submit(vec![0; 100 << 10], None))
         .find_map(Result::err);
-    assert_eq!(refused, Some(ProposalRejection::LogFull));
-    let kept = pod.status().kept;
+    assert_eq!(rejected, Some(ProposalRejection::LogFull));
+    let kept = pod.status().retention;
     assert!(kept.log_full);
     assert_eq!(
         kept.first_index,
@@ -29,41 +29,41 @@ fn full_log_refuses_operations_until_the_replicator_executes() {
         "without a snapshot nothing is compacted"
     );
     let mut pod = pod.restart().unwrap();
-    assert!(pod.status().kept.log_full, "also after a restart");
+    assert!(pod.status().retention.log_full, "also after a restart");
     pod.replicator.is_stuck = false;
     for message in pod.replicator.execute() {
         pod.send(message);
     }
     pod.settle();
-    assert!(!pod.status().kept.log_full, "{:?}", pod.status());
+    assert!(!pod.status().retention.log_full, "{:?}", pod.status());
     for _ in 0..200 {
         pod.submit(vec![0; 100 << 10], None).unwrap();
     }
-    assert!(pod.status().kept.first_index > OperationIndex(150));
+    assert!(pod.status().retention.first_index > OperationIndex(150));
 }
 
 /// Each operation takes a whole sector.
 #[test]
 fn small_operations_count_with_their_size_on_disk() {
     let bytes = 1 << 20;
-    let mut pod = Pod::with_policy(every_bytes(bytes), 10);
+    let mut pod = NodeReplicatorFixture::with_policy(every_bytes(bytes), 10);
     let sector = 512;
-    let fill = |pod: &mut Pod, bytes: u64| {
+    let fill = |pod: &mut NodeReplicatorFixture, bytes: u64| {
         for _ in 0..bytes / sector {
             pod.submit(vec![0], None).unwrap();
         }
     };
     fill(&mut pod, bytes);
-    let first = pod.status().kept.snapshot_index;
-    assert!(first > OperationIndex(0), "{:?}", pod.status().kept);
+    let first = pod.status().retention.snapshot_index;
+    assert!(first > OperationIndex(0), "{:?}", pod.status().retention);
     // The size survives a restart.
     fill(&mut pod, bytes / 2);
     let mut pod = pod.restart().unwrap();
     fill(&mut pod, bytes / 2);
-    let kept = pod.status().kept;
+    let kept = pod.status().retention;
     assert!(kept.snapshot_index > first, "{kept:?}");
     fill(&mut pod, bytes);
-    let kept = pod.status().kept;
+    let kept = pod.status().retention;
     assert!(kept.first_index.0 > first.0 / 2, "{kept:?}");
 }
 
@@ -74,14 +74,14 @@ fn log_full_of_sessions_accepts_the_first_operation() {
         every_operations: 1_000,
         every_bytes: Some(4_000),
     };
-    let mut pod = Pod::with_policy(policy, 10);
-    let refused = (0..1_000).map(|_| pod.open_session()).find_map(Result::err);
-    assert_eq!(refused, Some(ProposalRejection::LogFull));
-    assert!(!pod.status().kept.log_full);
+    let mut pod = NodeReplicatorFixture::with_policy(policy, 10);
+    let rejected = (0..1_000).map(|_| pod.open_session()).find_map(Result::err);
+    assert_eq!(rejected, Some(ProposalRejection::LogFull));
+    assert!(!pod.status().retention.log_full);
     pod.submit_many(1);
     pod.node.run(Duration::from_secs(1));
     pod.settle();
-    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(1));
+    assert_eq!(pod.status().retention.snapshot_index, OperationIndex(1));
     for _ in 0..1_000 {
         pod.open_session().unwrap();
         pod.node.run(Duration::from_secs(11));
@@ -95,21 +95,21 @@ fn log_full_of_elections_accepts_the_first_session_and_operation() {
         every_operations: 1_000,
         every_bytes: Some(1_000),
     };
-    let mut pod = Pod::with_policy(policy, 10);
-    while pod.status().kept.log_bytes < 3_000 {
+    let mut pod = NodeReplicatorFixture::with_policy(policy, 10);
+    while pod.status().retention.log_bytes < 3_000 {
         pod = pod.restart().unwrap();
         pod.settle();
     }
     assert!(pod.open_session().is_ok());
     pod.submit_many(20);
-    assert!(pod.status().kept.snapshot_index > OperationIndex(0));
+    assert!(pod.status().retention.snapshot_index > OperationIndex(0));
 }
 
 #[test]
 fn log_without_operations_after_its_base_is_compacted() {
-    let mut pod = Pod::new(10, 10);
+    let mut pod = NodeReplicatorFixture::new(10, 10);
     pod.submit_many(40);
-    let open_sessions = |pod: &mut Pod, count: u64| {
+    let open_sessions = |pod: &mut NodeReplicatorFixture, count: u64| {
         for _ in 0..count {
             pod.open_session().unwrap();
             pod.node.run(Duration::from_secs(11));
@@ -118,11 +118,11 @@ fn log_without_operations_after_its_base_is_compacted() {
     };
     open_sessions(&mut pod, 40);
     assert_eq!(
-        pod.status().kept.first_index,
+        pod.status().retention.first_index,
         OperationIndex(41),
         "no operation is left in the log"
     );
-    let base = |pod: &Pod| pod.node.node.raft().unwrap().log().base().position.index;
+    let base = |pod: &NodeReplicatorFixture| pod.node.node.raft().unwrap().log().base().position.index;
     let before = base(&pod);
     open_sessions(&mut pod, 40);
     assert!(base(&pod) > before + 20, "{before}, {}", base(&pod));

@@ -11,10 +11,10 @@ use raftlog_replicate_log::EpochCheckpoint;
 use raftlog_time::UnixMicros;
 
 use super::node::{TestNode, config, empty_disk};
-use super::pod::{Pod, TestReplicator};
+use super::pod::{MockReplicator, NodeReplicatorFixture};
 use super::saved_snapshot::{member, random, start_restored};
 use crate::{
-    FromReplicator, Input, NodeConfig, OfflineMember, ReplicatorEvent, ReplicatorPosition, SavedSnapshot,
+    FromReplicator, NodeConfig, NodeInput, OfflineMember, ReplicatorEvent, ReplicatorPosition, SavedSnapshot,
     SnapshotPolicy,
 };
 
@@ -27,7 +27,7 @@ pub(super) fn at_level_4(config: NodeConfig) -> NodeConfig {
 }
 
 /// Replaces a group by one of this many values of 50,000 bytes.
-pub(super) fn setting(name: &str, values: u8) -> Arc<ReplicatedTableDelta> {
+pub(super) fn replace_group(name: &str, values: u8) -> Arc<ReplicatedTableDelta> {
     let group: TableGroup = (0..values)
         .map(|key| (vec![key].into(), vec![key; 50_000].into()))
         .collect();
@@ -53,8 +53,8 @@ pub(super) fn last_checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) ->
     })
 }
 
-pub(super) fn received(message: FromReplicator) -> Input {
-    Input::Replicator(ReplicatorEvent::Received(message))
+pub(super) fn received(message: FromReplicator) -> NodeInput {
+    NodeInput::Replicator(ReplicatorEvent::Received(message))
 }
 
 pub(super) fn groups(node: &TestNode) -> Vec<String> {
@@ -64,7 +64,7 @@ pub(super) fn groups(node: &TestNode) -> Vec<String> {
 
 /// Shows messages without the values of the table.
 #[track_caller]
-pub(super) fn assert_told(told: &[ConsumersControl], expected: &[ConsumersControl]) {
+pub(super) fn assert_controls(told: &[ConsumersControl], expected: &[ConsumersControl]) {
     let short = |control: &ConsumersControl| match control {
         Load(part) => format!("Load of {} groups", part.0.len()),
         other => format!("{other:?}"),
@@ -78,48 +78,48 @@ pub(super) fn assert_told(told: &[ConsumersControl], expected: &[ConsumersContro
 
 fn every_bytes(bytes: u64) -> SnapshotPolicy {
     SnapshotPolicy {
-        every_operations: SnapshotPolicy::OPERATIONS,
+        every_operations: SnapshotPolicy::DEFAULT_OPERATIONS,
         every_bytes: Some(bytes),
     }
 }
 
-impl Pod {
+impl NodeReplicatorFixture {
     /// The messages about consumers that the node has sent since the last call.
-    fn told_with_times(&mut self) -> Vec<ConsumersControl> {
+    fn sent_controls_with_times(&mut self) -> Vec<ConsumersControl> {
         self.settle();
         std::mem::take(&mut self.replicator.consumers)
     }
 
-    pub(super) fn told(&mut self) -> Vec<ConsumersControl> {
-        let mut told = self.told_with_times();
+    pub(super) fn sent_controls(&mut self) -> Vec<ConsumersControl> {
+        let mut told = self.sent_controls_with_times();
         told.retain(|control| !matches!(control, LogTime(_)));
         told
     }
 
     /// A pod in its first epoch, with one operation.
     pub(super) fn in_epoch(config: NodeConfig) -> Self {
-        let mut replicator = TestReplicator::with_state_bytes(10);
+        let mut replicator = MockReplicator::with_state_bytes(10);
         replicator.retain_all = config.retain_all;
         let mut pod = Self::start(config, empty_disk(), replicator).unwrap();
         pod.submit_many(1);
-        assert_told(&pod.told(), &[Begin(1)]);
+        assert_controls(&pod.sent_controls(), &[Begin(1)]);
         pod
     }
 
     pub(super) fn checkpoint(&mut self, epoch: u64, name: &str, values: u8) -> Vec<ConsumersControl> {
-        self.send(checkpoint(epoch, setting(name, values)));
-        self.told()
+        self.send(checkpoint(epoch, replace_group(name, values)));
+        self.sent_controls()
     }
 }
 
 #[test]
 fn next_epoch_begins_with_the_committed_table_and_ignores_earlier_checkpoints() {
-    let mut pod = Pod::in_epoch(config(1));
-    assert_told(&pod.checkpoint(1, "a", 1), &[Committed]);
+    let mut pod = NodeReplicatorFixture::in_epoch(config(1));
+    assert_controls(&pod.checkpoint(1, "a", 1), &[Committed]);
     pod.connect();
-    assert_told(&pod.told(), &[Load(setting("a", 1)), Begin(2)]);
-    assert_told(&pod.checkpoint(1, "late", 1), &[]);
-    assert_told(&pod.checkpoint(2, "b", 1), &[Committed]);
+    assert_controls(&pod.sent_controls(), &[Load(replace_group("a", 1)), Begin(2)]);
+    assert_controls(&pod.checkpoint(1, "late", 1), &[]);
+    assert_controls(&pod.checkpoint(2, "b", 1), &[Committed]);
     assert_eq!(groups(&pod.node), ["a", "b"]);
     let status = pod.status();
     assert_eq!(
@@ -134,45 +134,52 @@ fn next_epoch_begins_with_the_committed_table_and_ignores_earlier_checkpoints() 
 
 #[test]
 fn large_table_is_loaded_part_by_part() {
-    let mut pod = Pod::in_epoch(config(1));
+    let mut pod = NodeReplicatorFixture::in_epoch(config(1));
     for name in ["a", "b", "c"] {
         pod.checkpoint(1, name, 11);
     }
     let mut pod = pod.restart().unwrap();
-    assert_told(&pod.told(), &[Load(setting("a", 11))]);
+    assert_controls(&pod.sent_controls(), &[Load(replace_group("a", 11))]);
     pod.node.run(SECOND);
-    assert_told(&pod.told(), &[]);
+    assert_controls(&pod.sent_controls(), &[]);
     pod.event(ReplicatorEvent::LoadTaken);
-    assert_told(&pod.told(), &[Load(setting("b", 11))]);
+    assert_controls(&pod.sent_controls(), &[Load(replace_group("b", 11))]);
     pod.connect();
-    assert_told(&pod.told(), &[Load(setting("a", 11))]);
+    assert_controls(&pod.sent_controls(), &[Load(replace_group("a", 11))]);
     pod.event(ReplicatorEvent::LoadTaken);
     pod.event(ReplicatorEvent::LoadTaken);
-    assert_told(
-        &pod.told(),
-        &[Load(setting("b", 11)), Load(setting("c", 11)), Begin(1)],
+    assert_controls(
+        &pod.sent_controls(),
+        &[
+            Load(replace_group("b", 11)),
+            Load(replace_group("c", 11)),
+            Begin(1),
+        ],
     );
 }
 
 #[test]
 fn violation_of_the_protocol_closes_the_stream() {
-    let valid = || checkpoint(1, setting("a", 1));
+    let valid = || checkpoint(1, replace_group("a", 1));
     for (messages, why) in [
         (
             vec![valid(), valid()],
             "before the previous checkpoint is committed",
         ),
-        (vec![checkpoint(2, setting("a", 1))], "has not begun"),
-        (vec![last_checkpoint(1, setting("a", 1))], "without a handover"),
+        (vec![checkpoint(2, replace_group("a", 1))], "has not begun"),
+        (
+            vec![last_checkpoint(1, replace_group("a", 1))],
+            "without a handover",
+        ),
         (vec![checkpoint(1, Arc::default())], "is empty"),
-        (vec![checkpoint(1, setting("a", 21))], "beyond the limits"),
+        (vec![checkpoint(1, replace_group("a", 21))], "beyond the limits"),
     ] {
-        let mut pod = Pod::in_epoch(at_level_4(config(1)));
+        let mut pod = NodeReplicatorFixture::in_epoch(at_level_4(config(1)));
         for message in messages {
             pod.node.handle(received(message));
         }
         pod.node.run(SECOND);
-        assert_told(&pod.told(), &[]);
+        assert_controls(&pod.sent_controls(), &[]);
         assert!(
             pod.replicator.closed.concat().contains(why),
             "{:?}",
@@ -184,7 +191,7 @@ fn violation_of_the_protocol_closes_the_stream() {
 
 #[test]
 fn replicator_of_level_3_is_fed_at_that_level_and_refused_at_level_4() {
-    let connect = |pod: &mut Pod| {
+    let connect = |pod: &mut NodeReplicatorFixture| {
         pod.event(ReplicatorEvent::Opened);
         pod.send(FromReplicator::Position(ReplicatorPosition {
             feature_level: FeatureLevel::ATTRIBUTES,
@@ -192,9 +199,9 @@ fn replicator_of_level_3_is_fed_at_that_level_and_refused_at_level_4() {
         }));
         pod.node.run(SECOND);
     };
-    let mut pod = Pod {
+    let mut pod = NodeReplicatorFixture {
         node: TestNode::single_voter(empty_disk()),
-        replicator: TestReplicator::default(),
+        replicator: MockReplicator::default(),
         last_request: 0,
         config: config(1),
     };
@@ -207,32 +214,32 @@ fn replicator_of_level_3_is_fed_at_that_level_and_refused_at_level_4() {
         (Some(FeatureLevel::ATTRIBUTES), None)
     );
     assert_eq!(
-        (pod.told(), pod.replicator.executed.index),
+        (pod.sent_controls(), pod.replicator.executed.index),
         (vec![], OperationIndex(1))
     );
     pod.connect();
-    assert_told(&pod.told(), &[Begin(1)]);
+    assert_controls(&pod.sent_controls(), &[Begin(1)]);
     connect(&mut pod);
-    assert_told(&pod.told(), &[]);
+    assert_controls(&pod.sent_controls(), &[]);
     assert!(pod.replicator.closed.concat().contains("upgrade the replicator"));
 }
 
 #[test]
 fn log_of_checkpoints_is_compacted_without_operations() {
     for retain_all in [false, true] {
-        let mut pod = Pod::in_epoch(NodeConfig {
+        let mut pod = NodeReplicatorFixture::in_epoch(NodeConfig {
             snapshots: every_bytes(1 << 20),
             retain_all,
             ..config(1)
         });
         for round in 0..100 {
-            assert_told(&pod.checkpoint(1, ["a", "b"][round % 2], 2), &[Committed]);
+            assert_controls(&pod.checkpoint(1, ["a", "b"][round % 2], 2), &[Committed]);
         }
-        let kept = pod.status().kept;
+        let kept = pod.status().retention;
         assert!(kept.log_bytes < 5 << 19, "{kept:?}");
         pod.submit_many(1);
         let before = pod.node.node.committed_table();
-        pod.replicator = TestReplicator::with_state_bytes(10);
+        pod.replicator = MockReplicator::with_state_bytes(10);
         pod.replicator.retain_all = retain_all;
         let pod = pod.restart().unwrap();
         assert!(pod.node.node.committed_table() == before);
@@ -247,7 +254,7 @@ fn log_of_checkpoints_is_compacted_without_operations() {
 #[test]
 fn checkpoint_waits_while_the_log_is_nearly_full_and_operations_do_not() {
     for values in [1, 20] {
-        let mut pod = Pod::in_epoch(NodeConfig {
+        let mut pod = NodeReplicatorFixture::in_epoch(NodeConfig {
             snapshots: every_bytes(300_000),
             ..config(1)
         });
@@ -256,33 +263,33 @@ fn checkpoint_waits_while_the_log_is_nearly_full_and_operations_do_not() {
         let last = (0..100)
             .map(|_| pod.checkpoint(1, "a", values))
             .find(|told| told != &[Committed]);
-        assert_told(&last.unwrap(), &[Full(true), Committed]);
-        assert_told(&pod.checkpoint(1, "held", 1), &[]);
+        assert_controls(&last.unwrap(), &[Full(true), Committed]);
+        assert_controls(&pod.checkpoint(1, "held", 1), &[]);
         pod.submit_many(20);
         let status = pod.status();
-        assert!(status.consumers.is_full && !status.kept.log_full && status.consumers.count == 1);
+        assert!(status.consumers.is_full && !status.retention.log_full && status.consumers.count == 1);
         pod.replicator.is_stuck = false;
         for message in pod.replicator.execute() {
             pod.send(message);
         }
-        assert_told(&pod.told(), &[Full(false), Committed]);
+        assert_controls(&pod.sent_controls(), &[Full(false), Committed]);
         assert_eq!(groups(&pod.node), ["a", "held"]);
     }
 }
 
 #[test]
 fn checkpoint_waits_while_the_volume_is_nearly_full() {
-    let mut pod = Pod::in_epoch(config(1));
-    let measure = |pod: &mut Pod, free_bytes| {
+    let mut pod = NodeReplicatorFixture::in_epoch(config(1));
+    let measure = |pod: &mut NodeReplicatorFixture, free_bytes| {
         let bytes = 1 << 30;
-        pod.node.handle(Input::VolumeMeasured { bytes, free_bytes });
+        pod.node.handle(NodeInput::VolumeMeasured { bytes, free_bytes });
         pod.node.run(Duration::ZERO);
     };
     measure(&mut pod, 63 << 20);
-    assert_told(&pod.checkpoint(1, "a", 1), &[Full(true)]);
+    assert_controls(&pod.checkpoint(1, "a", 1), &[Full(true)]);
     pod.submit_many(1);
     measure(&mut pod, 64 << 20);
-    assert_told(&pod.told(), &[Full(false), Committed]);
+    assert_controls(&pod.sent_controls(), &[Full(false), Committed]);
 }
 
 /// The second backup has the same operations as the first.
@@ -290,7 +297,7 @@ fn checkpoint_waits_while_the_volume_is_nearly_full() {
 fn backup_and_recovery_keep_the_latest_table() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("backup");
-    let mut pod = Pod::in_epoch(config(1));
+    let mut pod = NodeReplicatorFixture::in_epoch(config(1));
     pod.save(&path);
     pod.checkpoint(1, "a", 1);
     let taken = pod.save(&path);
@@ -299,33 +306,39 @@ fn backup_and_recovery_keep_the_latest_table() {
     let mut disk = empty_disk();
     let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
     saved.restore(&mut disk, member(1), &mut random()).unwrap();
-    assert_told(
-        &start_restored(disk, 10).told(),
-        &[Load(setting("a", 1)), Begin(1)],
+    assert_controls(
+        &start_restored(disk, 10).sent_controls(),
+        &[Load(replace_group("a", 1)), Begin(1)],
     );
 
     let offline = OfflineMember::open(&mut pod.node.disk).unwrap();
     offline
         .force_new_cluster(&mut pod.node.disk, &mut random())
         .unwrap();
-    assert_told(&pod.restart().unwrap().told(), &[Load(setting("a", 1)), Begin(1)]);
+    assert_controls(
+        &pod.restart().unwrap().sent_controls(),
+        &[Load(replace_group("a", 1)), Begin(1)],
+    );
 }
 
 #[test]
 fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consumers() {
-    let mut pod = Pod::in_epoch(config(1));
+    let mut pod = NodeReplicatorFixture::in_epoch(config(1));
     let time = UnixMicros(1_700_000_000_000_000);
-    pod.node.handle(Input::WallClock(time));
+    pod.node.handle(NodeInput::WallClock(time));
     pod.connect();
-    assert_told(&pod.told_with_times(), &[LogTime(time), Begin(2)]);
+    assert_controls(&pod.sent_controls_with_times(), &[LogTime(time), Begin(2)]);
     pod.node.run(60 * SECOND);
-    assert_told(&pod.told_with_times(), &[]);
-    pod.send(checkpoint(2, setting("a", 1)));
-    assert_told(&pod.told_with_times(), &[LogTime(time + 60 * SECOND), Committed]);
+    assert_controls(&pod.sent_controls_with_times(), &[]);
+    pod.send(checkpoint(2, replace_group("a", 1)));
+    assert_controls(
+        &pod.sent_controls_with_times(),
+        &[LogTime(time + 60 * SECOND), Committed],
+    );
     pod.node.run(4 * SECOND);
-    assert_told(&pod.told_with_times(), &[]);
+    assert_controls(&pod.sent_controls_with_times(), &[]);
     pod.node.run(3 * SECOND);
-    let told = pod.told_with_times();
+    let told = pod.sent_controls_with_times();
     assert!(
         matches!(told[..], [LogTime(next)] if next >= time + 65 * SECOND),
         "{told:?}"
@@ -334,29 +347,29 @@ fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consu
 
 #[test]
 fn time_of_the_log_is_sent_ten_times_a_second_only_while_a_consumer_has_a_delay() {
-    let mut pod = Pod::in_epoch(config(1));
+    let mut pod = NodeReplicatorFixture::in_epoch(config(1));
     let group = TableGroup::from([("d".into(), vec![1; 8].into())]);
     let delayed = Arc::new(ReplicatedTableDelta(vec![TableGroupChange::replacing(
         &"a".into(),
         &group,
     )]));
-    for (changes, reports) in [(delayed, 20), (setting("a", 1), 0)] {
+    for (changes, reports) in [(delayed, 20), (replace_group("a", 1), 0)] {
         pod.send(checkpoint(1, changes));
-        pod.told_with_times();
+        pod.sent_controls_with_times();
         pod.node.run(2 * SECOND);
-        assert_eq!(pod.told_with_times().len(), reports);
+        assert_eq!(pod.sent_controls_with_times().len(), reports);
     }
 }
 
 #[test]
 fn time_of_the_log_is_sent_as_soon_as_level_5_is_committed() {
-    let mut pod = Pod::in_epoch(at_level_4(config(1)));
+    let mut pod = NodeReplicatorFixture::in_epoch(at_level_4(config(1)));
     pod.config.feature_level_delay = 600 * SECOND;
     let mut pod = pod.restart_with(Supports::default()).unwrap();
     pod.node.run(60 * SECOND);
-    assert_told(&pod.told_with_times(), &[Begin(1)]);
-    pod.node.handle(Input::RaiseFeatureLevel);
+    assert_controls(&pod.sent_controls_with_times(), &[Begin(1)]);
+    pod.node.handle(NodeInput::RaiseFeatureLevel);
     pod.node.run(Duration::ZERO);
     assert_eq!(pod.status().feature_level, Some(FeatureLevel::LATEST));
-    assert!(matches!(pod.told_with_times()[..], [LogTime(_)]));
+    assert!(matches!(pod.sent_controls_with_times()[..], [LogTime(_)]));
 }

@@ -6,11 +6,11 @@ use raftlog_application::parked::{ParkedOperationState, ParkedSet};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ParkedSetReport;
 
-use super::node::{ExecuteOn, TestNode, empty_disk, executed_through, proposal};
-use crate::{FromReplicator, Input, ProposalBatch, ReplicatorEvent, ReplicatorProgress, ToReplicator};
+use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, proposal};
+use crate::{FromReplicator, NodeInput, ProposalBatch, ReplicatorEvent, ReplicatorProgress, ToReplicator};
 
 /// The only voter of its cluster, with three operations. Its replicator is connected and empty.
-fn node_with_replicator(execute_on: ExecuteOn) -> TestNode {
+fn node_with_replicator(execute_on: TestExecutionMode) -> TestNode {
     let mut node = TestNode::single_voter(empty_disk());
     node.run(Duration::from_secs(10));
     node.submit(1..=3);
@@ -45,7 +45,7 @@ fn entries(node: &TestNode) -> u64 {
 
 #[test]
 fn leader_marks_execution_at_intervals_and_tells_its_replicator() {
-    let mut node = node_with_replicator(ExecuteOn::Leader);
+    let mut node = node_with_replicator(TestExecutionMode::Leader);
     let term = node.status().term;
     assert_eq!(leading_messages(&mut node), [(Some(term.0), 0)]);
     let before = entries(&node);
@@ -74,13 +74,13 @@ fn leader_marks_execution_at_intervals_and_tells_its_replicator() {
 
 #[test]
 fn progress_counts_only_after_the_replicator_knows_the_term() {
-    let mut node = node_with_replicator(ExecuteOn::Leader);
+    let mut node = node_with_replicator(TestExecutionMode::Leader);
     let term = node.status().term;
     execute(&mut node, 3, Some(term.0));
     node.submit(4..=5);
     node.replicator_event(ReplicatorEvent::Closed);
     leading_messages(&mut node);
-    node.connect_replicator(ExecuteOn::Leader);
+    node.connect_replicator(TestExecutionMode::Leader);
     assert_eq!(leading_messages(&mut node), [(Some(term.0), 3)]);
     execute(&mut node, 5, None);
     node.run(Duration::from_secs(1));
@@ -92,13 +92,13 @@ fn progress_counts_only_after_the_replicator_knows_the_term() {
 
 #[test]
 fn mark_survives_a_restart_and_the_next_term_continues_after_it() {
-    let mut node = node_with_replicator(ExecuteOn::Leader);
+    let mut node = node_with_replicator(TestExecutionMode::Leader);
     let term = node.status().term;
     execute(&mut node, 2, Some(term.0));
     assert_eq!(mark(&node), 2);
     let mut restarted = TestNode::single_voter(node.disk);
     restarted.run(Duration::from_secs(10));
-    restarted.connect_replicator(ExecuteOn::Leader);
+    restarted.connect_replicator(TestExecutionMode::Leader);
     let next_term = restarted.status().term;
     assert!(next_term > term);
     assert_eq!(leading_messages(&mut restarted), [(Some(next_term.0), 2)]);
@@ -106,7 +106,7 @@ fn mark_survives_a_restart_and_the_next_term_continues_after_it() {
 
 #[test]
 fn no_marks_where_every_replicator_executes() {
-    let mut node = node_with_replicator(ExecuteOn::EveryNode);
+    let mut node = node_with_replicator(TestExecutionMode::EveryNode);
     execute(&mut node, 3, None);
     node.run(Duration::from_secs(1));
     assert!(leading_messages(&mut node).is_empty());
@@ -125,7 +125,7 @@ fn parking_messages(node: &mut TestNode) -> Vec<(usize, u64, u64)> {
 
 #[test]
 fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
-    let mut node = node_with_replicator(ExecuteOn::Leader);
+    let mut node = node_with_replicator(TestExecutionMode::Leader);
     let term = node.status().term;
     assert_eq!(parking_messages(&mut node), [(0, 1, 0)]);
     let report = |node: &mut TestNode, (epoch, version), state| {
@@ -165,11 +165,11 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
 
 #[test]
 fn marks_are_rare_on_a_full_disk() {
-    let mut node = node_with_replicator(ExecuteOn::Leader);
+    let mut node = node_with_replicator(TestExecutionMode::Leader);
     let term = Some(node.status().term.0);
     execute(&mut node, 1, term);
     node.disk.limit_to(node.disk.used_bytes());
-    node.handle(Input::Submit(ProposalBatch::of(
+    node.handle(NodeInput::Submit(ProposalBatch::of(
         (4..8).map(|id| proposal(id, vec![7; 1 << 20])),
     )));
     node.run(Duration::from_secs(1));

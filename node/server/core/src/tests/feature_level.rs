@@ -9,9 +9,9 @@ use raftlog_storage::{Disk as _, OpenError};
 
 use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
-use crate::{FromReplicator, Input, NodeConfig, ReplicatorEvent, ReplicatorPosition};
+use crate::{FromReplicator, NodeConfig, NodeInput, ReplicatorEvent, ReplicatorPosition};
 
-const REFUSAL: &str = "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version \
+const REJECTION: &str = "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version \
                        that supports level 7";
 
 fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
@@ -26,8 +26,8 @@ fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
             feature_level: FeatureLevel::LATEST,
             ..ReplicatorPosition::default()
         };
-        node.handle(Input::Replicator(ReplicatorEvent::Opened));
-        node.handle(Input::Replicator(ReplicatorEvent::Received(
+        node.handle(NodeInput::Replicator(ReplicatorEvent::Opened));
+        node.handle(NodeInput::Replicator(ReplicatorEvent::Received(
             FromReplicator::Position(position),
         )));
         node.run(Duration::from_secs(1));
@@ -51,10 +51,13 @@ fn later_version_raises_the_feature_level_permanently() {
         "{:?}",
         later.notices
     );
-    let refused = start(&later.disk, Supports::default()).err().unwrap().to_string();
+    let rejected = start(&later.disk, Supports::default()).err().unwrap().to_string();
     assert_eq!(
-        refused,
-        format!("cannot use data directory {}: {REFUSAL}", later.disk.directory())
+        rejected,
+        format!(
+            "cannot use data directory {}: {REJECTION}",
+            later.disk.directory()
+        )
     );
     let again = start(&later.disk, Supports::REHEARSAL).unwrap();
     assert_eq!(level(&again), Some(FeatureLevel::REHEARSED));
@@ -66,11 +69,11 @@ fn version_that_dropped_the_level_names_the_version_to_run_first() {
     let node = start(&empty_disk(), Supports::default()).unwrap();
     let min = FeatureLevel::REHEARSED;
     let max = FeatureLevel::REHEARSED;
-    let refused = start(&node.disk, Supports::new(min, max).unwrap());
-    let refused = refused.err().unwrap().to_string();
+    let rejected = start(&node.disk, Supports::new(min, max).unwrap());
+    let rejected = rejected.err().unwrap().to_string();
     assert!(
-        refused.contains("first run a version that supports both 1 and 7 on all nodes"),
-        "{refused}"
+        rejected.contains("first run a version that supports both 1 and 7 on all nodes"),
+        "{rejected}"
     );
 }
 
@@ -90,7 +93,7 @@ fn node_declines_an_invitation_to_a_cluster_of_a_higher_level() {
     };
     let node = invite(Supports::default());
     let status = node.status();
-    let why = format!("cannot join cluster 0000000000000009: {REFUSAL}");
+    let why = format!("cannot join cluster 0000000000000009: {REJECTION}");
     assert_eq!(
         (status.cluster_id, status.waiting_for.as_ref()),
         (None, Some(&why))

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
 
-use super::follower::Follower;
-use super::node::{ExecuteOn, TestNode, empty_disk, proposal};
-use crate::{Input, ProposalBatch, Query, ReplicatorEvent};
+use super::follower::FollowerFixture;
+use super::node::{TestExecutionMode, TestNode, empty_disk, proposal};
+use crate::{NodeInput, ProposalBatch, ReplicatorEvent, StateMachineQuery};
 
 #[test]
 fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
-    let mut follower = Follower::invited();
+    let mut follower = FollowerFixture::invited();
     follower.configure(follower.all());
-    follower.node.connect_replicator(ExecuteOn::EveryNode);
+    follower.node.connect_replicator(TestExecutionMode::EveryNode);
     follower.append_operation();
     assert_eq!(
         follower.reported_commits(),
@@ -31,32 +31,32 @@ fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
     follower.append_operation();
     follower.append_operation();
     assert_eq!(follower.reported_commits(), [5]);
-    let query = Query {
+    let query = StateMachineQuery {
         id: 1,
         query: "last".into(),
         allow_stale: true,
         until: follower.node.now + Duration::from_secs(1),
     };
-    follower.node.handle(Input::Query(query));
+    follower.node.handle(NodeInput::Query(query));
     follower.append_operation();
     assert_eq!(follower.reported_commits(), [6, 7]);
 }
 
 #[test]
 fn watched_replicator_learns_of_each_commit_at_once() {
-    let mut follower = Follower::invited();
+    let mut follower = FollowerFixture::invited();
     follower.configure(follower.all());
-    follower.node.connect_replicator(ExecuteOn::EveryNode);
+    follower.node.connect_replicator(TestExecutionMode::EveryNode);
     follower
         .node
-        .handle(Input::Replicator(ReplicatorEvent::Watched(true)));
+        .handle(NodeInput::Replicator(ReplicatorEvent::Watched(true)));
     for index in 1..=5 {
         follower.append_operation();
         assert_eq!(follower.reported_commits(), [index]);
     }
     follower
         .node
-        .handle(Input::Replicator(ReplicatorEvent::Watched(false)));
+        .handle(NodeInput::Replicator(ReplicatorEvent::Watched(false)));
     follower.append_operation();
     assert_eq!(follower.reported_commits(), [0; 0]);
 }
@@ -65,16 +65,16 @@ fn watched_replicator_learns_of_each_commit_at_once() {
 fn leader_reports_the_commit_index_that_it_is_asked_for_at_once() {
     let mut node = TestNode::single_voter(empty_disk());
     let ask = |node: &mut TestNode| {
-        node.handle(Input::AskCommitIndex { id: 99 });
+        node.handle(NodeInput::RequestCommitIndex { id: 99 });
         node.run(Duration::ZERO);
         node.commit_indexes.pop().unwrap()
     };
     assert_eq!(ask(&mut node), None, "it does not lead yet");
     node.run(Duration::from_secs(10));
-    node.connect_replicator(ExecuteOn::EveryNode);
+    node.connect_replicator(TestExecutionMode::EveryNode);
     node.submit(1..=1);
     for id in [2, 3] {
-        node.handle(Input::Submit(ProposalBatch::of([proposal(id, "op")])));
+        node.handle(NodeInput::Submit(ProposalBatch::of([proposal(id, "op")])));
         node.run(Duration::ZERO);
     }
     node.to_replicator.clear();

@@ -12,9 +12,9 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 
 use super::node::{TestNode, empty_disk};
-use crate::{Input, Status, ToReplicator};
+use crate::{NodeCoreStatus, NodeInput, ToReplicator};
 
-pub(super) struct Follower {
+pub(super) struct FollowerFixture {
     pub(super) node: TestNode,
     /// The leader's log.
     log: ReplicaLog,
@@ -32,15 +32,15 @@ pub(super) fn others() -> Vec<Member> {
     vec![member(2), member(3)]
 }
 
-pub(super) fn invitation(cluster: u64, level: FeatureLevel) -> Input {
-    Input::Invited {
+pub(super) fn invitation(cluster: u64, level: FeatureLevel) -> NodeInput {
+    NodeInput::Invited {
         cluster_id: ClusterId::new(cluster).unwrap(),
         bootstrap: others(),
         level,
     }
 }
 
-impl Follower {
+impl FollowerFixture {
     fn new(node: TestNode, bootstrap: Vec<Member>) -> Self {
         let replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), bootstrap));
         let log = ReplicaLog::new(replicated_state, 1 << 20);
@@ -59,7 +59,7 @@ impl Follower {
     pub(super) fn bootstrapped() -> Self {
         let mut node = TestNode::waiting(empty_disk());
         let members = [vec![node.member()], others()].concat();
-        let bootstrap = Input::Bootstrap {
+        let bootstrap = NodeInput::Bootstrap {
             id: 1,
             cluster_id: ClusterId::new(9).unwrap(),
             to_member: node.id(),
@@ -115,7 +115,7 @@ impl Follower {
             body: ReplicaMessageBody::AppendEntries(append),
             attachment: None,
         };
-        self.node.handle(Input::Message(message));
+        self.node.handle(NodeInput::Message(message));
         self.node.run(Duration::from_millis(1));
     }
 
@@ -147,7 +147,7 @@ impl Follower {
         messages.into_iter().filter_map(commit).collect()
     }
 
-    pub(super) fn status(&self) -> Status {
+    pub(super) fn status(&self) -> NodeCoreStatus {
         self.node.status()
     }
 }

@@ -10,13 +10,13 @@ use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, Outcome};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::follower::{Follower, others};
+use super::follower::{FollowerFixture, others};
 use super::node::{TestNode, corrupt_end_of_log, empty_disk};
-use crate::{Input, OfflineMember, Proposal, ProposalBatch, Role, Status};
+use crate::{NodeCoreStatus, NodeInput, NodeRole, OfflineMember, Proposal, ProposalBatch};
 
 /// The disk of a member of three, with three operations. It knows the first to be committed.
 fn follower_disk() -> MemoryDisk {
-    let mut follower = Follower::bootstrapped();
+    let mut follower = FollowerFixture::bootstrapped();
     for (payload, commit) in [
         (Payload::Noop, 0),
         (Payload::Operation(operation(1)), 1),
@@ -45,13 +45,13 @@ fn random() -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(5)
 }
 
-/// Starts the node of that disk and submits the session's first operation. Returns the index of the operation; 0 if it was refused.
-fn start_and_submit(disk: MemoryDisk) -> (Status, OperationIndex) {
+/// Starts the node of that disk and submits the session's first operation. Returns the index of the operation; 0 if it was rejected.
+fn start_and_submit(disk: MemoryDisk) -> (NodeCoreStatus, OperationIndex) {
     let mut node = TestNode::waiting(disk);
     node.run(Duration::from_secs(10));
     assert_eq!(node.stopped, None);
     let proposal = Proposal::plain(7, operation(1));
-    node.handle(Input::Submit(ProposalBatch::of([proposal])));
+    node.handle(NodeInput::Submit(ProposalBatch::of([proposal])));
     node.run(Duration::from_secs(1));
     let response = node.responses[&7].as_ref();
     let index = response.map_or(OperationIndex(0), |committed| committed.operation_index);
@@ -85,7 +85,7 @@ fn forced_member_leads_a_new_cluster_with_the_old_operations() {
         (status.cluster_id, status.member_id),
         (Some(voter.cluster), voter.member)
     );
-    assert_eq!((status.role, status.is_member), (Role::Leader, true));
+    assert_eq!((status.role, status.is_member), (NodeRole::Leader, true));
     assert_eq!(index, OperationIndex(4), "the old session is forgotten");
     let parent = status.parent.unwrap();
     assert_eq!(
@@ -123,7 +123,7 @@ fn interrupted_recovery_leaves_the_old_or_the_new_member() {
             let (status, index) = start_and_submit(disk);
             assert_eq!(
                 (status.role, index),
-                (Role::Leader, OperationIndex(4)),
+                (NodeRole::Leader, OperationIndex(4)),
                 "after {steps} steps"
             );
         } else {
@@ -133,7 +133,7 @@ fn interrupted_recovery_leaves_the_old_or_the_new_member() {
                 "after {steps} steps"
             );
             let (status, _) = start_and_submit(disk);
-            assert_ne!(status.role, Role::Leader, "it is still one of three voters");
+            assert_ne!(status.role, NodeRole::Leader, "it is still one of three voters");
         }
         if is_complete {
             break;
@@ -153,19 +153,19 @@ fn recovery_gives_up_the_corrupt_end_of_the_log() {
     assert!(member.suspect);
     member.force_new_cluster(&mut disk, &mut random()).unwrap();
     let (status, index) = start_and_submit(disk);
-    assert_eq!((status.role, status.waiting_for), (Role::Leader, None));
+    assert_eq!((status.role, status.waiting_for), (NodeRole::Leader, None));
     assert_eq!(index, member.operations + 1);
 }
 
 #[test]
 fn directories_without_a_member_are_refused() {
-    let refused = |mut disk: MemoryDisk| OfflineMember::open(&mut disk).unwrap_err().to_string();
-    assert!(refused(empty_disk()).contains("no identity file"));
+    let rejected = |mut disk: MemoryDisk| OfflineMember::open(&mut disk).unwrap_err().to_string();
+    assert!(rejected(empty_disk()).contains("no identity file"));
     let unformed = TestNode::waiting(empty_disk());
-    assert!(refused(unformed.disk).contains("belongs to no cluster"));
-    let mut removed = Follower::bootstrapped();
+    assert!(rejected(unformed.disk).contains("belongs to no cluster"));
+    let mut removed = FollowerFixture::bootstrapped();
     removed.configure(others());
-    assert!(refused(removed.node.disk).contains("does not list"));
+    assert!(rejected(removed.node.disk).contains("does not list"));
 }
 
 /// A disk whose process dies after this many operations.

@@ -7,9 +7,9 @@ use raftlog_raft::ids::ClusterId;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, DiskErrorKind};
 
-use super::follower::{Follower, invitation, others};
+use super::follower::{FollowerFixture, invitation, others};
 use super::node::{TestNode, empty_disk};
-use crate::{Input, Output, Role, STORE_IDENTITY};
+use crate::{NodeInput, NodeOutput, NodeRole, STORE_IDENTITY};
 
 #[test]
 fn node_forms_its_cluster_once_a_full_disk_has_space() {
@@ -23,7 +23,7 @@ fn node_forms_its_cluster_once_a_full_disk_has_space() {
         let status = node.status();
         assert_eq!(
             (status.role, status.disks.full, node.node.store.wal.is_full_disk()),
-            (Role::Leader, false, false),
+            (NodeRole::Leader, false, false),
             "{volume}"
         );
     }
@@ -32,39 +32,39 @@ fn node_forms_its_cluster_once_a_full_disk_has_space() {
 #[test]
 fn identity_is_stored_once_a_full_disk_has_space() {
     let mut node = TestNode::single_voter(empty_disk());
-    let mut refused = 0;
+    let mut rejected = 0;
     while node.node.cluster_id().is_none() {
         let outputs = node.node.outputs(node.now);
         if outputs.is_empty() {
             node.now = node.now.max(node.node.deadline());
-            node.handle(Input::Tick);
+            node.handle(NodeInput::Tick);
         }
         for output in outputs {
             match output {
-                Output::Disk(id, op) => {
-                    if id == STORE_IDENTITY && refused < 3 {
-                        refused += 1;
+                NodeOutput::Disk(id, op) => {
+                    if id == STORE_IDENTITY && rejected < 3 {
+                        rejected += 1;
                         node.disk.fail_next(DiskErrorKind::Full);
                     }
                     let result = node.disk.execute(&op);
-                    node.handle(Input::Disk(id, result));
+                    node.handle(NodeInput::Disk(id, result));
                 }
-                Output::Stop(why) => panic!("the node stopped: {why}"),
+                NodeOutput::Stop(why) => panic!("the node stopped: {why}"),
                 _ => {}
             }
         }
     }
-    assert_eq!(refused, 3);
+    assert_eq!(rejected, 3);
     node.run(Duration::from_secs(10));
-    assert_eq!(node.status().role, Role::Leader);
+    assert_eq!(node.status().role, NodeRole::Leader);
 }
 
 #[test]
 fn invited_node_joins_at_once_and_is_a_member_after_a_restart() {
-    let mut follower = Follower::invited();
+    let mut follower = FollowerFixture::invited();
     let status = follower.status();
     assert_eq!(status.cluster_id, ClusterId::new(9));
-    assert_eq!((status.role, status.is_member), (Role::Learner, false));
+    assert_eq!((status.role, status.is_member), (NodeRole::Learner, false));
     let mut learner = follower.node.member();
     learner.voter = false;
     follower.configure([others(), vec![learner]].concat());
@@ -76,7 +76,7 @@ fn invited_node_joins_at_once_and_is_a_member_after_a_restart() {
 
 #[test]
 fn member_ignores_invitations_of_other_clusters() {
-    let mut follower = Follower::invited();
+    let mut follower = FollowerFixture::invited();
     follower.node.handle(invitation(10, FeatureLevel::FIRST));
     follower.node.run(Duration::from_millis(100));
     assert_eq!(follower.status().cluster_id, ClusterId::new(9));

@@ -1,4 +1,4 @@
-//! The end of an epoch of consumers: transfers, stops, and a replicator that is away.
+//! The end of an epoch of consumers: transfers, stops, and a disconnected replicator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,22 +7,24 @@ use raftlog_application::consensus::ReplicaMessageBody;
 use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta};
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, End, Handover, Load, LogTime};
 
-use super::consumers::{assert_told, at_level_4, checkpoint, groups, last_checkpoint, received, setting};
-use super::node::{ExecuteOn, config};
-use super::pair::{Pair, compact, pair_config, raft, take_snapshot};
-use super::pod::{Pod, TestReplicator};
+use super::consumers::{
+    assert_controls, at_level_4, checkpoint, groups, last_checkpoint, received, replace_group,
+};
+use super::node::{TestExecutionMode, config};
+use super::pair::{LeaderLearnerFixture, compact, pair_config, raft, take_snapshot};
+use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::{
-    Change, FromReplicator, HANDOVER_WAIT_MAX, Input, MembershipChange, NodeConfig, ReplicatorEvent, Role,
-    ToReplicator,
+    Change, FromReplicator, HANDOVER_WAIT_MAX, MembershipChange, NodeConfig, NodeInput, NodeRole,
+    ReplicatorEvent, ToReplicator,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Enough for a few commits.
 const MOMENT: Duration = Duration::from_millis(25);
 
-impl Pair {
+impl LeaderLearnerFixture {
     /// The messages about consumers that the leader has sent since the last call, once this time has passed. Times are left out.
-    fn told(&mut self, span: Duration) -> Vec<ConsumersControl> {
+    fn sent_controls(&mut self, span: Duration) -> Vec<ConsumersControl> {
         self.run(span);
         let controls = self
             .leader
@@ -35,9 +37,10 @@ impl Pair {
         controls.collect()
     }
 
-    /// Like [`Pair::told`], up to the end of the epoch. A successor without a replicator hands leadership back, which begins another.
-    fn told_in_epoch(&mut self, span: Duration) -> Vec<ConsumersControl> {
-        let told = self.told(span);
+    /// Like [`Self::sent_controls`], up to the end of the epoch. A successor without a replicator transfers leadership back, which begins
+    /// another.
+    fn sent_controls_in_epoch(&mut self, span: Duration) -> Vec<ConsumersControl> {
+        let told = self.sent_controls(span);
         let mut epochs = told.split_inclusive(|control| *control == End);
         epochs.next().unwrap_or_default().to_vec()
     }
@@ -45,9 +48,10 @@ impl Pair {
     /// A leader in its first epoch with these groups, and another voter that has started from its snapshot.
     fn with_groups(config: NodeConfig, names: &[&str]) -> Self {
         let mut pair = Self::led_by(config, 1);
-        pair.leader.connect_replicator(ExecuteOn::EveryNode);
+        pair.leader.connect_replicator(TestExecutionMode::EveryNode);
         for name in names {
-            pair.leader.replicator_message(checkpoint(1, setting(name, 1)));
+            pair.leader
+                .replicator_message(checkpoint(1, replace_group(name, 1)));
         }
         take_snapshot(&mut pair.leader, 1);
         compact(&mut pair.leader);
@@ -55,14 +59,14 @@ impl Pair {
         pair.run_until(5 * SECOND, Self::is_caught_up);
         pair.run(2 * SECOND);
         pair.force_change(Change::Promote(pair.learner.id()));
-        pair.told(2 * SECOND);
-        assert_eq!(pair.learner.status().role, Role::Follower);
+        pair.sent_controls(2 * SECOND);
+        assert_eq!(pair.learner.status().role, NodeRole::Follower);
         assert_eq!(groups(&pair.learner), names);
         pair
     }
 
     fn force_change(&mut self, change: Change) {
-        self.leader.handle(Input::ChangeMembership(MembershipChange {
+        self.leader.handle(NodeInput::ChangeMembership(MembershipChange {
             id: 1_001,
             expected_version: raft(&self.leader).configuration().version,
             changes: vec![change],
@@ -72,23 +76,23 @@ impl Pair {
     }
 
     fn connect_other_replicator(&mut self) {
-        let position = TestReplicator::default().position();
-        self.learner.handle(Input::Replicator(ReplicatorEvent::Opened));
+        let position = MockReplicator::default().position();
+        self.learner
+            .handle(NodeInput::Replicator(ReplicatorEvent::Opened));
         self.learner.handle(received(FromReplicator::Position(position)));
-        self.told(2 * SECOND);
+        self.sent_controls(2 * SECOND);
     }
 
     fn transfer(&mut self, target: u32) -> Vec<ConsumersControl> {
         let target = Some(target);
         self.leader
-            .handle(Input::TransferLeadership { id: 2_000, target });
-        self.told(Duration::ZERO)
+            .handle(NodeInput::TransferLeadership { id: 2_000, target });
+        self.sent_controls(Duration::ZERO)
     }
 
     /// Lets time pass, in which the target of a transfer is never asked to campaign.
     fn lose_timeout_now(&mut self, span: Duration) {
-        let is_lost =
-            |input: &Input| matches!(input, Input::Message(it) if it.body == ReplicaMessageBody::TimeoutNow);
+        let is_lost = |input: &NodeInput| matches!(input, NodeInput::Message(it) if it.body == ReplicaMessageBody::TimeoutNow);
         let end = self.leader.now + span;
         while self.step(end) {
             self.network.retain(|(_, input)| !is_lost(input));
@@ -96,44 +100,45 @@ impl Pair {
     }
 
     fn has_moved(&self) -> bool {
-        self.learner.status().role == Role::Leader
+        self.learner.status().role == NodeRole::Leader
     }
 }
 
-impl Pod {
+impl NodeReplicatorFixture {
     /// Does what the runtime does at a signal.
-    fn retire(&mut self) -> Vec<ConsumersControl> {
-        self.node.handle(Input::Stopping);
-        self.node.handle(Input::TransferLeadership {
+    fn prepare_shutdown(&mut self) -> Vec<ConsumersControl> {
+        self.node.handle(NodeInput::Stopping);
+        self.node.handle(NodeInput::TransferLeadership {
             id: 2_000,
             target: None,
         });
         self.node.run(SECOND);
-        self.told()
+        self.sent_controls()
     }
 }
 
 /// The message that loads the groups `a` and `b`.
 fn load_of_both() -> ConsumersControl {
     let mut table = ReplicatedTable::default();
-    table.apply(&setting("a", 1));
-    table.apply(&setting("b", 1));
+    table.apply(&replace_group("a", 1));
+    table.apply(&replace_group("b", 1));
     Load(Arc::new(ReplicatedTableDelta(table.groups_after("").collect())))
 }
 
 #[test]
 fn transfer_waits_for_the_last_checkpoint() {
     for (config, delay) in [(at_level_4(pair_config(1)), MOMENT), (pair_config(1), SECOND)] {
-        let mut pair = Pair::with_groups(config, &["a"]);
+        let mut pair = LeaderLearnerFixture::with_groups(config, &["a"]);
         let term = pair.leader.status().term;
         for no_target in [1, 7] {
-            assert_told(&pair.transfer(no_target), &[]);
+            assert_controls(&pair.transfer(no_target), &[]);
         }
-        assert_told(&pair.transfer(2), &[Handover]);
-        pair.leader.handle(received(checkpoint(1, setting("b", 1))));
-        assert_told(&pair.told(delay), &[Committed]);
-        pair.leader.handle(received(last_checkpoint(1, setting("c", 1))));
-        assert_told(&pair.told_in_epoch(MOMENT), &[Committed, End]);
+        assert_controls(&pair.transfer(2), &[Handover]);
+        pair.leader.handle(received(checkpoint(1, replace_group("b", 1))));
+        assert_controls(&pair.sent_controls(delay), &[Committed]);
+        pair.leader
+            .handle(received(last_checkpoint(1, replace_group("c", 1))));
+        assert_controls(&pair.sent_controls_in_epoch(MOMENT), &[Committed, End]);
         assert!(pair.learner.status().term > term);
         assert_eq!(groups(&pair.learner), ["a", "b", "c"]);
     }
@@ -145,91 +150,98 @@ fn transfer_waits_as_long_as_the_level_allows_and_not_at_all_without_consumers()
         (at_level_4(pair_config(1)), Duration::from_millis(100)),
         (pair_config(1), HANDOVER_WAIT_MAX),
     ] {
-        let mut pair = Pair::with_groups(config, &["a"]);
-        assert_told(&pair.transfer(2), &[Handover]);
-        assert_told(&pair.told(wait / 2), &[]);
-        assert_told(&pair.told_in_epoch(wait / 2), &[End]);
+        let mut pair = LeaderLearnerFixture::with_groups(config, &["a"]);
+        assert_controls(&pair.transfer(2), &[Handover]);
+        assert_controls(&pair.sent_controls(wait / 2), &[]);
+        assert_controls(&pair.sent_controls_in_epoch(wait / 2), &[End]);
     }
 
-    let mut pair = Pair::with_groups(pair_config(1), &[]);
-    assert_told(&pair.transfer(2), &[End]);
+    let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &[]);
+    assert_controls(&pair.transfer(2), &[End]);
     assert!(pair.has_moved());
 }
 
 #[test]
 fn epoch_begins_again_after_a_failed_transfer() {
-    let mut pair = Pair::with_groups(pair_config(1), &["a"]);
-    assert_told(&pair.transfer(2), &[Handover]);
-    pair.leader.handle(received(last_checkpoint(1, setting("b", 1))));
+    let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
+    assert_controls(&pair.transfer(2), &[Handover]);
+    pair.leader
+        .handle(received(last_checkpoint(1, replace_group("b", 1))));
     pair.lose_timeout_now(4 * MOMENT);
-    assert_told(&pair.told(SECOND), &[Committed]);
-    assert_told(&pair.told(2 * SECOND), &[End, load_of_both(), Begin(2)]);
+    assert_controls(&pair.sent_controls(SECOND), &[Committed]);
+    assert_controls(&pair.sent_controls(2 * SECOND), &[End, load_of_both(), Begin(2)]);
 }
 
 #[test]
 fn checkpoint_that_is_too_late_for_a_failed_transfer_is_stored_after_it() {
-    let mut pair = Pair::with_groups(at_level_4(pair_config(1)), &["a"]);
-    assert_told(&pair.transfer(2), &[Handover]);
+    let mut pair = LeaderLearnerFixture::with_groups(at_level_4(pair_config(1)), &["a"]);
+    assert_controls(&pair.transfer(2), &[Handover]);
     pair.lose_timeout_now(8 * MOMENT);
-    pair.leader.handle(received(last_checkpoint(1, setting("b", 1))));
-    assert_told(&pair.told(SECOND), &[]);
+    pair.leader
+        .handle(received(last_checkpoint(1, replace_group("b", 1))));
+    assert_controls(&pair.sent_controls(SECOND), &[]);
     let expected = [Committed, End, load_of_both(), Begin(2)];
-    assert_told(&pair.told(2 * SECOND), &expected);
+    assert_controls(&pair.sent_controls(2 * SECOND), &expected);
 }
 
 #[test]
 fn leader_that_loses_its_vote_stores_the_last_checkpoint_first() {
-    let mut pair = Pair::with_groups(pair_config(1), &["a"]);
+    let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
     pair.force_change(Change::Demote(pair.leader.id()));
-    assert_told(&pair.told(SECOND), &[Handover]);
-    pair.leader.handle(received(last_checkpoint(1, setting("b", 1))));
-    assert_told(&pair.told(MOMENT), &[Committed, End]);
+    assert_controls(&pair.sent_controls(SECOND), &[Handover]);
+    pair.leader
+        .handle(received(last_checkpoint(1, replace_group("b", 1))));
+    assert_controls(&pair.sent_controls(MOMENT), &[Committed, End]);
     assert!(pair.has_moved());
     assert_eq!(groups(&pair.learner), ["a", "b"]);
 }
 
 #[test]
 fn single_member_stores_the_last_checkpoint_and_leaves_it_to_its_next_start() {
-    let mut pod = Pod::in_epoch(config(1));
+    let mut pod = NodeReplicatorFixture::in_epoch(config(1));
     pod.checkpoint(1, "a", 1);
-    assert_told(&pod.retire(), &[Handover]);
+    assert_controls(&pod.prepare_shutdown(), &[Handover]);
     assert!(pod.node.transfers.is_empty());
-    pod.send(last_checkpoint(1, setting("b", 1)));
+    pod.send(last_checkpoint(1, replace_group("b", 1)));
     assert_eq!(pod.node.transfers.len(), 1);
     pod.node.run(10 * SECOND);
-    assert_told(&pod.told(), &[Committed]);
+    assert_controls(&pod.sent_controls(), &[Committed]);
     pod.connect();
-    assert_told(&pod.told(), &[]);
-    assert_told(&pod.restart().unwrap().told(), &[load_of_both(), Begin(1)]);
+    assert_controls(&pod.sent_controls(), &[]);
+    assert_controls(
+        &pod.restart().unwrap().sent_controls(),
+        &[load_of_both(), Begin(1)],
+    );
 }
 
 #[test]
 fn single_member_at_level_4_serves_until_its_end() {
-    let mut pod = Pod::in_epoch(at_level_4(config(1)));
+    let mut pod = NodeReplicatorFixture::in_epoch(at_level_4(config(1)));
     pod.checkpoint(1, "a", 1);
-    assert_told(&pod.retire(), &[]);
+    assert_controls(&pod.prepare_shutdown(), &[]);
     assert_eq!(pod.node.transfers.len(), 1);
-    assert_told(&pod.checkpoint(1, "b", 1), &[Committed]);
+    assert_controls(&pod.checkpoint(1, "b", 1), &[Committed]);
 }
 
 #[test]
 fn last_checkpoint_of_a_replicator_that_stops_is_kept_for_the_next() {
-    let mut pod = Pod::in_epoch(config(1));
+    let mut pod = NodeReplicatorFixture::in_epoch(config(1));
     pod.checkpoint(1, "a", 1);
-    pod.send(last_checkpoint(1, setting("b", 1)));
+    pod.send(last_checkpoint(1, replace_group("b", 1)));
     pod.node.run(10 * SECOND);
-    assert_told(&pod.told(), &[Committed]);
+    assert_controls(&pod.sent_controls(), &[Committed]);
     pod.connect();
-    assert_told(&pod.told(), &[load_of_both(), Begin(2)]);
+    assert_controls(&pod.sent_controls(), &[load_of_both(), Begin(2)]);
 }
 
 #[test]
 fn leader_whose_replicator_stops_hands_over_at_once() {
-    let mut pair = Pair::with_groups(pair_config(1), &["a"]);
+    let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
     pair.connect_other_replicator();
-    pair.leader.handle(received(last_checkpoint(1, setting("b", 1))));
-    assert_eq!(pair.told(MOMENT).first(), Some(&Committed));
-    pair.leader.handle(Input::Replicator(ReplicatorEvent::Closed));
+    pair.leader
+        .handle(received(last_checkpoint(1, replace_group("b", 1))));
+    assert_eq!(pair.sent_controls(MOMENT).first(), Some(&Committed));
+    pair.leader.handle(NodeInput::Replicator(ReplicatorEvent::Closed));
     pair.run(MOMENT);
     assert!(pair.has_moved());
     assert_eq!(groups(&pair.learner), ["a", "b"]);
@@ -238,9 +250,9 @@ fn leader_whose_replicator_stops_hands_over_at_once() {
 #[test]
 fn consumers_wait_only_seconds_for_a_dead_replicator() {
     for (names, moves) in [(&["a"][..], true), (&[], false)] {
-        let mut pair = Pair::with_groups(pair_config(1), names);
+        let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), names);
         pair.connect_other_replicator();
-        pair.leader.handle(Input::Replicator(ReplicatorEvent::Closed));
+        pair.leader.handle(NodeInput::Replicator(ReplicatorEvent::Closed));
         pair.run(2 * SECOND);
         assert!(!pair.has_moved(), "it may be restarting");
         pair.run(3 * SECOND);
@@ -250,9 +262,9 @@ fn consumers_wait_only_seconds_for_a_dead_replicator() {
 
 #[test]
 fn leader_stays_if_no_replicator_is_there() {
-    let mut pair = Pair::with_groups(pair_config(1), &["a"]);
+    let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
     let term = raft(&pair.leader).term();
-    pair.leader.handle(Input::Replicator(ReplicatorEvent::Closed));
+    pair.leader.handle(NodeInput::Replicator(ReplicatorEvent::Closed));
     pair.run(120 * SECOND);
     assert_eq!(raft(&pair.leader).term(), term);
 }

@@ -16,39 +16,39 @@ use super::node::{
     TestNode, config, corrupt_end_of_log, empty_disk, executed_through, proposal, waiting_config,
 };
 use super::pair::raft;
-use super::pod::{Pod, TestReplicator};
+use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::{
-    Bounds, Change, FromReplicator, HistoryState, Input, MembershipChange, NodeConfig, OfflineMember,
-    ProposalBatch, ProposalRejection, ReplicatorProgress, Role, SnapshotPolicy,
+    Change, FromReplicator, HistoryState, MembershipChange, NodeConfig, NodeInput, NodeLimits, NodeRole,
+    OfflineMember, ProposalBatch, ProposalRejection, ReplicatorProgress, SnapshotPolicy,
 };
 
 const STEP: Duration = Duration::from_millis(20);
 
 /// The operations that a node or replicator keeps: all with `--retain-all`, and otherwise those since a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Keeps {
+enum TestRetentionMode {
     All,
     Recent,
 }
 
-fn replicator(keeps: Keeps) -> TestReplicator {
-    let mut replicator = TestReplicator::with_state_bytes(100);
-    replicator.retain_all = keeps == Keeps::All;
+fn replicator(keeps: TestRetentionMode) -> MockReplicator {
+    let mut replicator = MockReplicator::with_state_bytes(100);
+    replicator.retain_all = keeps == TestRetentionMode::All;
     replicator
 }
 
 /// A node with a snapshot every 10 entries, and with messages of a few entries. Node 1 forms the cluster.
-fn pod(node: NodeNumber, keeps: Keeps) -> Pod {
+fn pod(node: NodeNumber, keeps: TestRetentionMode) -> NodeReplicatorFixture {
     let config = NodeConfig {
-        retain_all: keeps == Keeps::All,
+        retain_all: keeps == TestRetentionMode::All,
         snapshots: SnapshotPolicy {
             every_operations: 10,
             every_bytes: None,
         },
-        bounds: Bounds {
+        limits: NodeLimits {
             recent_bytes_max: 1_000,
             append_bytes_max: 500,
-            ..Bounds::default()
+            ..NodeLimits::default()
         },
         ..if node == 1 {
             config(1)
@@ -56,44 +56,44 @@ fn pod(node: NodeNumber, keeps: Keeps) -> Pod {
             waiting_config(node)
         }
     };
-    Pod::start(config, empty_disk(), replicator(keeps)).unwrap()
+    NodeReplicatorFixture::start(config, empty_disk(), replicator(keeps)).unwrap()
 }
 
-fn restart(mut pod: Pod, keeps: Keeps) -> Pod {
-    let retain_all = keeps == Keeps::All;
+fn restart(mut pod: NodeReplicatorFixture, keeps: TestRetentionMode) -> NodeReplicatorFixture {
+    let retain_all = keeps == TestRetentionMode::All;
     pod.config.retain_all = retain_all;
     pod.replicator.retain_all = retain_all;
     pod.restart().unwrap()
 }
 
 /// The first operation of the node's log on disk, and of its log in memory.
-fn first_indexes(pod: &Pod) -> (u64, u64) {
+fn first_indexes(pod: &NodeReplicatorFixture) -> (u64, u64) {
     let base = raft(&pod.node).log().base().operation_index;
-    (pod.status().kept.first_index.0, base.0 + 1)
+    (pod.status().retention.first_index.0, base.0 + 1)
 }
 
 /// The pods that run. Messages for others are lost.
-struct Cluster(BTreeMap<NodeNumber, Pod>);
+struct HistoryTestCluster(BTreeMap<NodeNumber, NodeReplicatorFixture>);
 
-impl Cluster {
-    fn of(first: Pod) -> Self {
+impl HistoryTestCluster {
+    fn of(first: NodeReplicatorFixture) -> Self {
         Self(BTreeMap::from([(1, first)]))
     }
 
-    fn pod(&mut self, node: NodeNumber) -> &mut Pod {
+    fn pod(&mut self, node: NodeNumber) -> &mut NodeReplicatorFixture {
         self.0.get_mut(&node).unwrap()
     }
 
-    fn leader(&mut self) -> &mut Pod {
+    fn leader(&mut self) -> &mut NodeReplicatorFixture {
         let mut pods = self.0.values_mut();
-        pods.find(|pod| pod.status().role == Role::Leader).unwrap()
+        pods.find(|pod| pod.status().role == NodeRole::Leader).unwrap()
     }
 
     fn run(&mut self, span: Duration) {
         for _ in 0..span.as_millis() / STEP.as_millis() {
             let mut sent = Vec::new();
             for pod in self.0.values_mut() {
-                pod.node.handle(Input::WallClock(UnixMicros(1 << 50)));
+                pod.node.handle(NodeInput::WallClock(UnixMicros(1 << 50)));
                 pod.node.run(STEP);
                 let closed = pod.replicator.closed.len();
                 pod.settle();
@@ -116,7 +116,7 @@ impl Cluster {
             let proposal = proposal(id, vec![7; bytes]);
             self.leader()
                 .node
-                .handle(Input::Submit(ProposalBatch::of([proposal])));
+                .handle(NodeInput::Submit(ProposalBatch::of([proposal])));
             self.run(STEP * 3);
         }
         self.run(Duration::from_secs(1));
@@ -124,7 +124,7 @@ impl Cluster {
 
     fn change(&mut self, change: Change) {
         let leader = &mut self.leader().node;
-        leader.handle(Input::ChangeMembership(MembershipChange {
+        leader.handle(NodeInput::ChangeMembership(MembershipChange {
             id: 1_000,
             expected_version: leader.status().configuration.version,
             changes: vec![change],
@@ -134,9 +134,9 @@ impl Cluster {
         self.run(Duration::from_secs(10));
     }
 
-    fn add_learner(&mut self, mut pod: Pod) {
+    fn add_learner(&mut self, mut pod: NodeReplicatorFixture) {
         let status = self.leader().status();
-        pod.node.handle(Input::Invited {
+        pod.node.handle(NodeInput::Invited {
             cluster_id: status.cluster_id.unwrap(),
             bootstrap: status.bootstrap.unwrap().members().to_vec(),
             level: FeatureLevel::FIRST,
@@ -151,7 +151,7 @@ impl Cluster {
         self.change(Change::AddLearner(member));
     }
 
-    fn add_voter(&mut self, pod: Pod) {
+    fn add_voter(&mut self, pod: NodeReplicatorFixture) {
         let id = pod.node.id();
         self.add_learner(pod);
         self.change(Change::Promote(id));
@@ -164,7 +164,11 @@ impl Cluster {
         let pod = self.pod(node);
         let status = pod.status();
         assert_eq!(
-            (status.kept.first_index.0, status.commit_index, status.waiting_for),
+            (
+                status.retention.first_index.0,
+                status.commit_index,
+                status.waiting_for
+            ),
             (first, last, None)
         );
         assert_eq!(
@@ -176,17 +180,17 @@ impl Cluster {
 
 #[test]
 fn new_member_gets_every_entry() {
-    let mut cluster = Cluster::of(pod(1, Keeps::All));
+    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::All));
     cluster.submit(100, 100);
     let (on_disk, in_memory) = first_indexes(cluster.pod(1));
     assert!(on_disk == 1 && in_memory > 70, "{on_disk}, {in_memory}");
-    cluster.add_voter(pod(2, Keeps::All));
+    cluster.add_voter(pod(2, TestRetentionMode::All));
     cluster.assert_history(2, 1);
     assert!(
-        cluster.pod(2).status().kept.snapshot_index.0 > 0,
+        cluster.pod(2).status().retention.snapshot_index.0 > 0,
         "it takes its own snapshots"
     );
-    cluster.add_learner(pod(3, Keeps::Recent));
+    cluster.add_learner(pod(3, TestRetentionMode::Recent));
     assert!(
         first_indexes(cluster.pod(3)).0 > 70,
         "a member without the setting starts from a snapshot"
@@ -203,11 +207,11 @@ fn new_member_gets_every_entry() {
 fn new_state_machine_starts_from_the_leaders_newest_snapshot_and_gets_every_entry() {
     // The leader has no snapshot, a single one, and a log that is compacted in memory.
     for operations in [3, 15, 55] {
-        let mut cluster = Cluster::of(pod(1, Keeps::All));
+        let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::All));
         cluster.submit(operations, 100);
-        let has_snapshot = cluster.pod(1).status().kept.snapshot_index.0 > 0;
+        let has_snapshot = cluster.pod(1).status().retention.snapshot_index.0 > 0;
         assert_eq!(has_snapshot, operations > 3);
-        let mut new = pod(2, Keeps::All);
+        let mut new = pod(2, TestRetentionMode::All);
         new.replicator.awaits_snapshot = true;
         cluster.add_learner(new);
         cluster.assert_history(2, 1);
@@ -222,24 +226,24 @@ fn new_state_machine_starts_from_the_leaders_newest_snapshot_and_gets_every_entr
 
 #[test]
 fn member_that_was_away_gets_the_entries_that_it_lacks() {
-    let mut cluster = Cluster::of(pod(1, Keeps::All));
-    cluster.add_learner(pod(2, Keeps::All));
+    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::All));
+    cluster.add_learner(pod(2, TestRetentionMode::All));
     cluster.submit(25, 100);
     let away = cluster.0.remove(&2).unwrap();
     cluster.submit(25, 100);
     let leader = cluster.0.remove(&1).unwrap();
-    cluster.0.insert(1, restart(leader, Keeps::All));
+    cluster.0.insert(1, restart(leader, TestRetentionMode::All));
     cluster.submit(50, 100);
     cluster.run(Duration::from_secs(40));
     assert!(first_indexes(cluster.pod(1)).1 > 70);
-    cluster.0.insert(2, restart(away, Keeps::All));
+    cluster.0.insert(2, restart(away, TestRetentionMode::All));
     cluster.run(Duration::from_secs(10));
     cluster.assert_history(2, 1);
 }
 
 #[test]
 fn replicator_continues_anywhere_in_the_history() {
-    let mut pod = pod(1, Keeps::All);
+    let mut pod = pod(1, TestRetentionMode::All);
     let mut positions = vec![pod.replicator.last];
     for _ in 0..60 {
         pod.submit_many(1);
@@ -251,7 +255,7 @@ fn replicator_continues_anywhere_in_the_history() {
         positions.push(pod.replicator.last);
     }
     for position in positions {
-        pod.replicator = TestReplicator::at(position);
+        pod.replicator = MockReplicator::at(position);
         pod.replicator.retain_all = true;
         pod.connect();
         pod.node.run(STEP);
@@ -272,11 +276,11 @@ fn replicator_continues_anywhere_in_the_history() {
 #[test]
 fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
     let small = |node| {
-        let mut pod = pod(node, Keeps::All);
+        let mut pod = pod(node, TestRetentionMode::All);
         pod.config.snapshots.every_bytes = Some(20_000);
         pod.restart().unwrap()
     };
-    let mut cluster = Cluster::of(small(1));
+    let mut cluster = HistoryTestCluster::of(small(1));
     cluster.submit(100, 1_000);
     let mut stuck = small(2);
     stuck.replicator.is_stuck = true;
@@ -286,7 +290,7 @@ fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
     let (on_disk, in_memory) = first_indexes(cluster.pod(2));
     assert!(on_disk == 1 && in_memory > 100, "{on_disk}, {in_memory}");
     let stuck = cluster.pod(2);
-    stuck.replicator = replicator(Keeps::All);
+    stuck.replicator = replicator(TestRetentionMode::All);
     stuck.connect();
     cluster.run(Duration::from_secs(1));
     cluster.assert_history(2, 1);
@@ -294,12 +298,12 @@ fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
 
 #[test]
 fn leader_without_the_history_hands_over() {
-    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
-    cluster.add_voter(pod(2, Keeps::All));
-    cluster.add_voter(pod(3, Keeps::Recent));
+    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::Recent));
+    cluster.add_voter(pod(2, TestRetentionMode::All));
+    cluster.add_voter(pod(3, TestRetentionMode::Recent));
     cluster.submit(50, 100);
     let holder = cluster.0.remove(&2).unwrap();
-    cluster.add_learner(pod(4, Keeps::All));
+    cluster.add_learner(pod(4, TestRetentionMode::All));
     let progress = cluster.pod(1).status().progress;
     let waiting = progress.iter().find(|member| member.node == 4).unwrap();
     assert_eq!(waiting.waits_for_history_of, Some(2));
@@ -312,16 +316,16 @@ fn leader_without_the_history_hands_over() {
 
 #[test]
 fn voter_that_the_quorum_needs_does_not_wait_for_history() {
-    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
-    cluster.add_voter(pod(2, Keeps::All));
-    cluster.add_voter(pod(3, Keeps::Recent));
+    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::Recent));
+    cluster.add_voter(pod(2, TestRetentionMode::All));
+    cluster.add_voter(pod(3, TestRetentionMode::Recent));
     let away = cluster.0.remove(&3).unwrap();
     cluster.submit(50, 100);
     cluster.run(Duration::from_secs(40));
     cluster.0.remove(&2);
     let id = away.node.id();
-    cluster.0.insert(3, restart(away, Keeps::All));
-    cluster.pod(1).node.handle(Input::PeerStreamBroken(id));
+    cluster.0.insert(3, restart(away, TestRetentionMode::All));
+    cluster.pod(1).node.handle(NodeInput::PeerStreamBroken(id));
     cluster.run(Duration::from_secs(20));
     cluster.submit(1, 100);
     assert_eq!(cluster.leader().status().commit_index, OperationIndex(51));
@@ -330,12 +334,12 @@ fn voter_that_the_quorum_needs_does_not_wait_for_history() {
 
 #[test]
 fn nobody_waits_for_a_voter_that_is_being_replaced() {
-    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
-    cluster.add_voter(pod(2, Keeps::All));
-    cluster.add_voter(pod(3, Keeps::Recent));
+    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::Recent));
+    cluster.add_voter(pod(2, TestRetentionMode::All));
+    cluster.add_voter(pod(3, TestRetentionMode::Recent));
     cluster.submit(50, 100);
     let dead = cluster.0.remove(&2).unwrap();
-    cluster.add_learner(pod(4, Keeps::All));
+    cluster.add_learner(pod(4, TestRetentionMode::All));
     assert_eq!(cluster.pod(4).status().last_index, OperationIndex(0));
     cluster.change(Change::AddLearner(Member {
         id: MemberId::new(77).unwrap(),
@@ -348,8 +352,8 @@ fn nobody_waits_for_a_voter_that_is_being_replaced() {
 
 #[test]
 fn member_refuses_a_snapshot_that_would_leave_a_gap() {
-    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
-    cluster.add_learner(pod(2, Keeps::All));
+    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::Recent));
+    cluster.add_learner(pod(2, TestRetentionMode::All));
     cluster.submit(5, 100);
     let away = cluster.0.remove(&2).unwrap();
     cluster.submit(50, 100);
@@ -357,7 +361,7 @@ fn member_refuses_a_snapshot_that_would_leave_a_gap() {
     cluster.0.insert(2, away);
     cluster.run(Duration::from_secs(10));
     let status = cluster.pod(2).status();
-    assert_eq!((status.kept.first_index.0, status.last_index.0), (1, 5));
+    assert_eq!((status.retention.first_index.0, status.last_index.0), (1, 5));
     let why = status.waiting_for.unwrap();
     assert!(
         why.contains("has those up to index 5, but its leader offers a snapshot")
@@ -368,39 +372,39 @@ fn member_refuses_a_snapshot_that_would_leave_a_gap() {
 
 #[test]
 fn history_that_began_later_survives_restarts_recovery_and_replacement() {
-    let mut first = pod(1, Keeps::Recent);
+    let mut first = pod(1, TestRetentionMode::Recent);
     first.submit_many(50);
-    let mut first = restart(first, Keeps::All);
+    let mut first = restart(first, TestRetentionMode::All);
     let (begins, _) = first_indexes(&first);
     assert!(begins > 20, "{begins}");
     first.submit_many(50);
-    let mut first = restart(first, Keeps::All);
+    let mut first = restart(first, TestRetentionMode::All);
     let member = OfflineMember::open(&mut first.node.disk).unwrap();
     let random = &mut ChaCha8Rng::seed_from_u64(5);
     member.force_new_cluster(&mut first.node.disk, random).unwrap();
-    let mut cluster = Cluster::of(restart(first, Keeps::All));
+    let mut cluster = HistoryTestCluster::of(restart(first, TestRetentionMode::All));
     assert_eq!(cluster.pod(1).snapshot_files().len(), 3);
     for node in [2, 3] {
-        cluster.add_voter(pod(node, Keeps::All));
+        cluster.add_voter(pod(node, TestRetentionMode::All));
         cluster.submit(40, 100);
         let old = cluster.pod(node - 1).node.id();
         cluster.change(Change::Remove(old));
         cluster.0.remove(&(node - 1));
         cluster.assert_history(node, begins);
     }
-    let last = restart(cluster.0.remove(&3).unwrap(), Keeps::Recent);
+    let last = restart(cluster.0.remove(&3).unwrap(), TestRetentionMode::Recent);
     assert_eq!(last.snapshot_files().len(), 2);
 }
 
 #[test]
 fn node_says_which_history_a_corrupt_first_snapshot_costs() {
-    let mut pod = pod(1, Keeps::Recent);
+    let mut pod = pod(1, TestRetentionMode::Recent);
     pod.submit_many(50);
-    let mut pod = restart(pod, Keeps::All);
+    let mut pod = restart(pod, TestRetentionMode::All);
     pod.submit_many(50);
     let (begins, _) = first_indexes(&pod);
     pod.corrupt_end(pod.snapshot_files()[0]);
-    let pod = restart(pod, Keeps::All);
+    let pod = restart(pod, TestRetentionMode::All);
     let lost = first_indexes(&pod).0 - 1;
     let expected = format!("no longer passes on the operations up to index {lost},");
     let notices = &pod.node.notices;
@@ -412,13 +416,13 @@ fn node_says_which_history_a_corrupt_first_snapshot_costs() {
 
 #[test]
 fn replicator_gets_no_snapshot_that_would_leave_a_gap() {
-    let mut pod = pod(1, Keeps::Recent);
+    let mut pod = pod(1, TestRetentionMode::Recent);
     pod.submit_many(5);
     pod.node.run(STEP);
     pod.settle();
     let early = pod.replicator.executed;
     pod.submit_many(50);
-    pod.replicator = TestReplicator::at(early);
+    pod.replicator = MockReplicator::at(early);
     pod.replicator.retain_all = true;
     pod.connect();
     assert_eq!((pod.replicator.last, pod.replicator.restored), (early, 0));
@@ -431,7 +435,7 @@ fn replicator_gets_no_snapshot_that_would_leave_a_gap() {
 
 #[test]
 fn lost_state_is_restored_only_after_the_replicator_has_the_operations() {
-    let mut pod = pod(1, Keeps::All);
+    let mut pod = pod(1, TestRetentionMode::All);
     pod.submit_many(5);
     pod.node.run(STEP);
     pod.settle();
@@ -452,17 +456,17 @@ fn lost_state_is_restored_only_after_the_replicator_has_the_operations() {
 
 #[test]
 fn full_disk_of_the_replicator_refuses_submissions() {
-    for keeps in [Keeps::All, Keeps::Recent] {
+    for keeps in [TestRetentionMode::All, TestRetentionMode::Recent] {
         let mut pod = pod(1, keeps);
         for disk_full in [true, false] {
             pod.send(FromReplicator::Progress(ReplicatorProgress {
                 disk_full,
                 ..executed_through(pod.replicator.executed.index.0, None)
             }));
-            let refusal = pod.submit(b"operation".to_vec(), None).err();
+            let rejection = pod.submit(b"operation".to_vec(), None).err();
             assert_eq!(
-                refusal,
-                (keeps == Keeps::All && disk_full).then_some(ProposalRejection::DiskFull)
+                rejection,
+                (keeps == TestRetentionMode::All && disk_full).then_some(ProposalRejection::DiskFull)
             );
         }
     }
@@ -470,21 +474,21 @@ fn full_disk_of_the_replicator_refuses_submissions() {
 
 #[test]
 fn corrupt_end_of_the_log_does_not_cost_the_history() {
-    let mut cluster = Cluster::of(pod(1, Keeps::All));
-    cluster.add_voter(pod(2, Keeps::All));
+    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::All));
+    cluster.add_voter(pod(2, TestRetentionMode::All));
     cluster.submit(25, 100);
     let follower = cluster.pod(2);
     let within = Duration::from_secs(10);
-    follower.node.handle(Input::TakeSnapshot { id: 1, within });
+    follower.node.handle(NodeInput::TakeSnapshot { id: 1, within });
     cluster.run(Duration::from_secs(1));
     let mut follower = cluster.0.remove(&2).unwrap();
-    assert_eq!(follower.status().kept.snapshot_index.0, 25);
+    assert_eq!(follower.status().retention.snapshot_index.0, 25);
     corrupt_end_of_log(&mut follower.node.disk);
-    let follower = restart(follower, Keeps::All);
+    let follower = restart(follower, TestRetentionMode::All);
     assert_eq!(follower.status().last_index.0, 24);
     let id = follower.node.id();
     cluster.0.insert(2, follower);
-    cluster.pod(1).node.handle(Input::PeerStreamBroken(id));
+    cluster.pod(1).node.handle(NodeInput::PeerStreamBroken(id));
     cluster.run(Duration::from_secs(10));
     cluster.assert_history(2, 1);
 }
@@ -492,14 +496,17 @@ fn corrupt_end_of_the_log_does_not_cost_the_history() {
 #[test]
 fn start_skips_the_history_and_checks_it_later() {
     let start = |disk: MemoryDisk, config: &NodeConfig| TestNode::open(config.clone(), disk).unwrap();
-    let mut pod = pod(1, Keeps::All);
+    let mut pod = pod(1, TestRetentionMode::All);
     for _ in 0..120 {
         pod.submit(vec![7; 100_000], None).unwrap();
     }
     let mut node = start(pod.node.disk, &pod.config);
-    assert!(node.status().kept.unverified_bytes > 8 << 20);
+    assert!(node.status().retention.unverified_bytes > 8 << 20);
     node.run(STEP);
-    assert_eq!((node.status().kept.unverified_bytes, &node.stopped), (0, &None));
+    assert_eq!(
+        (node.status().retention.unverified_bytes, &node.stopped),
+        (0, &None)
+    );
 
     let mut names = node.disk.names().into_iter();
     let log = names.find(|name| name.to_string().starts_with("log-")).unwrap();
@@ -517,10 +524,10 @@ fn start_skips_the_history_and_checks_it_later() {
 #[test]
 fn copy_is_logged_only_if_it_has_operations() {
     for is_compacted in [false, true] {
-        let mut pod = pod(1, Keeps::Recent);
+        let mut pod = pod(1, TestRetentionMode::Recent);
         pod.submit_many(35);
-        let mut pod = restart(pod, Keeps::All);
-        let start = pod.status().kept.first_index - 1;
+        let mut pod = restart(pod, TestRetentionMode::All);
+        let start = pod.status().retention.first_index - 1;
         pod.submit_many(65);
         let kept = RetainedHistory {
             kept_through: if is_compacted { OperationIndex(100) } else { start },
@@ -532,11 +539,11 @@ fn copy_is_logged_only_if_it_has_operations() {
         }));
         pod.node.run(STEP);
 
-        pod.replicator = replicator(Keeps::All);
+        pod.replicator = replicator(TestRetentionMode::All);
         pod.connect();
         pod.node.run(Duration::from_secs(10));
 
-        let state = pod.status().kept.history;
+        let state = pod.status().retention.history;
         let HistoryState::Copying { reached, target, .. } = state else {
             panic!("the history is {state:?}");
         };

@@ -19,29 +19,30 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::open::own_member;
 use crate::{
-    Bounds, CommittedProposal, FromReplicator, Input, Node, NodeConfig, OperationPosition, Output, Proposal,
-    ProposalBatch, ProposalRejection, QueryRefusal, QueryResult, ReplicatorEvent, ReplicatorPosition,
-    ReplicatorProgress, RequestId, SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot,
-    ToReplicator, TransferRefusal, Transferred,
+    CommittedProposal, CompletedSnapshot, FeedCloseReason, FromReplicator, LeaderTransferError,
+    LeaderTransferResponse, NodeConfig, NodeCore, NodeCoreStatus, NodeInput, NodeLimits, NodeOutput,
+    NodeQueryError, OperationPosition, Proposal, ProposalBatch, ProposalRejection, QueryResult,
+    ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, RequestId, SnapshotPolicy, TakeSnapshotError,
+    ToReplicator,
 };
 
 pub(super) struct TestNode {
-    pub(super) node: Node,
+    pub(super) node: NodeCore,
     pub(super) disk: MemoryDisk,
     pub(super) now: MonotonicTime,
     pub(super) to_replicator: Vec<ToReplicator>,
     /// How the node ended streams to its replicator.
-    pub(super) stream_ends: Vec<StreamEnd>,
+    pub(super) stream_ends: Vec<FeedCloseReason>,
     pub(super) responses: BTreeMap<RequestId, Result<CommittedProposal, ProposalRejection>>,
-    pub(super) snapshots: BTreeMap<RequestId, Result<TakenSnapshot, SnapshotRefusal>>,
+    pub(super) snapshots: BTreeMap<RequestId, Result<CompletedSnapshot, TakeSnapshotError>>,
     pub(super) snapshot_data: BTreeMap<RequestId, Option<Bytes>>,
-    pub(super) query_results: BTreeMap<RequestId, Result<QueryResult, QueryRefusal>>,
+    pub(super) query_results: BTreeMap<RequestId, Result<QueryResult, NodeQueryError>>,
     pub(super) commit_indexes: Vec<Option<OperationIndex>>,
-    pub(super) transfers: Vec<Result<Transferred, TransferRefusal>>,
+    pub(super) transfers: Vec<Result<LeaderTransferResponse, LeaderTransferError>>,
     pub(super) notices: Vec<String>,
     pub(super) stopped: Option<String>,
     /// Messages for other members.
-    pub(super) sent: Vec<(MemberId, Input)>,
+    pub(super) sent: Vec<(MemberId, NodeInput)>,
 }
 
 /// The settings of a node that forms a cluster by itself.
@@ -59,10 +60,10 @@ pub(super) fn config(node: NodeNumber) -> NodeConfig {
         snapshots: SnapshotPolicy::default(),
         lease_reads: true,
         supports: Supports::default(),
-        bounds: Bounds::default(),
+        limits: NodeLimits::default(),
         planted: Planted::default(),
         feature_level_delay: Duration::ZERO,
-        founding_wait: Duration::ZERO,
+        bootstrap_wait: Duration::ZERO,
         retain_all: false,
     }
 }
@@ -90,7 +91,7 @@ impl TestNode {
         now: MonotonicTime,
     ) -> Result<Self, OpenError> {
         let random = ChaCha8Rng::seed_from_u64(config.node.into());
-        let node = Node::open(config, &mut disk, now, random)?;
+        let node = NodeCore::open(config, &mut disk, now, random)?;
         Ok(Self {
             node,
             disk,
@@ -128,11 +129,11 @@ impl TestNode {
         own_member(&self.node.config, self.id())
     }
 
-    pub(super) fn status(&self) -> Status {
+    pub(super) fn status(&self) -> NodeCoreStatus {
         self.node.status(self.now)
     }
 
-    pub(super) fn handle(&mut self, input: Input) {
+    pub(super) fn handle(&mut self, input: NodeInput) {
         self.node.handle(self.now, input);
     }
 
@@ -147,46 +148,48 @@ impl TestNode {
                     break;
                 }
                 self.now = self.now.max(self.node.deadline());
-                self.handle(Input::Tick);
+                self.handle(NodeInput::Tick);
             }
             for output in outputs {
-                self.take(output);
+                self.handle_output(output);
             }
         }
         self.now = end;
     }
 
-    fn take(&mut self, output: Output) {
+    fn handle_output(&mut self, output: NodeOutput) {
         match output {
-            Output::Disk(id, op) => {
+            NodeOutput::Disk(id, op) => {
                 let result = self.disk.execute(&op);
-                self.handle(Input::Disk(id, result));
+                self.handle(NodeInput::Disk(id, result));
             }
-            Output::Replicator(message) => self.to_replicator.push(message),
+            NodeOutput::Replicator(message) => self.to_replicator.push(message),
             // These replicators keep no history.
-            Output::HashOperation { id, .. } => self.handle(Input::OperationHashed { id, hash: None }),
-            Output::EndReplicatorStream(end) => self.stream_ends.push(end),
-            Output::Answer { id, result } => {
+            NodeOutput::HashOperation { id, .. } => {
+                self.handle(NodeInput::OperationHashed { id, hash: None })
+            }
+            NodeOutput::EndReplicatorStream(end) => self.stream_ends.push(end),
+            NodeOutput::ProposalResponse { id, result } => {
                 self.responses.insert(id, result);
             }
-            Output::SnapshotTaken { id, result } => {
+            NodeOutput::SnapshotTaken { id, result } => {
                 self.snapshots.insert(id, result);
             }
-            Output::SnapshotRead { id, data } => {
+            NodeOutput::SnapshotRead { id, data } => {
                 self.snapshot_data.insert(id, data);
             }
-            Output::QueryAnswered { id, result } => {
+            NodeOutput::QueryResponse { id, result } => {
                 self.query_results.insert(id, result);
             }
-            Output::CommitIndex { index, .. } => self.commit_indexes.push(index),
-            Output::Transferred { result, .. } => self.transfers.push(result),
-            Output::Notice(notice) => self.notices.push(notice.to_string()),
-            Output::Stop(why) => self.stopped = Some(why),
-            Output::Send(message) => self.sent.push((message.to, Input::Message(message))),
-            Output::InstallSnapshot(part) => self.sent.push((part.to, Input::InstallSnapshot(part))),
-            Output::InstallSnapshotResponse(response) => {
+            NodeOutput::CommitIndex { index, .. } => self.commit_indexes.push(index),
+            NodeOutput::Transferred { result, .. } => self.transfers.push(result),
+            NodeOutput::Notice(notice) => self.notices.push(notice.to_string()),
+            NodeOutput::Stop(why) => self.stopped = Some(why),
+            NodeOutput::Send(message) => self.sent.push((message.to, NodeInput::Message(message))),
+            NodeOutput::InstallSnapshot(part) => self.sent.push((part.to, NodeInput::InstallSnapshot(part))),
+            NodeOutput::InstallSnapshotResponse(response) => {
                 self.sent
-                    .push((response.to, Input::InstallSnapshotResponse(response)));
+                    .push((response.to, NodeInput::InstallSnapshotResponse(response)));
             }
             _ => {}
         }
@@ -195,7 +198,7 @@ impl TestNode {
     /// Submits an operation for each of these request IDs.
     pub(super) fn submit(&mut self, ids: RangeInclusive<RequestId>) {
         for id in ids {
-            self.handle(Input::Submit(ProposalBatch::of([proposal(id, "op")])));
+            self.handle(NodeInput::Submit(ProposalBatch::of([proposal(id, "op")])));
         }
         self.run(Duration::from_millis(10));
     }
@@ -206,13 +209,13 @@ impl TestNode {
     }
 
     pub(super) fn replicator_event(&mut self, event: ReplicatorEvent) {
-        self.handle(Input::Replicator(event));
+        self.handle(NodeInput::Replicator(event));
         self.run(Duration::from_millis(10));
     }
 
     /// An empty replicator connects. With `on_leader` it executes only while this node leads.
-    pub(super) fn connect_replicator(&mut self, execute_on: ExecuteOn) {
-        let on_leader = execute_on == ExecuteOn::Leader;
+    pub(super) fn connect_replicator(&mut self, execute_on: TestExecutionMode) {
+        let on_leader = execute_on == TestExecutionMode::Leader;
         self.replicator_event(ReplicatorEvent::Opened);
         self.replicator_message(FromReplicator::Position(empty_position(on_leader)));
     }
@@ -220,7 +223,7 @@ impl TestNode {
 
 /// The members whose replicators execute operations.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ExecuteOn {
+pub(super) enum TestExecutionMode {
     EveryNode,
     Leader,
 }

@@ -6,10 +6,10 @@ use raftlog_proto::v1::{ExecutorStatus, StateMachineOutput};
 use raftlog_raft::feature::Supports;
 use raftlog_replicate_log::OutputBatch;
 
-use super::node::{ExecuteOn, TestNode, config, empty_disk, executed_through, proposal};
-use super::pair::{Pair, raft};
+use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through, proposal};
+use super::pair::{LeaderLearnerFixture, raft};
 use crate::{
-    Change, FromReplicator, Input, MembershipChange, NodeConfig, ProposalBatch, ReplicatorEvent,
+    Change, FromReplicator, MembershipChange, NodeConfig, NodeInput, ProposalBatch, ReplicatorEvent,
     ReplicatorProgress, ToReplicator,
 };
 
@@ -17,7 +17,7 @@ use crate::{
 fn leader(config: NodeConfig) -> TestNode {
     let mut node = TestNode::open(config, empty_disk()).unwrap();
     node.run(Duration::from_secs(10));
-    node.connect_replicator(ExecuteOn::EveryNode);
+    node.connect_replicator(TestExecutionMode::EveryNode);
     node.run(Duration::from_secs(1));
     node.submit(1..=1);
     node
@@ -30,7 +30,7 @@ fn report(node: &mut TestNode, last_output: u64) {
     }));
 }
 
-fn answer(node: &mut TestNode, after: u64, count: usize) {
+fn respond(node: &mut TestNode, after: u64, count: usize) {
     let output = StateMachineOutput {
         data: "output".into(),
         ..StateMachineOutput::default()
@@ -57,7 +57,7 @@ fn only_the_next_outputs_are_appended() {
     assert!(requests(&mut node).is_empty());
     report(&mut node, 9);
     for (after, outputs) in [(1, 0), (0, 2), (0, 2), (1, 2), (3, 2), (2, 4)] {
-        answer(&mut node, after, 2);
+        respond(&mut node, after, 2);
         let status = node.status();
         assert_eq!((status.outputs, status.commit_index.0), (outputs, 1 + outputs));
     }
@@ -68,11 +68,11 @@ fn only_the_next_outputs_are_appended() {
 fn request_is_repeated_on_a_new_stream_and_for_a_missing_output() {
     let mut node = leader(config(1));
     report(&mut node, 1);
-    node.connect_replicator(ExecuteOn::EveryNode);
+    node.connect_replicator(TestExecutionMode::EveryNode);
     report(&mut node, 1);
     assert_eq!(requests(&mut node), [0, 0]);
     for _ in 0..2 {
-        answer(&mut node, 0, 0);
+        respond(&mut node, 0, 0);
         assert!(requests(&mut node).is_empty());
         node.run(Duration::from_secs(5));
         assert_eq!(requests(&mut node), [0]);
@@ -88,7 +88,7 @@ fn request_is_repeated_on_a_new_stream_and_for_a_missing_output() {
 fn state_machine_that_has_lost_count_of_its_outputs_is_logged_once() {
     let mut node = leader(config(1));
     report(&mut node, 3);
-    answer(&mut node, 0, 3);
+    respond(&mut node, 0, 3);
     // It may be behind, but not after the last operation.
     for (executed, last_output, expected) in [(1, 1, 0), (4, 3, 0), (4, 1, 1), (4, 2, 1)] {
         node.replicator_message(FromReplicator::Progress(ReplicatorProgress {
@@ -108,10 +108,13 @@ fn outputs_wait_for_space_on_the_disk() {
     let mut id = 1;
     while !node.status().disks.full {
         id += 1;
-        node.handle(Input::Submit(ProposalBatch::of([proposal(id, vec![0; 1 << 20])])));
+        node.handle(NodeInput::Submit(ProposalBatch::of([proposal(
+            id,
+            vec![0; 1 << 20],
+        )])));
         node.run(Duration::from_millis(10));
     }
-    answer(&mut node, 0, 1);
+    respond(&mut node, 0, 1);
     assert_eq!(node.status().outputs, 0);
     node.disk.limit_to(1 << 30);
     node.run(Duration::from_mins(1));
@@ -125,7 +128,7 @@ fn no_output_below_its_feature_level() {
         ..config(1)
     });
     report(&mut node, 1);
-    answer(&mut node, 0, 1);
+    respond(&mut node, 0, 1);
     assert_eq!((requests(&mut node).len(), node.status().commit_index.0), (0, 1));
 }
 
@@ -133,8 +136,8 @@ fn no_output_below_its_feature_level() {
 fn outputs_wait_until_a_new_state_machine_has_applied_those_of_the_log() {
     let mut node = leader(config(1));
     report(&mut node, 2);
-    answer(&mut node, 0, 2);
-    node.connect_replicator(ExecuteOn::EveryNode);
+    respond(&mut node, 0, 2);
+    node.connect_replicator(TestExecutionMode::EveryNode);
     requests(&mut node);
     for (executed, expected) in [(2, &[][..]), (3, &[2])] {
         node.replicator_message(FromReplicator::Progress(ReplicatorProgress {
@@ -157,10 +160,10 @@ fn report_machine(node: &mut TestNode, differing_output_index: u64) {
 
 #[test]
 fn leader_that_differs_appends_outputs_only_without_a_successor() {
-    let mut pair = Pair::new(1);
+    let mut pair = LeaderLearnerFixture::new(1);
     pair.add_learner();
     pair.run(Duration::from_secs(5));
-    pair.leader.handle(Input::ChangeMembership(MembershipChange {
+    pair.leader.handle(NodeInput::ChangeMembership(MembershipChange {
         id: 1_001,
         expected_version: raft(&pair.leader).configuration().version,
         changes: vec![Change::Promote(pair.learner.id())],
@@ -168,10 +171,10 @@ fn leader_that_differs_appends_outputs_only_without_a_successor() {
         dry_run: false,
     }));
     // A member that has joined ends its first stream once it knows that the leader has no snapshot.
-    pair.learner.connect_replicator(ExecuteOn::EveryNode);
+    pair.learner.connect_replicator(TestExecutionMode::EveryNode);
     pair.run(Duration::from_secs(5));
     for node in [&mut pair.leader, &mut pair.learner] {
-        node.connect_replicator(ExecuteOn::EveryNode);
+        node.connect_replicator(TestExecutionMode::EveryNode);
         report_machine(node, 0);
         node.replicator_message(FromReplicator::Progress(ReplicatorProgress {
             last_output: 1,
@@ -185,12 +188,12 @@ fn leader_that_differs_appends_outputs_only_without_a_successor() {
     assert!(!status.progress[0].execution_fails);
 
     report_machine(&mut pair.leader, 1);
-    answer(&mut pair.leader, 0, 1);
+    respond(&mut pair.leader, 0, 1);
     assert_eq!(raft(&pair.leader).appends_outputs_after(), Some(0));
 
     pair.learner.replicator_event(ReplicatorEvent::Closed);
     pair.run(Duration::from_secs(2));
     assert_eq!(requests(&mut pair.leader), [0]);
-    answer(&mut pair.leader, 0, 1);
+    respond(&mut pair.leader, 0, 1);
     assert_eq!(raft(&pair.leader).appends_outputs_after(), Some(1));
 }

@@ -19,22 +19,22 @@ use rand_chacha::ChaCha8Rng;
 
 use super::node::{TestNode, config, empty_disk, proposal};
 use crate::cluster_member::ClusterMember;
-use crate::snapshot::contents::{self, Contents, Origin};
-use crate::store::Store;
+use crate::snapshot::contents::{self, SnapshotContentsInfo, SnapshotOrigin};
+use crate::store::NodeStorage;
 use crate::{
-    Change, Input, MembershipChange, NodeConfig, OperationPosition, Output, ProposalBatch, SnapshotPart,
-    SnapshotPolicy, State,
+    Change, MembershipChange, NodeConfig, NodeInput, NodeMembershipPhase, NodeOutput, OperationPosition,
+    ProposalBatch, SnapshotPart, SnapshotPolicy,
 };
 
 /// Size of the replicator's state: several chunks of the store and several windows of a transfer.
 pub(super) const STATE_BYTES: usize = 3 << 20;
 
 /// Node 1 is the only voter. Node 2 becomes its learner.
-pub(super) struct Pair {
+pub(super) struct LeaderLearnerFixture {
     pub(super) leader: TestNode,
     pub(super) learner: TestNode,
     /// Messages in flight, each with whether it is for the learner.
-    pub(super) network: VecDeque<(bool, Input)>,
+    pub(super) network: VecDeque<(bool, NodeInput)>,
     pub(super) random: ChaCha8Rng,
     /// One in this many messages is lost, repeated or delayed; 0 for none.
     pub(super) fault_rate: u32,
@@ -60,8 +60,8 @@ pub(super) fn open(node: NodeNumber, disk: MemoryDisk, now: MonotonicTime) -> Te
     TestNode::open_at(pair_config(node), disk, now).unwrap()
 }
 
-pub(super) fn origin(node: &TestNode) -> Origin {
-    Origin {
+pub(super) fn origin(node: &TestNode) -> SnapshotOrigin {
+    SnapshotOrigin {
         cluster: node.node.cluster_id().unwrap(),
         member: node.id(),
     }
@@ -71,10 +71,10 @@ pub(super) fn raft(node: &TestNode) -> &RaftReplica {
     node.node.raft().expect("the node is a member")
 }
 
-pub(super) fn parts(node: &mut TestNode) -> (&mut ClusterMember, &mut Store) {
+pub(super) fn parts(node: &mut TestNode) -> (&mut ClusterMember, &mut NodeStorage) {
     match &mut node.node.state {
-        State::Member(member) => (member, &mut node.node.store),
-        State::Joining(_) => panic!("the node is not a member"),
+        NodeMembershipPhase::Member(member) => (member, &mut node.node.store),
+        NodeMembershipPhase::Joining(_) => panic!("the node is not a member"),
     }
 }
 
@@ -92,7 +92,7 @@ pub(super) fn manifest(
     replicated_state: &ReplicatedState,
     whole: Whole,
 ) -> Manifest {
-    let contents = Contents {
+    let contents = SnapshotContentsInfo {
         position: OperationPosition {
             index: replicated_state.operation_index,
             term: last.term,
@@ -146,7 +146,7 @@ pub(super) fn compact(node: &mut TestNode) {
     node.run(Duration::ZERO);
 }
 
-impl Pair {
+impl LeaderLearnerFixture {
     pub(super) fn new(seed: u64) -> Self {
         Self::led_by(pair_config(1), seed)
     }
@@ -172,7 +172,8 @@ impl Pair {
         for _ in 0..operations {
             self.requests += 1;
             let proposal = proposal(self.requests, vec![7; 100]);
-            self.leader.handle(Input::Submit(ProposalBatch::of([proposal])));
+            self.leader
+                .handle(NodeInput::Submit(ProposalBatch::of([proposal])));
         }
         self.run(Duration::from_millis(100));
     }
@@ -180,7 +181,7 @@ impl Pair {
     /// Node 2 is invited, and the leader appends the configuration that adds it.
     pub(super) fn add_learner(&mut self) {
         let status = self.leader.status();
-        self.learner.handle(Input::Invited {
+        self.learner.handle(NodeInput::Invited {
             cluster_id: status.cluster_id.unwrap(),
             bootstrap: status.bootstrap.unwrap().members().to_vec(),
             level: FeatureLevel::FIRST,
@@ -191,7 +192,7 @@ impl Pair {
             ..self.learner.member()
         };
         self.leader.now = self.leader.now.max(self.learner.now);
-        self.leader.handle(Input::ChangeMembership(MembershipChange {
+        self.leader.handle(NodeInput::ChangeMembership(MembershipChange {
             id: 1_000,
             expected_version: LogIndex(0),
             changes: vec![Change::AddLearner(learner)],
@@ -200,8 +201,8 @@ impl Pair {
         }));
     }
 
-    /// Carries out the outputs of one node; whether there were any.
-    fn carry_out(&mut self, is_leader: bool) -> bool {
+    /// Processes the outputs of one node. Returns whether there were any.
+    fn process_outputs(&mut self, is_leader: bool) -> bool {
         let node = if is_leader {
             &mut self.leader
         } else {
@@ -211,25 +212,25 @@ impl Pair {
         let any = !outputs.is_empty();
         for output in outputs {
             let input = match output {
-                Output::Disk(id, op) => {
+                NodeOutput::Disk(id, op) => {
                     let result = node.disk.execute(&op);
-                    node.handle(Input::Disk(id, result));
+                    node.handle(NodeInput::Disk(id, result));
                     continue;
                 }
-                Output::Send(message) => Input::Message(message),
-                Output::InstallSnapshot(message) => {
+                NodeOutput::Send(message) => NodeInput::Message(message),
+                NodeOutput::InstallSnapshot(message) => {
                     if let SnapshotPart::Data { data, .. } = &message.part {
                         self.sent += data.len() as u64;
                     }
-                    Input::InstallSnapshot(message)
+                    NodeInput::InstallSnapshot(message)
                 }
-                Output::InstallSnapshotResponse(response) => Input::InstallSnapshotResponse(response),
-                Output::Stop(why) => panic!("{why}"),
-                Output::Notice(notice) => {
+                NodeOutput::InstallSnapshotResponse(response) => NodeInput::InstallSnapshotResponse(response),
+                NodeOutput::Stop(why) => panic!("{why}"),
+                NodeOutput::Notice(notice) => {
                     node.notices.push(notice.to_string());
                     continue;
                 }
-                Output::Replicator(message) => {
+                NodeOutput::Replicator(message) => {
                     node.to_replicator.push(message);
                     continue;
                 }
@@ -240,18 +241,18 @@ impl Pair {
         any
     }
 
-    /// Delivers the next message, unless a fault hits it; whether there was any.
+    /// Delivers the next message, unless a fault hits it. Returns whether there was a message.
     fn deliver(&mut self) -> bool {
         let Some((to_learner, input)) = self.network.pop_front() else {
             return false;
         };
         if self.fault_rate > 0 && self.random.random_range(0..self.fault_rate) == 0 {
             match (self.random.random_range(0..3), input) {
-                (0, Input::InstallSnapshot(message)) => {
-                    let repeated = Input::InstallSnapshot(message.clone());
+                (0, NodeInput::InstallSnapshot(message)) => {
+                    let repeated = NodeInput::InstallSnapshot(message.clone());
                     self.network.push_front((to_learner, repeated));
                     self.network
-                        .push_back((to_learner, Input::InstallSnapshot(message)));
+                        .push_back((to_learner, NodeInput::InstallSnapshot(message)));
                 }
                 (1, input) => self.network.push_back((to_learner, input)),
                 _ => {}
@@ -264,9 +265,9 @@ impl Pair {
             &mut self.leader
         };
         let to = match &input {
-            Input::Message(message) => message.to,
-            Input::InstallSnapshot(message) => message.to,
-            Input::InstallSnapshotResponse(response) => response.to,
+            NodeInput::Message(message) => message.to,
+            NodeInput::InstallSnapshot(message) => message.to,
+            NodeInput::InstallSnapshotResponse(response) => response.to,
             _ => unreachable!("the network carries messages only"),
         };
         if node.id() == to && node.node.cluster_id().is_some() {
@@ -280,7 +281,7 @@ impl Pair {
         let now = self.leader.now.max(self.learner.now);
         self.leader.now = now;
         self.learner.now = now;
-        let has_outputs = self.carry_out(true) | self.carry_out(false);
+        let has_outputs = self.process_outputs(true) | self.process_outputs(false);
         if has_outputs || self.deliver() {
             return true;
         }
@@ -292,7 +293,7 @@ impl Pair {
         for node in [&mut self.leader, &mut self.learner] {
             node.now = now;
             if node.node.deadline() <= now {
-                node.handle(Input::Tick);
+                node.handle(NodeInput::Tick);
             }
         }
         true
@@ -316,7 +317,7 @@ impl Pair {
         let disk = std::mem::replace(&mut self.learner.disk, MemoryDisk::new(1));
         self.learner = open(2, disk, self.learner.now);
         self.network.clear();
-        self.leader.handle(Input::PeerStreamBroken(self.learner.id()));
+        self.leader.handle(NodeInput::PeerStreamBroken(self.learner.id()));
     }
 
     /// Restarts the leader, which leads again and has not reached the learner yet.

@@ -12,15 +12,15 @@ use raftlog_storage::{FileName, OpenError};
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
-    CommittedProposal, FromReplicator, Input, NodeConfig, OperationPosition, Proposal, ProposalBatch,
-    ProposalRejection, ReplicatorEvent, ReplicatorPosition, ReplicatorStartAction, RequestId, SnapshotChunk,
-    SnapshotPolicy, StateSnapshot, Status, StreamEnd, ToReplicator,
+    CommittedProposal, FeedCloseReason, FromReplicator, NodeConfig, NodeCoreStatus, NodeInput,
+    OperationPosition, Proposal, ProposalBatch, ProposalRejection, ReplicatorEvent, ReplicatorPosition,
+    ReplicatorStartAction, RequestId, SnapshotChunk, SnapshotPolicy, StateSnapshot, ToReplicator,
 };
 
 /// A replicator that follows the protocol. Tests can make it misbehave.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(super) struct TestReplicator {
+pub(super) struct MockReplicator {
     pub(super) last: OperationPosition,
     pub(super) executed: OperationPosition,
     /// Operations that are received and not executed.
@@ -35,9 +35,9 @@ pub(super) struct TestReplicator {
     pub(super) awaits_snapshot: bool,
     pub(super) state_bytes: usize,
     /// Does not respond to requests for a snapshot.
-    pub(super) ignores_orders: bool,
-    /// The ID of the pending order.
-    pub(super) order: Option<u64>,
+    pub(super) ignores_snapshot_requests: bool,
+    /// The ID of the pending request for a snapshot.
+    pub(super) snapshot_request: Option<u64>,
     /// The state that is being restored.
     restoring: Option<(StateSnapshot, Vec<u8>)>,
     /// Number of states that were restored.
@@ -50,7 +50,7 @@ pub(super) struct TestReplicator {
     pub(super) consumers: Vec<ConsumersControl>,
 }
 
-impl TestReplicator {
+impl MockReplicator {
     pub(super) fn with_state_bytes(state_bytes: usize) -> Self {
         Self {
             state_bytes,
@@ -136,7 +136,7 @@ impl TestReplicator {
                 self.execute()
             }
             ToReplicator::TakeSnapshot { id } => {
-                self.order = Some(id);
+                self.snapshot_request = Some(id);
                 self.execute()
             }
             ToReplicator::Restore { offset, data } => self.restore(offset, &data),
@@ -176,13 +176,13 @@ impl TestReplicator {
         }
         self.executed = self.waiting.drain(..).next_back().unwrap_or(self.executed);
         let mut messages = vec![self.progress()];
-        if let Some(id) = self.order.take_if(|_| !self.ignores_orders) {
+        if let Some(id) = self.snapshot_request.take_if(|_| !self.ignores_snapshot_requests) {
             messages.extend(self.snapshot(id));
         }
         messages
     }
 
-    /// The state as the chunks that answer this order.
+    /// The state, as the chunks of the response to this request.
     pub(super) fn snapshot(&self, id: u64) -> Vec<FromReplicator> {
         let state = self.state(self.executed.index.0);
         let snapshot = StateSnapshot {
@@ -243,14 +243,14 @@ impl TestReplicator {
 }
 
 /// The node and its replicator.
-pub(super) struct Pod {
+pub(super) struct NodeReplicatorFixture {
     pub(super) node: TestNode,
-    pub(super) replicator: TestReplicator,
+    pub(super) replicator: MockReplicator,
     pub(super) last_request: RequestId,
     pub(super) config: NodeConfig,
 }
 
-impl Pod {
+impl NodeReplicatorFixture {
     /// Takes a snapshot after this many entries, or only on request if 0.
     pub(super) fn new(every_operations: u64, state_bytes: usize) -> Self {
         let policy = SnapshotPolicy {
@@ -265,14 +265,14 @@ impl Pod {
             snapshots,
             ..config(1)
         };
-        let replicator = TestReplicator::with_state_bytes(state_bytes);
+        let replicator = MockReplicator::with_state_bytes(state_bytes);
         Self::start(config, empty_disk(), replicator).unwrap()
     }
 
     pub(super) fn start(
         config: NodeConfig,
         disk: MemoryDisk,
-        replicator: TestReplicator,
+        replicator: MockReplicator,
     ) -> Result<Self, OpenError> {
         let mut pod = Self {
             node: TestNode::open(config.clone(), disk)?,
@@ -300,7 +300,7 @@ impl Pod {
     }
 
     pub(super) fn event(&mut self, event: ReplicatorEvent) {
-        self.node.handle(Input::Replicator(event));
+        self.node.handle(NodeInput::Replicator(event));
         self.node.run(Duration::ZERO);
     }
 
@@ -309,7 +309,7 @@ impl Pod {
         self.event(ReplicatorEvent::Closed);
         self.node.to_replicator.clear();
         self.node.stream_ends.clear();
-        self.replicator.order = None;
+        self.replicator.snapshot_request = None;
         self.replicator.restoring = None;
         self.event(ReplicatorEvent::Opened);
         self.send(FromReplicator::Position(self.replicator.position()));
@@ -329,7 +329,7 @@ impl Pod {
             }
         }
         for end in std::mem::take(&mut self.node.stream_ends) {
-            let (StreamEnd::StartOver { why } | StreamEnd::Close { why }) = end;
+            let (FeedCloseReason::Restart { why } | FeedCloseReason::Close { why }) = end;
             self.replicator.closed.push(why);
         }
     }
@@ -359,15 +359,15 @@ impl Pod {
             id: self.last_request,
             ..proposed
         };
-        self.node.handle(Input::ExecutionAwaited);
-        self.node.handle(Input::Submit(ProposalBatch::of([proposal])));
+        self.node.handle(NodeInput::ExecutionAwaited);
+        self.node.handle(NodeInput::Submit(ProposalBatch::of([proposal])));
         self.node.run(Duration::from_millis(1));
         self.settle();
         let response = self.node.responses.remove(&self.last_request);
         response.expect("the proposal is committed or refused")
     }
 
-    pub(super) fn status(&self) -> Status {
+    pub(super) fn status(&self) -> NodeCoreStatus {
         self.node.status()
     }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::node::{ExecuteOn, TestNode, empty_disk, executed_through};
+use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through};
 use crate::{
-    FromReplicator, Input, Query, QueryRefusal, ReplicatorEvent, ReplicatorProgress, RequestId, StreamEnd,
-    ToReplicator,
+    FeedCloseReason, FromReplicator, NodeInput, NodeQueryError, ReplicatorEvent, ReplicatorProgress,
+    RequestId, StateMachineQuery, ToReplicator,
 };
 use raftlog_raft::ids::{OperationIndex, Term};
 
@@ -14,7 +14,7 @@ fn node_with_replicator() -> TestNode {
     let mut node = TestNode::single_voter(empty_disk());
     node.run(Duration::from_secs(10));
     node.submit(1..=5);
-    node.connect_replicator(ExecuteOn::EveryNode);
+    node.connect_replicator(TestExecutionMode::EveryNode);
     node
 }
 
@@ -27,21 +27,21 @@ fn execute(node: &mut TestNode, index: u64) {
 }
 
 fn query(node: &mut TestNode, id: RequestId) {
-    ask(node, linearizable(node, id));
+    send_query(node, linearizable(node, id));
 }
 
 fn stale_query(node: &mut TestNode, id: RequestId) {
-    ask(
+    send_query(
         node,
-        Query {
+        StateMachineQuery {
             allow_stale: true,
             ..linearizable(node, id)
         },
     );
 }
 
-fn linearizable(node: &TestNode, id: RequestId) -> Query {
-    Query {
+fn linearizable(node: &TestNode, id: RequestId) -> StateMachineQuery {
+    StateMachineQuery {
         id,
         query: "last".into(),
         allow_stale: false,
@@ -49,8 +49,8 @@ fn linearizable(node: &TestNode, id: RequestId) -> Query {
     }
 }
 
-fn ask(node: &mut TestNode, query: Query) {
-    node.handle(Input::Query(query));
+fn send_query(node: &mut TestNode, query: StateMachineQuery) {
+    node.handle(NodeInput::Query(query));
     node.run(Duration::from_millis(10));
 }
 
@@ -99,12 +99,12 @@ fn queries_time_out_while_the_replicator_is_stuck() {
     node.run(Duration::from_secs(2));
     assert_eq!(
         node.query_results[&11],
-        Err(QueryRefusal::NotExecutedInTime {
+        Err(NodeQueryError::NotExecutedInTime {
             index: OperationIndex(5),
             executed: Some(OperationIndex(3))
         })
     );
-    assert_eq!(node.query_results[&12], Err(QueryRefusal::NotAnsweredInTime));
+    assert_eq!(node.query_results[&12], Err(NodeQueryError::NotAnsweredInTime));
     respond(&mut node, 12, 3);
     execute(&mut node, 5);
     query(&mut node, 13);
@@ -121,17 +121,17 @@ fn queries_are_refused_without_a_replicator() {
     query(&mut node, 12);
     assert_eq!(
         node.query_results[&10],
-        Err(QueryRefusal::NoLeader { leader: None })
+        Err(NodeQueryError::NoLeader { leader: None })
     );
     for id in [11, 12] {
-        assert_eq!(node.query_results[&id], Err(QueryRefusal::NoReplicator));
+        assert_eq!(node.query_results[&id], Err(NodeQueryError::NoReplicator));
     }
 
     let mut node = node_with_replicator();
     execute(&mut node, 5);
     query(&mut node, 11);
     node.replicator_event(ReplicatorEvent::Closed);
-    assert_eq!(node.query_results[&11], Err(QueryRefusal::NoReplicator));
+    assert_eq!(node.query_results[&11], Err(NodeQueryError::NoReplicator));
 }
 
 #[test]
@@ -140,13 +140,13 @@ fn response_of_a_restarted_executor_is_refused_and_an_unknown_response_closes_th
     execute(&mut node, 5);
     query(&mut node, 11);
     respond(&mut node, 11, 4);
-    let Err(QueryRefusal::Executor(refused)) = &node.query_results[&11] else {
+    let Err(NodeQueryError::Executor(rejected)) = &node.query_results[&11] else {
         panic!("{:?}", node.query_results)
     };
-    assert!(refused.message.contains("but 5 before"), "{}", refused.message);
+    assert!(rejected.message.contains("but 5 before"), "{}", rejected.message);
     query(&mut node, 12);
     respond(&mut node, 99, 5);
-    assert_eq!(node.query_results[&12], Err(QueryRefusal::NoReplicator));
+    assert_eq!(node.query_results[&12], Err(NodeQueryError::NoReplicator));
     let last = node.stream_ends.last();
-    assert!(matches!(last, Some(StreamEnd::Close { why }) if why.contains("not asked")));
+    assert!(matches!(last, Some(FeedCloseReason::Close { why }) if why.contains("not asked")));
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use raftlog_application::entry::Payload;
 use raftlog_raft::ids::LogIndex;
 
-use super::follower::Follower;
+use super::follower::FollowerFixture;
 use super::node::corrupt_end_of_log;
 
 #[test]
 fn repaired_member_is_not_suspect_after_its_next_start() {
-    let mut follower = Follower::bootstrapped();
+    let mut follower = FollowerFixture::bootstrapped();
     follower.append(Payload::Noop, LogIndex(1));
     follower.node.run(Duration::from_millis(100));
     let mut disk = follower.node.disk.clone();

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use super::follower::{Follower, others};
+use super::follower::{FollowerFixture, others};
 use super::node::{TestNode, corrupt_end_of_log};
-use crate::{Input, Status};
+use crate::{NodeCoreStatus, NodeInput};
 use raftlog_raft::ids::{LogIndex, Term};
 
 #[test]
 fn removed_member_reports_it_also_after_a_restart() {
-    let mut follower = Follower::invited();
+    let mut follower = FollowerFixture::invited();
     follower.configure(follower.all());
     follower.configure(others());
-    let is_removed = |status: &Status| {
+    let is_removed = |status: &NodeCoreStatus| {
         let reason = status.waiting_for.as_deref();
         !status.is_member && reason.is_some_and(|reason| reason.contains("was removed"))
     };
@@ -28,7 +28,7 @@ fn removed_member_reports_it_also_after_a_restart() {
 /// The lost entries may have added it again, so that it counts in a majority.
 #[test]
 fn removed_member_keeps_its_identity_while_the_end_of_its_log_is_in_doubt() {
-    let mut follower = Follower::invited();
+    let mut follower = FollowerFixture::invited();
     let all = follower.all();
     follower.configure(all.clone());
     follower.configure(others());
@@ -46,16 +46,16 @@ fn removed_member_keeps_its_identity_while_the_end_of_its_log_is_in_doubt() {
 
 #[test]
 fn member_removed_while_it_was_down_learns_it_from_a_voter() {
-    let mut follower = Follower::invited();
+    let mut follower = FollowerFixture::invited();
     let all = follower.all();
     follower.configure(all.clone());
-    let report = |follower: &mut Follower, version| {
-        follower.node.handle(Input::Removed { version });
+    let report = |follower: &mut FollowerFixture, version| {
+        follower.node.handle(NodeInput::Removed { version });
         follower.node.run(Duration::from_millis(100));
         let reason = follower.status().waiting_for;
         reason.is_some_and(|reason| reason.contains("configuration 2"))
     };
-    let is_removed_after_restart = |follower: &mut Follower| {
+    let is_removed_after_restart = |follower: &mut FollowerFixture| {
         follower.node.run(Duration::from_millis(100));
         let restarted = TestNode::waiting(follower.node.disk.clone());
         restarted.node.removed_by().is_some()

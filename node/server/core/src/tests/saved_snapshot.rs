@@ -14,33 +14,33 @@ use rand_chacha::ChaCha8Rng;
 
 use super::force_new_cluster::FailingDisk;
 use super::node::{TestNode, config, empty_disk, executed_through, waiting_config};
-use super::pod::{Pod, TestReplicator, stamp};
+use super::pod::{MockReplicator, NodeReplicatorFixture, stamp};
 use crate::{
-    FromReplicator, Input, ProposalBatch, ReplicatorEvent, ReplicatorProgress, RequestId, Role,
-    SavedSnapshot, SnapshotId, SnapshotRefusal, TakenSnapshot,
+    CompletedSnapshot, FromReplicator, NodeInput, NodeRole, ProposalBatch, ReplicatorEvent,
+    ReplicatorProgress, RequestId, SavedSnapshot, SnapshotId, TakeSnapshotError,
 };
 
 const REQUEST: RequestId = 1 << 40;
 
-impl Pod {
-    /// Requests a snapshot; `None` while it is not taken or refused.
-    fn request(&mut self, within: Duration) -> Option<Result<TakenSnapshot, SnapshotRefusal>> {
-        self.node.handle(Input::TakeSnapshot { id: REQUEST, within });
+impl NodeReplicatorFixture {
+    /// Requests a snapshot; `None` while it is not taken or rejected.
+    fn request(&mut self, within: Duration) -> Option<Result<CompletedSnapshot, TakeSnapshotError>> {
+        self.node.handle(NodeInput::TakeSnapshot { id: REQUEST, within });
         self.node.run(Duration::ZERO);
         self.settle();
         self.response()
     }
 
-    fn response(&mut self) -> Option<Result<TakenSnapshot, SnapshotRefusal>> {
+    fn response(&mut self) -> Option<Result<CompletedSnapshot, TakeSnapshotError>> {
         self.node.snapshots.remove(&REQUEST)
     }
 
-    fn take(&mut self) -> TakenSnapshot {
+    fn take(&mut self) -> CompletedSnapshot {
         self.request(Duration::from_secs(10)).unwrap().unwrap()
     }
 
     fn read(&mut self, snapshot: SnapshotId, offset: u64) -> Option<Bytes> {
-        self.node.handle(Input::ReadSnapshot {
+        self.node.handle(NodeInput::ReadSnapshot {
             id: REQUEST,
             snapshot,
             offset,
@@ -52,7 +52,7 @@ impl Pod {
             .expect("the node responds")
     }
 
-    pub(super) fn save(&mut self, path: &Path) -> TakenSnapshot {
+    pub(super) fn save(&mut self, path: &Path) -> CompletedSnapshot {
         let taken = self.take();
         let (mut saving, mut offset) = Saving::begin(path, &taken.manifest).unwrap();
         loop {
@@ -70,22 +70,22 @@ impl Pod {
 
 #[test]
 fn request_takes_a_snapshot_unless_the_newest_snapshot_is_current() {
-    let mut pod = Pod::new(0, 10);
+    let mut pod = NodeReplicatorFixture::new(0, 10);
     assert_eq!(
         pod.request(Duration::from_secs(1)),
-        Some(Err(SnapshotRefusal::NothingExecuted))
+        Some(Err(TakeSnapshotError::NothingExecuted))
     );
     pod.submit_many(5);
     let first = pod.take();
     assert_eq!(first.position.index, OperationIndex(5));
-    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(5));
+    assert_eq!(pod.status().retention.snapshot_index, OperationIndex(5));
     assert_eq!(pod.take(), first, "no operation was executed since");
     for count in 6..=8 {
         pod.submit_many(1);
         assert_eq!(pod.take().position.index, OperationIndex(count));
     }
     assert_eq!(
-        pod.status().kept.first_index,
+        pod.status().retention.first_index,
         OperationIndex(1),
         "without a snapshot policy the whole log is kept"
     );
@@ -98,7 +98,7 @@ fn request_takes_a_snapshot_unless_the_newest_snapshot_is_current() {
 
 #[test]
 fn snapshot_contains_operations_that_were_executed_but_not_durable_at_the_request() {
-    let mut pod = Pod::new(0, 10);
+    let mut pod = NodeReplicatorFixture::new(0, 10);
     pod.submit_many(5);
     pod.send(FromReplicator::Progress(ReplicatorProgress {
         durable_executed_index: OperationIndex(2),
@@ -113,10 +113,10 @@ fn snapshot_contains_operations_that_were_executed_but_not_durable_at_the_reques
 
 #[test]
 fn snapshot_contains_operations_whose_report_to_the_replicator_was_delayed() {
-    let mut pod = Pod::new(0, 10);
+    let mut pod = NodeReplicatorFixture::new(0, 10);
     for id in 1..=2 {
         pod.node
-            .handle(Input::Submit(ProposalBatch::of([super::node::proposal(
+            .handle(NodeInput::Submit(ProposalBatch::of([super::node::proposal(
                 id, "op",
             )])));
         pod.node.run(Duration::from_millis(1));
@@ -131,28 +131,28 @@ fn snapshot_contains_operations_whose_report_to_the_replicator_was_delayed() {
 
 #[test]
 fn request_is_refused_with_the_reason() {
-    let mut pod = Pod::new(0, 10);
+    let mut pod = NodeReplicatorFixture::new(0, 10);
     pod.submit_many(1);
-    pod.replicator.ignores_orders = true;
+    pod.replicator.ignores_snapshot_requests = true;
     assert_eq!(pod.request(Duration::from_secs(1)), None);
     pod.node.run(Duration::from_secs(2));
-    assert_eq!(pod.response(), Some(Err(SnapshotRefusal::TimedOut)));
+    assert_eq!(pod.response(), Some(Err(TakeSnapshotError::TimedOut)));
     assert_eq!(pod.request(Duration::from_secs(1)), None);
     pod.event(ReplicatorEvent::Closed);
-    assert!(matches!(pod.response(), Some(Err(SnapshotRefusal::Failed(_)))));
+    assert!(matches!(pod.response(), Some(Err(TakeSnapshotError::Failed(_)))));
     assert_eq!(
         pod.request(Duration::from_secs(1)),
-        Some(Err(SnapshotRefusal::NoReplicator))
+        Some(Err(TakeSnapshotError::NoReplicator))
     );
-    pod.replicator.ignores_orders = false;
+    pod.replicator.ignores_snapshot_requests = false;
     pod.connect();
     assert_eq!(pod.take().position.index, OperationIndex(1));
-    pod.replicator.ignores_orders = true;
+    pod.replicator.ignores_snapshot_requests = true;
     pod.submit_many(1);
-    let refused = (0..100).find_map(|_| pod.request(Duration::from_hours(1)));
+    let rejected = (0..100).find_map(|_| pod.request(Duration::from_hours(1)));
     assert_eq!(
-        refused,
-        Some(Err(SnapshotRefusal::Busy)),
+        rejected,
+        Some(Err(TakeSnapshotError::Busy)),
         "the number of requests is limited"
     );
 }
@@ -171,9 +171,9 @@ pub(super) fn random() -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(7)
 }
 
-pub(super) fn start_restored(disk: MemoryDisk, state_bytes: usize) -> Pod {
-    let empty = TestReplicator::with_state_bytes(state_bytes);
-    Pod::start(config(1), disk, empty).unwrap()
+pub(super) fn start_restored(disk: MemoryDisk, state_bytes: usize) -> NodeReplicatorFixture {
+    let empty = MockReplicator::with_state_bytes(state_bytes);
+    NodeReplicatorFixture::start(config(1), disk, empty).unwrap()
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("backup");
     for state_bytes in [0, 10, 2 * CHUNK_BYTES + 5] {
-        let mut pod = Pod::new(0, state_bytes);
+        let mut pod = NodeReplicatorFixture::new(0, state_bytes);
         pod.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
         pod.submit_many(6);
         let taken = pod.save(&path);
@@ -205,7 +205,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
         let status = restored.status();
         assert_eq!(
             (status.cluster_id, status.member_id, status.role),
-            (Some(voter.cluster), voter.member, Role::Leader)
+            (Some(voter.cluster), voter.member, NodeRole::Leader)
         );
         assert_eq!(
             (status.last_index, status.running_hash),
@@ -244,7 +244,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
 fn first_snapshot_after_a_restore_belongs_to_the_new_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("backup");
-    let mut pod = Pod::new(0, 10);
+    let mut pod = NodeReplicatorFixture::new(0, 10);
     pod.submit_many(3);
     pod.save(&path);
     let mut disk = empty_disk();
@@ -264,7 +264,7 @@ fn first_snapshot_after_a_restore_belongs_to_the_new_cluster() {
 fn interrupted_restore_leaves_an_unusable_or_a_complete_directory() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("backup");
-    let mut pod = Pod::new(0, CHUNK_BYTES);
+    let mut pod = NodeReplicatorFixture::new(0, CHUNK_BYTES);
     pod.submit_many(3);
     pod.save(&path);
     let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
@@ -289,7 +289,7 @@ fn interrupted_restore_leaves_an_unusable_or_a_complete_directory() {
                 let status = node.status();
                 assert_eq!(
                     (status.role, status.last_index),
-                    (Role::Leader, OperationIndex(3)),
+                    (NodeRole::Leader, OperationIndex(3)),
                     "after {left} steps"
                 );
             }

@@ -6,17 +6,17 @@ use raftlog_application::entry::{PlainOperation, SessionStamp};
 use raftlog_raft::ids::OperationIndex;
 
 use super::node::{TestNode, empty_disk};
-use crate::{Input, Proposal, ProposalBatch};
+use crate::{NodeInput, Proposal, ProposalBatch};
 
 /// The session ID depends on the entry, which may have left memory before the response is made.
 #[test]
 fn session_id_does_not_depend_on_entries_in_memory() {
     let mut node = TestNode::single_voter(empty_disk());
-    node.node.config.bounds.recent_bytes_max = 0;
+    node.node.config.limits.recent_bytes_max = 0;
     node.run(Duration::from_secs(10));
     let mut submit = |id, proposed: Proposal| {
         let proposal = Proposal { id, ..proposed };
-        node.handle(Input::Submit(ProposalBatch::of([proposal])));
+        node.handle(NodeInput::Submit(ProposalBatch::of([proposal])));
         node.run(Duration::from_secs(1));
         node.responses[&id].clone().unwrap()
     };

@@ -8,10 +8,10 @@ use raftlog_application::entry::SubmissionOperations;
 use raftlog_raft::ids::OperationIndex;
 
 use super::node::{TestNode, config, empty_disk, proposal};
-use super::pair::{Pair, STATE_BYTES, compact, pair_config, take_snapshot};
-use super::pod::{Pod, TestReplicator};
-use crate::snapshot::contents::Contents;
-use crate::{Input, NodeConfig, Proposal, ProposalBatch, SnapshotPolicy};
+use super::pair::{LeaderLearnerFixture, STATE_BYTES, compact, pair_config, take_snapshot};
+use super::pod::{MockReplicator, NodeReplicatorFixture};
+use crate::snapshot::contents::SnapshotContentsInfo;
+use crate::{NodeConfig, NodeInput, Proposal, ProposalBatch, SnapshotPolicy};
 
 /// A state whose fourfold size is that of about 190,000 operations of [`thousand`].
 const LARGE: usize = STATE_BYTES;
@@ -25,7 +25,7 @@ fn thousand() -> Proposal {
     }
 }
 
-impl Pod {
+impl NodeReplicatorFixture {
     fn submit_thousands(&mut self, thousands: u64) {
         for _ in 0..thousands {
             self.propose(thousand()).unwrap();
@@ -34,10 +34,10 @@ impl Pod {
 
     /// Submits until there is a new snapshot, and returns the thousands of operations since the previous snapshot.
     fn next_interval(&mut self) -> u64 {
-        let before = self.status().kept.snapshot_index;
+        let before = self.status().retention.snapshot_index;
         for _ in 0..400 {
             self.submit_thousands(1);
-            let index = self.status().kept.snapshot_index;
+            let index = self.status().retention.snapshot_index;
             if index > before {
                 return index.since(before) / 1_000;
             }
@@ -54,13 +54,13 @@ impl Pod {
     }
 
     fn requested_snapshot(&mut self) -> OperationIndex {
-        self.node.handle(Input::TakeSnapshot {
+        self.node.handle(NodeInput::TakeSnapshot {
             id: u64::MAX,
             within: Duration::from_secs(1),
         });
         self.node.run(Duration::ZERO);
         self.settle();
-        self.status().kept.snapshot_index
+        self.status().retention.snapshot_index
     }
 }
 
@@ -73,20 +73,20 @@ fn every_99_000() -> SnapshotPolicy {
 
 fn every_bytes(bytes: u64) -> SnapshotPolicy {
     SnapshotPolicy {
-        every_operations: SnapshotPolicy::OPERATIONS,
+        every_operations: SnapshotPolicy::DEFAULT_OPERATIONS,
         every_bytes: Some(bytes),
     }
 }
 
 #[test]
 fn small_state_has_a_snapshot_every_100_000_operations() {
-    let mut pod = Pod::with_policy(SnapshotPolicy::default(), 100_000);
+    let mut pod = NodeReplicatorFixture::with_policy(SnapshotPolicy::default(), 100_000);
     assert_eq!([pod.next_interval(), pod.next_interval()], [100, 100]);
 }
 
 #[test]
 fn large_state_waits_for_four_times_its_size_also_after_a_restart() {
-    let mut pod = Pod::after_large_snapshot(SnapshotPolicy::default());
+    let mut pod = NodeReplicatorFixture::after_large_snapshot(SnapshotPolicy::default());
     pod.submit_thousands(110);
     let mut pod = pod.restart().unwrap();
     let interval = pod.next_interval();
@@ -95,12 +95,12 @@ fn large_state_waits_for_four_times_its_size_also_after_a_restart() {
 
 #[test]
 fn large_state_delays_neither_a_given_interval_nor_a_request() {
-    let mut pod = Pod::after_large_snapshot(every_99_000());
+    let mut pod = NodeReplicatorFixture::after_large_snapshot(every_99_000());
     assert_eq!(pod.next_interval(), 99);
-    let mut pod = Pod::after_large_snapshot(every_bytes(4 << 20));
+    let mut pod = NodeReplicatorFixture::after_large_snapshot(every_bytes(4 << 20));
     let interval = pod.next_interval();
     assert!((55..=66).contains(&interval), "{interval}");
-    let before = pod.status().kept.snapshot_index;
+    let before = pod.status().retention.snapshot_index;
     pod.submit_thousands(1);
     assert_eq!(pod.requested_snapshot(), before + 1_000);
 }
@@ -108,20 +108,20 @@ fn large_state_delays_neither_a_given_interval_nor_a_request() {
 /// The executor is stuck below the limit in bytes, so only the limit on operations can free space.
 #[test]
 fn nearly_full_log_does_not_wait_for_the_size_of_the_snapshot() {
-    let mut pod = Pod::after_large_snapshot(every_bytes(8 << 20));
+    let mut pod = NodeReplicatorFixture::after_large_snapshot(every_bytes(8 << 20));
     pod.submit_thousands(105);
-    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(1_000));
+    assert_eq!(pod.status().retention.snapshot_index, OperationIndex(1_000));
     pod.replicator.is_stuck = true;
-    while pod.replicator.order.is_none() {
+    while pod.replicator.snapshot_request.is_none() {
         pod.submit(vec![0; 1 << 20], None).unwrap();
     }
-    assert!(pod.status().kept.log_bytes >= 20 << 20);
+    assert!(pod.status().retention.log_bytes >= 20 << 20);
 }
 
-/// A learner with that policy has installed the large snapshot of a leader with the default policy, which has then committed 101,000
-/// small operations. Returns whether the leader and the learner order a snapshot once their replicators have executed all they get.
-fn orders_after_installation(learner: SnapshotPolicy) -> [bool; 2] {
-    let mut pair = Pair::led_by(config(1), 1);
+/// A learner with that policy has installed the large snapshot of a leader with the default policy, which has then committed 101,000 small
+/// operations. Returns whether the leader and the learner request a snapshot once their replicators have executed all they get.
+fn requests_after_installation(learner: SnapshotPolicy) -> [bool; 2] {
+    let mut pair = LeaderLearnerFixture::led_by(config(1), 1);
     let config = NodeConfig {
         snapshots: learner,
         ..pair_config(2)
@@ -130,38 +130,39 @@ fn orders_after_installation(learner: SnapshotPolicy) -> [bool; 2] {
     take_snapshot(&mut pair.leader, 1);
     compact(&mut pair.leader);
     pair.add_learner();
-    pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
+    pair.run_until(Duration::from_secs(5), LeaderLearnerFixture::is_caught_up);
     for thousand in 1..=101 {
         let proposals = (0..1_000).map(|id| proposal(thousand * 10_000 + id, "x"));
-        pair.leader.handle(Input::Submit(ProposalBatch::of(proposals)));
+        pair.leader
+            .handle(NodeInput::Submit(ProposalBatch::of(proposals)));
         pair.run(Duration::from_millis(10));
     }
     pair.run(Duration::from_secs(2));
     [pair.leader, pair.learner].map(|node| {
-        let snapshot = Contents::of(node.node.store.snapshots.newest().unwrap()).unwrap();
-        let mut pod = Pod {
+        let snapshot = SnapshotContentsInfo::of(node.node.store.snapshots.newest().unwrap()).unwrap();
+        let mut pod = NodeReplicatorFixture {
             config: node.node.config.clone(),
             node,
-            replicator: TestReplicator::at(snapshot.position),
+            replicator: MockReplicator::at(snapshot.position),
             last_request: 0,
         };
-        pod.replicator.ignores_orders = true;
+        pod.replicator.ignores_snapshot_requests = true;
         pod.connect();
-        pod.replicator.order.is_some()
+        pod.replicator.snapshot_request.is_some()
     })
 }
 
 #[test]
 fn installed_snapshot_delays_the_next() {
     assert_eq!(
-        orders_after_installation(SnapshotPolicy::default()),
+        requests_after_installation(SnapshotPolicy::default()),
         [false, false]
     );
-    assert_eq!(orders_after_installation(every_99_000()), [false, true]);
+    assert_eq!(requests_after_installation(every_99_000()), [false, true]);
 }
 
 #[test]
 fn leader_does_not_wait_if_a_member_with_a_full_log_requests_a_snapshot() {
-    let [leader, _] = orders_after_installation(every_bytes(1 << 20));
+    let [leader, _] = requests_after_installation(every_bytes(1 << 20));
     assert!(leader);
 }

@@ -10,17 +10,17 @@ use raftlog_storage::snapshots::{CHUNK_BYTES, PENDING_BYTES_MAX};
 use raftlog_storage::{Disk as _, Op};
 
 use super::node::TestNode;
-use super::pod::{Pod, stamp};
-use crate::{FromReplicator, Input, ReplicatorEvent, SnapshotChunk, SnapshotPolicy};
+use super::pod::{NodeReplicatorFixture, stamp};
+use crate::{FromReplicator, NodeInput, ReplicatorEvent, SnapshotChunk, SnapshotPolicy};
 
 #[test]
 fn snapshots_are_taken_and_the_log_is_compacted_to_the_older_snapshot() {
     for state_bytes in [0, 10, 3 * CHUNK_BYTES + 5] {
-        let mut pod = Pod::new(10, state_bytes);
+        let mut pod = NodeReplicatorFixture::new(10, state_bytes);
         let first = pod.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
         pod.submit_many(50);
         let status = pod.status();
-        let kept = status.kept;
+        let kept = status.retention;
         assert_eq!(status.last_index, OperationIndex(51));
         assert!((40..=51).contains(&kept.snapshot_index.0), "{kept:?}");
         assert!((30..=41).contains(&kept.first_index.0), "{kept:?}");
@@ -37,8 +37,8 @@ fn snapshots_are_taken_and_the_log_is_compacted_to_the_older_snapshot() {
             (
                 after.last_index,
                 after.running_hash,
-                after.kept.first_index,
-                after.kept.snapshot_index
+                after.retention.first_index,
+                after.retention.snapshot_index
             ),
             (
                 OperationIndex(51),
@@ -50,34 +50,34 @@ fn snapshots_are_taken_and_the_log_is_compacted_to_the_older_snapshot() {
         let again = pod.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
         assert_eq!(again.operation_index, first.operation_index);
         pod.submit_many(30);
-        assert!(pod.status().kept.first_index > kept.first_index);
+        assert!(pod.status().retention.first_index > kept.first_index);
         assert_eq!(pod.replicator.restored, 0);
         assert_eq!(pod.replicator.closed, Vec::<String>::new());
     }
 }
 
 /// A pod with a state of 24 MiB, whose replicator has a request and leaves the response to the test.
-fn pod_with_order() -> (Pod, u64) {
-    let mut pod = Pod::new(10, 24 << 20);
-    pod.replicator.ignores_orders = true;
+fn pod_with_snapshot_request() -> (NodeReplicatorFixture, u64) {
+    let mut pod = NodeReplicatorFixture::new(10, 24 << 20);
+    pod.replicator.ignores_snapshot_requests = true;
     pod.submit_many(20);
-    let order = pod.replicator.order.expect("a snapshot is due");
+    let order = pod.replicator.snapshot_request.expect("a snapshot is due");
     (pod, order)
 }
 
 #[test]
 fn snapshot_that_fills_the_disk_is_given_up_and_retried() {
     for space in [8 << 20, (24 << 20) - (1 << 19)] {
-        let (mut pod, order) = pod_with_order();
+        let (mut pod, order) = pod_with_snapshot_request();
         let used = pod.node.disk.used_bytes();
         pod.node.disk.limit_to(used + space);
         for chunk in pod.replicator.snapshot(order) {
             pod.node
-                .handle(Input::Replicator(ReplicatorEvent::Received(chunk)));
-            if !pod.node.node.takes_snapshot() {
+                .handle(NodeInput::Replicator(ReplicatorEvent::Received(chunk)));
+            if !pod.node.node.is_ready_for_chunk() {
                 pod.node.run(Duration::from_secs(1));
                 assert!(
-                    pod.node.node.takes_snapshot(),
+                    pod.node.node.is_ready_for_chunk(),
                     "a held chunk is written or given up"
                 );
             }
@@ -90,25 +90,28 @@ fn snapshot_that_fills_the_disk_is_given_up_and_retried() {
             Some("the disk is full")
         );
         pod.node.disk.limit_to(1 << 30);
-        pod.replicator.ignores_orders = false;
+        pod.replicator.ignores_snapshot_requests = false;
         pod.node.run(Duration::from_mins(1));
         pod.settle();
         assert_eq!(pod.replicator.closed, [""; 0]);
-        assert_eq!(pod.status().kept.snapshot_index, pod.replicator.executed.index);
+        assert_eq!(
+            pod.status().retention.snapshot_index,
+            pod.replicator.executed.index
+        );
         assert_eq!(pod.status().snapshot_failure, None);
     }
 }
 
 #[test]
 fn failure_of_the_executors_copies_is_reported() {
-    let mut pod = Pod::with_policy(
+    let mut pod = NodeReplicatorFixture::with_policy(
         SnapshotPolicy {
             every_operations: u64::MAX,
             every_bytes: Some(10_000),
         },
         10,
     );
-    pod.replicator.ignores_orders = true;
+    pod.replicator.ignores_snapshot_requests = true;
     let failure = ExecutorFailure {
         index: 7,
         message: "no copy".to_owned(),
@@ -142,7 +145,7 @@ fn failure_of_the_executors_copies_is_reported() {
 
 #[test]
 fn replicator_waits_for_the_disk_while_it_sends_a_large_state() {
-    let (mut pod, order) = pod_with_order();
+    let (mut pod, order) = pod_with_snapshot_request();
     let mut waits = 0;
     let mut in_a_row = 0;
     let mut most = 0;
@@ -154,10 +157,10 @@ fn replicator_waits_for_the_disk_while_it_sends_a_large_state() {
         most = most.max(in_a_row);
         // The disk completes nothing until the node lets the replicator wait.
         pod.node
-            .handle(Input::Replicator(ReplicatorEvent::Received(chunk)));
-        if !pod.node.node.takes_snapshot() {
+            .handle(NodeInput::Replicator(ReplicatorEvent::Received(chunk)));
+        if !pod.node.node.is_ready_for_chunk() {
             pod.node.run(Duration::from_mins(5));
-            assert!(pod.node.node.takes_snapshot());
+            assert!(pod.node.node.is_ready_for_chunk());
             waits += 1;
             in_a_row = 0;
         }
@@ -167,34 +170,34 @@ fn replicator_waits_for_the_disk_while_it_sends_a_large_state() {
     assert!(most <= PENDING_BYTES_MAX + (1 << 20), "{most} bytes in memory");
     pod.settle();
     assert_eq!(pod.replicator.closed, [""; 0]);
-    let kept = pod.status().kept;
+    let kept = pod.status().retention;
     assert_eq!(kept.snapshot_index, pod.replicator.executed.index);
     assert!(kept.snapshot_bytes >= 24 << 20);
 }
 
 #[test]
 fn snapshot_is_given_up_if_the_replicator_does_not_wait_for_the_disk() {
-    let (mut pod, order) = pod_with_order();
+    let (mut pod, order) = pod_with_snapshot_request();
     for chunk in pod.replicator.snapshot(order) {
         pod.node
-            .handle(Input::Replicator(ReplicatorEvent::Received(chunk)));
+            .handle(NodeInput::Replicator(ReplicatorEvent::Received(chunk)));
     }
-    assert!(pod.node.node.takes_snapshot(), "nothing is held in memory");
+    assert!(pod.node.node.is_ready_for_chunk(), "nothing is held in memory");
     pod.node.run(Duration::from_secs(1));
-    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(0));
+    assert_eq!(pod.status().retention.snapshot_index, OperationIndex(0));
 }
 
 #[test]
 fn older_snapshot_is_used_if_the_newer_snapshot_is_corrupt() {
-    let mut pod = Pod::new(10, 10);
+    let mut pod = NodeReplicatorFixture::new(10, 10);
     pod.submit_many(50);
     let newest = pod.snapshot_files().pop().unwrap();
-    let first = pod.status().kept.first_index;
+    let first = pod.status().retention.first_index;
     let hash = pod.status().running_hash;
     pod.corrupt_end(newest);
     let mut pod = pod.restart().unwrap();
     assert_eq!(
-        (pod.status().kept.first_index, pod.status().running_hash),
+        (pod.status().retention.first_index, pod.status().running_hash),
         (first, hash)
     );
     let notices = &pod.node.notices;
@@ -203,12 +206,12 @@ fn older_snapshot_is_used_if_the_newer_snapshot_is_corrupt() {
         "{notices:?}"
     );
     pod.submit_many(30);
-    assert!(pod.status().kept.first_index > first);
+    assert!(pod.status().retention.first_index > first);
 }
 
 #[test]
 fn node_refuses_a_compacted_log_without_a_usable_snapshot() {
-    let mut pod = Pod::new(10, 10);
+    let mut pod = NodeReplicatorFixture::new(10, 10);
     pod.submit_many(50);
     let files = pod.snapshot_files();
     for &file in &files {
@@ -224,7 +227,7 @@ fn node_refuses_a_compacted_log_without_a_usable_snapshot() {
         "{corrupt}"
     );
 
-    let mut pod = Pod::new(10, 10);
+    let mut pod = NodeReplicatorFixture::new(10, 10);
     pod.submit_many(50);
     for file in pod.snapshot_files() {
         pod.node.disk.execute(&Op::Remove { file }).unwrap();
@@ -239,24 +242,24 @@ fn node_refuses_a_compacted_log_without_a_usable_snapshot() {
 /// The entry that raised the level was compacted, so only the snapshots record it.
 #[test]
 fn snapshot_of_an_unsupported_feature_level_does_not_count_as_corrupt() {
-    let mut pod = Pod::new(10, 10);
+    let mut pod = NodeReplicatorFixture::new(10, 10);
     pod.submit_many(5);
     let mut pod = pod.restart_with(Supports::REHEARSAL).unwrap();
     pod.submit_many(50);
-    assert!(pod.status().kept.first_index > OperationIndex(30));
+    assert!(pod.status().retention.first_index > OperationIndex(30));
     let pod = pod.restart().unwrap();
     assert_eq!(pod.status().feature_level, Some(FeatureLevel::REHEARSED));
-    let refused = pod.restart_with(Supports::default()).err().unwrap().to_string();
+    let rejected = pod.restart_with(Supports::default()).err().unwrap().to_string();
     assert!(
-        refused.contains("the cluster is at feature level 7") && !refused.contains("corrupt"),
-        "{refused}"
+        rejected.contains("the cluster is at feature level 7") && !rejected.contains("corrupt"),
+        "{rejected}"
     );
 }
 
 #[test]
 fn invalid_snapshot_of_the_replicator_closes_the_stream_and_is_not_stored() {
-    type Change = fn(&mut SnapshotChunk);
-    let changes: [(&str, Change, bool); 9] = [
+    type SnapshotChunkMutation = fn(&mut SnapshotChunk);
+    let changes: [(&str, SnapshotChunkMutation, bool); 9] = [
         ("valid", |_| {}, false),
         ("other order", |chunk| chunk.id += 7, false),
         ("no description", |chunk| chunk.snapshot = None, true),
@@ -284,10 +287,10 @@ fn invalid_snapshot_of_the_replicator_closes_the_stream_and_is_not_stored() {
         ("empty chunk", |chunk| chunk.data = Bytes::new(), true),
     ];
     for (name, change, closes) in changes {
-        let mut pod = Pod::new(10, 10);
-        pod.replicator.ignores_orders = true;
+        let mut pod = NodeReplicatorFixture::new(10, 10);
+        pod.replicator.ignores_snapshot_requests = true;
         pod.submit_many(20);
-        let order = pod.replicator.order.expect("a snapshot is due");
+        let order = pod.replicator.snapshot_request.expect("a snapshot is due");
         let Some(FromReplicator::Snapshot(mut chunk)) = pod.replicator.snapshot(order).pop() else {
             panic!("a state of 10 bytes is one chunk")
         };
@@ -297,33 +300,36 @@ fn invalid_snapshot_of_the_replicator_closes_the_stream_and_is_not_stored() {
         let closed = &pod.replicator.closed;
         assert_eq!(closed.len(), usize::from(closes), "{name}: {closed:?}");
         assert_eq!(
-            pod.status().kept.snapshot_index > OperationIndex(0),
+            pod.status().retention.snapshot_index > OperationIndex(0),
             name == "valid",
             "{name}"
         );
         assert_eq!(pod.status().snapshot_failure.is_some(), closes, "{name}");
         // The node requests another snapshot from the next stream.
-        pod.replicator.ignores_orders = false;
+        pod.replicator.ignores_snapshot_requests = false;
         pod.connect();
         pod.node.run(Duration::from_secs(20));
         pod.settle();
-        assert!(pod.status().kept.snapshot_index > OperationIndex(0), "{name}");
+        assert!(
+            pod.status().retention.snapshot_index > OperationIndex(0),
+            "{name}"
+        );
     }
 }
 
 /// After a restart, a node may know fewer operations to be committed than its replicator has executed.
 #[test]
 fn snapshot_beyond_the_known_commit_index_is_retried() {
-    let mut pod = Pod::new(10, 10);
-    pod.replicator.ignores_orders = true;
+    let mut pod = NodeReplicatorFixture::new(10, 10);
+    pod.replicator.ignores_snapshot_requests = true;
     pod.submit_many(20);
-    pod.replicator.ignores_orders = false;
+    pod.replicator.ignores_snapshot_requests = false;
     let node = TestNode::open(pod.config.clone(), pod.node.disk).unwrap();
-    let mut pod = Pod { node, ..pod };
+    let mut pod = NodeReplicatorFixture { node, ..pod };
     assert!(pod.status().commit_index < pod.replicator.executed.index);
     pod.connect();
     pod.node.run(Duration::from_secs(10));
     pod.settle();
     assert_eq!(pod.replicator.closed, Vec::<String>::new());
-    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(20));
+    assert_eq!(pod.status().retention.snapshot_index, OperationIndex(20));
 }

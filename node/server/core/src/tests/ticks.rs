@@ -7,8 +7,8 @@ use raftlog_application::entry::Payload;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_time::UnixMicros;
 
-use super::node::{ExecuteOn, TestNode, config, empty_disk, executed_through};
-use crate::{FromReplicator, Input, NodeConfig, ProposalBatch, ReplicatorEvent, ReplicatorProgress};
+use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through};
+use crate::{FromReplicator, NodeConfig, NodeInput, ProposalBatch, ReplicatorEvent, ReplicatorProgress};
 
 const SECOND: u64 = 1_000_000;
 /// The wall clock when [`leader`] returns.
@@ -18,9 +18,9 @@ const START: u64 = 1 << 50;
 fn leader(config: NodeConfig) -> TestNode {
     let mut node = TestNode::open(config, empty_disk()).unwrap();
     node.run(Duration::from_secs(10));
-    node.connect_replicator(ExecuteOn::EveryNode);
+    node.connect_replicator(TestExecutionMode::EveryNode);
     node.run(Duration::from_secs(1));
-    node.handle(Input::WallClock(UnixMicros(START - SECOND - 10_000)));
+    node.handle(NodeInput::WallClock(UnixMicros(START - SECOND - 10_000)));
     node.submit(1..=1);
     node.run(Duration::from_secs(1));
     node
@@ -32,7 +32,7 @@ fn report(node: &mut TestNode, applied: u64, wake_at: Option<u64>) {
         wake_at: wake_at.map(UnixMicros),
         ..executed_through(applied, None)
     });
-    node.handle(Input::Replicator(ReplicatorEvent::Received(progress)));
+    node.handle(NodeInput::Replicator(ReplicatorEvent::Received(progress)));
     node.run(Duration::ZERO);
 }
 
@@ -112,7 +112,7 @@ fn tick_follows_a_clock_that_is_set_once_that_has_lasted() {
     report(&mut node, 1, Some(u64::MAX));
     node.run(Duration::from_secs(5));
     report(&mut node, 1, Some(START + 3_600 * SECOND));
-    node.handle(Input::WallClock(UnixMicros(START + 3_599 * SECOND)));
+    node.handle(NodeInput::WallClock(UnixMicros(START + 3_599 * SECOND)));
     node.run(Duration::from_secs(1_198));
     assert_eq!(ticks(&node), 0);
     node.run(Duration::from_secs(4));
@@ -126,7 +126,7 @@ fn tick_waits_for_space_on_the_disk() {
     let mut id = 1;
     while !node.status().disks.full {
         id += 1;
-        node.handle(Input::Submit(ProposalBatch::of([super::node::proposal(
+        node.handle(NodeInput::Submit(ProposalBatch::of([super::node::proposal(
             id,
             vec![0; 1 << 20],
         )])));

@@ -9,45 +9,46 @@ use raftlog_storage::snapshots::{DataLength, Manifest, Whole};
 use raftlog_storage::{Disk as _, Op};
 use rand::RngExt as _;
 
-use super::node::{ExecuteOn, TestNode, empty_disk, executed_through, proposal};
+use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, proposal};
 use super::pair::{
-    Pair, STATE_BYTES, committed, compact, manifest, open, origin, pair_config, parts, raft, take_snapshot,
+    LeaderLearnerFixture, STATE_BYTES, committed, compact, manifest, open, origin, pair_config, parts, raft,
+    take_snapshot,
 };
-use crate::snapshot::contents::Contents;
+use crate::snapshot::contents::SnapshotContentsInfo;
 use crate::{
-    Bounds, FromReplicator, Input, InstallSnapshot, NodeConfig, OperationPosition, Output, ProposalBatch,
-    SnapshotAnswer, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
+    FromReplicator, InstallSnapshot, InstallSnapshotStatus, NodeConfig, NodeInput, NodeLimits, NodeOutput,
+    OperationPosition, ProposalBatch, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
 };
 
 #[test]
 fn new_learner_starts_from_the_leaders_snapshot() {
-    let mut pair = Pair::new(1);
+    let mut pair = LeaderLearnerFixture::new(1);
     let last = take_snapshot(&mut pair.leader, 1);
     compact(&mut pair.leader);
     pair.submit(3);
     pair.add_learner();
-    pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
+    pair.run_until(Duration::from_secs(5), LeaderLearnerFixture::is_caught_up);
     assert_eq!(raft(&pair.learner).log().base().position, last);
     assert!(pair.sent < STATE_BYTES as u64 + (1 << 20), "{} bytes", pair.sent);
     pair.restart_learner();
     assert_eq!(raft(&pair.learner).log().base().position, last);
     pair.submit(3);
-    pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
+    pair.run_until(Duration::from_secs(5), LeaderLearnerFixture::is_caught_up);
     assert!(pair.learner.status().is_member);
 }
 
 #[test]
 fn own_snapshot_that_is_saved_during_the_transfer_of_the_same_entry_is_installed() {
-    let mut pair = Pair::new(1);
+    let mut pair = LeaderLearnerFixture::new(1);
     let (last, replicated_state) = committed(&pair.leader);
     assert_eq!(take_snapshot(&mut pair.leader, 1), last);
     compact(&mut pair.leader);
     pair.add_learner();
     // Its replicator's state is shorter than the leader's.
     let mut own = manifest(&pair.learner, last, &replicated_state, Whole::default());
-    own.metadata = Contents {
+    own.metadata = SnapshotContentsInfo {
         state_bytes: 2,
-        ..Contents::of(parts(&mut pair.leader).1.snapshots.newest().unwrap()).unwrap()
+        ..SnapshotContentsInfo::of(parts(&mut pair.leader).1.snapshots.newest().unwrap()).unwrap()
     }
     .encode();
     let mut data = vec![9; 2];
@@ -64,17 +65,17 @@ fn own_snapshot_that_is_saved_during_the_transfer_of_the_same_entry_is_installed
             .pop()
             .expect("the snapshot is written")
         {
-            Output::Disk(id, op @ Op::Rename { .. }) => break (id, op),
-            Output::Disk(id, op) => learner
+            NodeOutput::Disk(id, op @ Op::Rename { .. }) => break (id, op),
+            NodeOutput::Disk(id, op) => learner
                 .node
-                .handle(learner.now, Input::Disk(id, learner.disk.execute(&op))),
+                .handle(learner.now, NodeInput::Disk(id, learner.disk.execute(&op))),
             _ => {}
         }
     };
     pair.run_until(Duration::from_secs(5), |pair| pair.sent > 0);
     let renamed = pair.learner.disk.execute(&rename);
-    pair.learner.handle(Input::Disk(id, renamed));
-    pair.run_until(Duration::from_mins(1), Pair::is_caught_up);
+    pair.learner.handle(NodeInput::Disk(id, renamed));
+    pair.run_until(Duration::from_mins(1), LeaderLearnerFixture::is_caught_up);
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn transfer_survives_message_faults_and_restarts_of_the_receiver() {
     };
     for seed in seeds {
         println!("replay with: RAFT_TEST_SEED={seed} cargo test -p raftlog-core --lib -- transfer_survives");
-        let mut pair = Pair::new(seed);
+        let mut pair = LeaderLearnerFixture::new(seed);
         take_snapshot(&mut pair.leader, 1);
         compact(&mut pair.leader);
         pair.submit(3);
@@ -102,7 +103,7 @@ fn transfer_survives_message_faults_and_restarts_of_the_receiver() {
             }
             pair.restart_learner();
         }
-        pair.run_until(Duration::from_mins(10), Pair::is_caught_up);
+        pair.run_until(Duration::from_mins(10), LeaderLearnerFixture::is_caught_up);
     }
 }
 
@@ -110,9 +111,9 @@ fn transfer_survives_message_faults_and_restarts_of_the_receiver() {
 /// it.
 #[test]
 fn saved_snapshot_counts_after_a_restart_before_it_was_installed() {
-    let mut pair = Pair::new(1);
+    let mut pair = LeaderLearnerFixture::new(1);
     pair.add_learner();
-    pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
+    pair.run_until(Duration::from_secs(5), LeaderLearnerFixture::is_caught_up);
     let own = take_snapshot(&mut pair.learner, 9);
     let disk = std::mem::replace(&mut pair.learner.disk, MemoryDisk::new(1));
     // Another node takes the learner's place on the network, so that the leader does not reach it.
@@ -134,12 +135,12 @@ fn saved_snapshot_counts_after_a_restart_before_it_was_installed() {
     pair.restart_learner();
     assert_eq!(raft(&pair.learner).commit(), last.index);
     pair.submit(3);
-    pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
+    pair.run_until(Duration::from_secs(5), LeaderLearnerFixture::is_caught_up);
 }
 
 #[test]
 fn transfer_of_a_removed_snapshot_begins_again_with_the_newest() {
-    let mut pair = Pair::new(1);
+    let mut pair = LeaderLearnerFixture::new(1);
     take_snapshot(&mut pair.leader, 1);
     compact(&mut pair.leader);
     pair.submit(3);
@@ -151,17 +152,18 @@ fn transfer_of_a_removed_snapshot_begins_again_with_the_newest() {
         newest = take_snapshot(&mut pair.leader, byte);
         let first = 5_000 + u64::from(byte) * 10;
         let operations = (first..first + 3).map(|id| proposal(id, "x"));
-        pair.leader.handle(Input::Submit(ProposalBatch::of(operations)));
+        pair.leader
+            .handle(NodeInput::Submit(ProposalBatch::of(operations)));
         pair.leader.run(Duration::ZERO);
         assert_eq!(raft(&pair.leader).term(), newest.term);
     }
     compact(&mut pair.leader);
-    pair.run_until(Duration::from_secs(30), Pair::is_caught_up);
+    pair.run_until(Duration::from_secs(30), LeaderLearnerFixture::is_caught_up);
     assert_eq!(raft(&pair.learner).log().base().position, newest);
 }
 
 /// Sends a part of a snapshot to the learner, in the leader's name.
-fn send(pair: &mut Pair, term: u64, part: SnapshotPart) {
+fn send(pair: &mut LeaderLearnerFixture, term: u64, part: SnapshotPart) {
     let from = pair.leader.id();
     let to = pair.learner.id();
     let message = InstallSnapshot {
@@ -171,16 +173,16 @@ fn send(pair: &mut Pair, term: u64, part: SnapshotPart) {
         term: Term(term),
         part,
     };
-    pair.learner.handle(Input::InstallSnapshot(message));
+    pair.learner.handle(NodeInput::InstallSnapshot(message));
 }
 
 #[test]
 fn follower_refuses_invalid_offers() {
-    let mut pair = Pair::new(1);
+    let mut pair = LeaderLearnerFixture::new(1);
     pair.add_learner();
-    pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
+    pair.run_until(Duration::from_secs(5), LeaderLearnerFixture::is_caught_up);
     let term = raft(&pair.learner).term();
-    let contents = Contents {
+    let contents = SnapshotContentsInfo {
         position: OperationPosition {
             index: OperationIndex(50),
             term: Term(1),
@@ -198,7 +200,7 @@ fn follower_refuses_invalid_offers() {
     };
     let valid = contents.encode();
     let invalid = b"of another version".as_slice().into();
-    for (name, term, manifest, is_refused) in [
+    for (name, term, manifest, is_rejected) in [
         (
             "earlier term",
             term - 1,
@@ -227,19 +229,19 @@ fn follower_refuses_invalid_offers() {
     ] {
         send(&mut pair, term.0, SnapshotPart::Offer(manifest));
         let outputs = pair.learner.node.outputs(pair.learner.now);
-        let answers: Vec<&SnapshotAnswer> = outputs
+        let responses: Vec<&InstallSnapshotStatus> = outputs
             .iter()
             .filter_map(|output| match output {
-                Output::InstallSnapshotResponse(response) => Some(&response.answer),
+                NodeOutput::InstallSnapshotResponse(response) => Some(&response.status),
                 _ => None,
             })
             .collect();
         assert!(
             matches!(
-                (answers.as_slice(), is_refused),
-                ([SnapshotAnswer::Refused(_)], true) | ([SnapshotAnswer::Installed], false)
+                (responses.as_slice(), is_rejected),
+                ([InstallSnapshotStatus::Rejected(_)], true) | ([InstallSnapshotStatus::Installed], false)
             ),
-            "{name}: {answers:?}"
+            "{name}: {responses:?}"
         );
         assert_eq!(pair.learner.node.store.snapshots.incoming(), None, "{name}");
     }
@@ -259,16 +261,16 @@ fn follower_refuses_invalid_offers() {
 const EVERY_BYTES: u64 = 6_000;
 
 /// The learner's log is nearly full, because its replicator does not execute. Committed entries are not kept in memory.
-fn nearly_full_learner() -> Pair {
-    let mut pair = Pair::new(1);
+fn nearly_full_learner() -> LeaderLearnerFixture {
+    let mut pair = LeaderLearnerFixture::new(1);
     let config = NodeConfig {
         snapshots: SnapshotPolicy {
             every_operations: 1_000_000,
             every_bytes: Some(EVERY_BYTES),
         },
-        bounds: Bounds {
+        limits: NodeLimits {
             recent_bytes_max: 0,
-            ..Bounds::default()
+            ..NodeLimits::default()
         },
         ..pair_config(2)
     };
@@ -278,11 +280,11 @@ fn nearly_full_learner() -> Pair {
     pair
 }
 
-fn nearly_fill(pair: &mut Pair) {
+fn nearly_fill(pair: &mut LeaderLearnerFixture) {
     // The leader would not send entries to a learner with a full log.
-    while pair.learner.status().kept.log_bytes < EVERY_BYTES * 5 / 2 {
+    while pair.learner.status().retention.log_bytes < EVERY_BYTES * 5 / 2 {
         pair.submit(1);
-        pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
+        pair.run_until(Duration::from_secs(5), LeaderLearnerFixture::is_caught_up);
     }
 }
 
@@ -310,7 +312,7 @@ fn restarted_node_waits_for_its_replicator_before_a_snapshot_replaces_its_log() 
     let disk = std::mem::replace(&mut pair.learner.disk, MemoryDisk::new(1));
     pair.learner = TestNode::open_at(config, disk, pair.learner.now).unwrap();
     pair.network.clear();
-    pair.leader.handle(Input::PeerStreamBroken(pair.learner.id()));
+    pair.leader.handle(NodeInput::PeerStreamBroken(pair.learner.id()));
     // After a restart, the size of the log is an estimate.
     nearly_fill(&mut pair);
     let last = take_snapshot(&mut pair.leader, 1);
@@ -366,7 +368,7 @@ fn follower_takes_its_own_snapshot_if_the_sender_disappears() {
     pair.network.clear();
     let learner = &mut pair.learner;
     learner.run(Duration::from_mins(1));
-    learner.connect_replicator(ExecuteOn::EveryNode);
+    learner.connect_replicator(TestExecutionMode::EveryNode);
     let last = raft(learner).log().replicated_state().operation_index;
     learner.replicator_message(FromReplicator::Progress(executed_through(last.0, None)));
     learner.run(Duration::from_millis(100));

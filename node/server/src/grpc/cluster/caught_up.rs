@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use raftlog_consumers::stored::{self, StoredConsumer};
-use raftlog_core::TakenSnapshot;
+use raftlog_core::CompletedSnapshot;
 use raftlog_proto::v1::HistoryQuestion;
 use raftlog_proto::v1::history_question::{Selection, Wanted};
 use raftlog_raft::ids::OperationIndex;
@@ -19,7 +19,7 @@ use crate::replicator::member_history::HistoryRequestRouter;
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 /// The value of `TakeSnapshotResponse.caught_up_consumers`.
-pub(super) async fn consumers(snapshot: &TakenSnapshot, history: &HistoryRequestRouter) -> Vec<String> {
+pub(super) async fn consumers(snapshot: &CompletedSnapshot, history: &HistoryRequestRouter) -> Vec<String> {
     let until = Instant::now() + SEARCH_MAX;
     let last = snapshot.position.index;
     let all = snapshot

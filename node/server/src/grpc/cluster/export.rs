@@ -2,7 +2,7 @@
 //! continues, and which an archiver of version 0.3.0 would reject.
 
 use raftlog_application::table::ReplicatedTableDelta;
-use raftlog_core::{CommittedTable, SnapshotRefusal};
+use raftlog_core::{CommittedConsumerTable, TakeSnapshotError};
 use raftlog_proto::v1;
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -22,7 +22,7 @@ impl ClusterService {
         let (response, table) = oneshot::channel();
         self.core.command(NodeCoreCommand::ConsumerTable(response)).await;
         let table = table.await.map_err(|_| super::stopping())?;
-        let table = table.ok_or_else(|| rejection::snapshot(SnapshotRefusal::Unformed))?;
+        let table = table.ok_or_else(|| rejection::snapshot(TakeSnapshotError::Unformed))?;
         // A node that is cut off would report an old table as the current one.
         if !self.core.published().leader_is_live {
             return Err(rejection::no_leader(None));
@@ -31,7 +31,10 @@ impl ClusterService {
     }
 }
 
-fn page(committed: &CommittedTable, request: &v1::ExportConsumersRequest) -> v1::ExportConsumersResponse {
+fn page(
+    committed: &CommittedConsumerTable,
+    request: &v1::ExportConsumersRequest,
+) -> v1::ExportConsumersResponse {
     let (ReplicatedTableDelta(consumers), more) = if request.known_revision >= Some(committed.revision) {
         Default::default()
     } else {
@@ -66,7 +69,7 @@ mod tests {
             .map(|key| (vec![key].into(), vec![key; 60_000].into()))
             .collect();
         let groups = ["a", "b", "c", "d"].map(|name| TableGroupChange::replacing(&name.into(), &group));
-        let mut committed = CommittedTable {
+        let mut committed = CommittedConsumerTable {
             cluster: ClusterId::new(1).unwrap(),
             table: ReplicatedTable::default(),
             revision: 4,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftlog_access::Permission;
-use raftlog_core::{HistoryState, Input, Leader, MembershipChange};
+use raftlog_core::{HistoryState, Leader, MembershipChange, NodeInput};
 use raftlog_health::{HistoryLossRejection, HistoryReplicas, history, member, words};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
@@ -157,18 +157,18 @@ impl ClusterService {
         };
         if !request.dry_run {
             let mut watch = self.core.watch();
-            self.core.input(Input::AcceptHistoryLoss).await;
+            self.core.input(NodeInput::AcceptHistoryLoss).await;
             let changed = watch
-                .wait_for(|status| status.kept.first_index.0 > own.first_index)
+                .wait_for(|status| status.retention.first_index.0 > own.first_index)
                 .await;
-            response.first_index = changed.map_err(|_| stopping())?.kept.first_index.0;
+            response.first_index = changed.map_err(|_| stopping())?.retention.first_index.0;
         }
         Ok(response)
     }
 }
 
-fn may_have_moved_history(leader: &raftlog_core::Status) -> bool {
-    let is_kept = leader.kept.history != HistoryState::NotKept
+fn may_have_moved_history(leader: &raftlog_core::NodeCoreStatus) -> bool {
+    let is_kept = leader.retention.history != HistoryState::NotKept
         || leader.progress.iter().any(|member| member.retain_all);
     is_kept && leader.feature_level >= Some(FeatureLevel::CHUNKS)
 }

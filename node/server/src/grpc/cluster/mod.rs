@@ -33,7 +33,7 @@ use crate::replicator::hashes::OptionalReplicatorClient;
 use crate::replicator::member_history::HistoryRequestRouter;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::wire;
-use raftlog_core::{Input, Leader, Output, Role, TakenSnapshot};
+use raftlog_core::{CompletedSnapshot, Leader, NodeInput, NodeOutput, NodeRole};
 
 /// Maximum time for a snapshot, and the default if the caller sets no deadline.
 const SNAPSHOT_WITHIN_MAX: Duration = Duration::from_hours(1);
@@ -62,7 +62,7 @@ impl ClusterService {
     ) -> Result<v1::TransferLeadershipResponse, Status> {
         let status = self.core.published();
         match (&status.leader, status.role) {
-            (_, Role::Leader) => {
+            (_, NodeRole::Leader) => {
                 let target = (node != 0).then_some(node);
                 let transferred = self.core.transfer(target).await.map_err(rejection::transfer)?;
                 Ok(v1::TransferLeadershipResponse {
@@ -90,7 +90,7 @@ impl ClusterService {
     ) -> Result<v1::ChangeMembershipResponse, Status> {
         let status = self.core.published();
         match (&status.leader, status.role) {
-            (_, Role::Leader) => {
+            (_, NodeRole::Leader) => {
                 let change = wire::membership_change_from_wire(PLACEHOLDER_ID, request)
                     .map_err(rejection::invalid_change)?;
                 self.check_promotions(&change, timeout).await?;
@@ -180,14 +180,14 @@ impl Cluster for ClusterService {
         let cluster_id = ClusterId::new(request.cluster_id).ok_or_else(|| malformed("cluster_id"))?;
         let to_member = MemberId::new(request.to_member).ok_or_else(|| malformed("to_member"))?;
         let members = wire::members_from_wire(request.members)?;
-        let input = move |id| Input::Bootstrap {
+        let input = move |id| NodeInput::Bootstrap {
             id,
             cluster_id,
             to_member,
             members,
         };
         match self.core.request(input).await {
-            Some(Output::Bootstrapped { result, .. }) => result
+            Some(NodeOutput::Bootstrapped { result, .. }) => result
                 .map(|()| Response::new(v1::BootstrapResponse {}))
                 .map_err(rejection::bootstrap),
             _ => Err(stopping()),
@@ -287,7 +287,7 @@ impl Cluster for ClusterService {
             self.replicator.clone(),
         );
         let caught_up_consumers = caught_up::consumers(&taken, &history).await;
-        let TakenSnapshot {
+        let CompletedSnapshot {
             manifest, position, ..
         } = taken;
         Ok(Response::new(v1::TakeSnapshotResponse {

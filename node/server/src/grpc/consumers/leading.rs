@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_consumers::start_of;
-use raftlog_core::Role;
+use raftlog_core::NodeRole;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::{error, reason, v1};
@@ -59,8 +59,8 @@ impl ConsumerRouter {
             let next = Instant::now() + RETRY_WAIT;
             let status = self.node.core.published();
             let is_in_time = origin.execution_deadline().is_none_or(|until| next < until);
-            let is_patient = next < patient_until || status.is_founding;
-            if !(status.role == Role::Leader && is_in_time && is_patient) {
+            let is_patient = next < patient_until || status.is_bootstrapping;
+            if !(status.role == NodeRole::Leader && is_in_time && is_patient) {
                 return response;
             }
             tokio::time::sleep_until(next).await;

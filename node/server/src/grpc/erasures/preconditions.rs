@@ -1,6 +1,6 @@
 //! The conditions that a cluster has to meet before it erases. Each rejection says how to get there.
 
-use raftlog_core::Status;
+use raftlog_core::NodeCoreStatus;
 use raftlog_proto::{error, reason};
 use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_replicate_log::erasure::PENDING_MAX;
@@ -18,20 +18,20 @@ pub(super) fn check_node(config: &NodeServerConfig) -> Result<(), tonic::Status>
     )))
 }
 
-pub(super) fn check_level(leader: &Status) -> Result<(), tonic::Status> {
+pub(super) fn check_level(leader: &NodeCoreStatus) -> Result<(), tonic::Status> {
     if leader.feature_level >= Some(FeatureLevel::CHUNKS) {
         return Ok(());
     }
     Err(feature_unavailable(
-        leader.feature_level_holdback.unwrap_or(Holdback::Raising),
+        leader.feature_level_blocker.unwrap_or(Holdback::Raising),
     ))
 }
 
 /// A member that has never responded to this leader does not block an erasure. It applies the erasure when it returns.
-pub(super) fn check_cluster(leader: &Status) -> Result<(), tonic::Status> {
+pub(super) fn check_cluster(leader: &NodeCoreStatus) -> Result<(), tonic::Status> {
     let followers = || leader.progress.iter().filter(|member| member.supports.is_some());
     let replicator = &leader.replicator;
-    let drops = !leader.kept.retain_all || replicator.connected && !replicator.retain_all;
+    let drops = !leader.retention.retain_all || replicator.connected && !replicator.retain_all;
     let dropping = followers()
         .find(|member| !member.retain_all)
         .map(|member| member.node);

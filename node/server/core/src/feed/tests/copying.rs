@@ -1,4 +1,4 @@
-//! A node that waits with a leader's snapshot copies its operations. The test plays the other members too.
+//! A node that defers a leader's snapshot copies its operations. The test also simulates the other members.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use raftlog_time::MonotonicTime;
 
 use super::{cluster, empty_position, log, view};
 use crate::api::{
-    CopyRequest, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorProgress, StreamEnd,
-    ToReplicator,
+    FeedCloseReason, HistoryCopyRequest, HistoryState, OperationPosition, ReplicatorPosition,
+    ReplicatorProgress, ToReplicator,
 };
-use crate::feed::{Feed, HistoryView, Step, View};
+use crate::feed::{FeedHistoryContext, ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect};
 
-struct Copier {
-    feed: Feed,
+struct HistoryCopyFixture {
+    feed: ReplicatorFeed,
     log: ReplicaLog,
     target: OperationIndex,
     now: MonotonicTime,
@@ -25,10 +25,10 @@ struct Copier {
     has_ended: bool,
 }
 
-impl Copier {
+impl HistoryCopyFixture {
     fn up_to(target: u64) -> Self {
         let mut copier = Self {
-            feed: Feed::new(cluster(1)),
+            feed: ReplicatorFeed::new(cluster(1)),
             log: log(0),
             target: OperationIndex(target),
             now: MonotonicTime(1),
@@ -49,14 +49,14 @@ impl Copier {
     }
 
     /// Returns the new requests, which go to the nodes 2 and 3.
-    fn poll(&mut self) -> Vec<CopyRequest> {
-        let history = &HistoryView {
+    fn poll(&mut self) -> Vec<HistoryCopyRequest> {
+        let history = &FeedHistoryContext {
             retain_all: true,
             moved_after: Some(OperationPosition::default()),
             awaited: Some(self.target),
-            ..HistoryView::NONE
+            ..FeedHistoryContext::NONE
         };
-        let view = View {
+        let view = ReplicatorFeedContext {
             history,
             ..view(&self.log, OperationIndex(0))
         };
@@ -66,19 +66,19 @@ impl Copier {
         let mut requests = Vec::new();
         for step in steps {
             match step {
-                Step::Copy(request) => requests.push(*request),
-                Step::Send(ToReplicator::Copied(operations)) => {
+                ReplicatorFeedEffect::Copy(request) => requests.push(*request),
+                ReplicatorFeedEffect::Send(ToReplicator::Copied(operations)) => {
                     assert_eq!(operations.more_follow, operations.last < self.target);
                     self.fed.extend(operations.first.0..=operations.last.0);
                 }
-                Step::End(StreamEnd::StartOver { .. }) => self.has_ended = true,
+                ReplicatorFeedEffect::End(FeedCloseReason::Restart { .. }) => self.has_ended = true,
                 _ => {}
             }
         }
         requests
     }
 
-    fn answer(&mut self, request: &CopyRequest, indexes: impl IntoIterator<Item = u64>) {
+    fn respond(&mut self, request: &HistoryCopyRequest, indexes: impl IntoIterator<Item = u64>) {
         let operation = |index| LogOperation {
             index: OperationIndex(index),
             term: Term(1),
@@ -104,7 +104,7 @@ impl Copier {
     }
 
     /// The only request after a failure, which waits for a pause.
-    fn retry(&mut self) -> CopyRequest {
+    fn retry(&mut self) -> HistoryCopyRequest {
         assert_eq!(self.poll(), []);
         assert!(self.feed.deadline() < self.now + Duration::from_secs(1));
         self.now = self.feed.deadline();
@@ -132,14 +132,14 @@ fn member(node: NodeNumber) -> Member {
 
 #[test]
 fn short_and_overtaken_answers_reach_the_replicator_in_order() {
-    let mut copier = Copier::up_to(100);
+    let mut copier = HistoryCopyFixture::up_to(100);
     let [first, second] = copier.poll().try_into().unwrap();
-    copier.answer(&second, 65..=100);
-    copier.answer(&first, 1..=10);
+    copier.respond(&second, 65..=100);
+    copier.respond(&first, 1..=10);
     let [rest] = copier.poll().try_into().unwrap();
     assert_eq!((rest.first.0, rest.last.0), (11, 64));
     assert_eq!(copier.fed, (1..=10).collect::<Vec<_>>());
-    copier.answer(&rest, 11..=64);
+    copier.respond(&rest, 11..=64);
     copier.confirm(64);
     assert_eq!(copier.fed, (1..=100).collect::<Vec<_>>());
     assert!(!copier.has_ended);
@@ -149,14 +149,14 @@ fn short_and_overtaken_answers_reach_the_replicator_in_order() {
 
 #[test]
 fn members_that_fail_are_asked_in_turn_without_end() {
-    let mut copier = Copier::up_to(100);
+    let mut copier = HistoryCopyFixture::up_to(100);
     let mut request = copier.poll().remove(0);
     for expected in [(3, false), (2, true), (3, true)] {
-        copier.answer(&request, []);
+        copier.respond(&request, []);
         request = copier.retry();
         assert_eq!((request.source.node, copier.is_stalled()), expected);
     }
-    copier.answer(&request, 1..=64);
+    copier.respond(&request, 1..=64);
     copier.poll();
     assert!(!copier.is_stalled());
 }
@@ -164,9 +164,9 @@ fn members_that_fail_are_asked_in_turn_without_end() {
 #[test]
 fn answer_with_other_operations_counts_as_a_failure() {
     for wrong in [vec![2, 3], vec![1, 2, 3, 4]] {
-        let mut copier = Copier::up_to(3);
+        let mut copier = HistoryCopyFixture::up_to(3);
         let request = copier.poll().remove(0);
-        copier.answer(&request, wrong);
+        copier.respond(&request, wrong);
         assert_eq!(copier.retry().source.node, 3);
         assert!(copier.fed.is_empty());
     }
@@ -174,9 +174,9 @@ fn answer_with_other_operations_counts_as_a_failure() {
 
 #[test]
 fn slow_replicator_limits_the_answers_on_their_way() {
-    let mut copier = Copier::up_to(1_000);
+    let mut copier = HistoryCopyFixture::up_to(1_000);
     for request in copier.poll() {
-        copier.answer(&request, request.first.0..=request.last.0);
+        copier.respond(&request, request.first.0..=request.last.0);
     }
     copier.poll();
     assert_eq!(copier.fed.len(), 4 * 64);
@@ -187,22 +187,22 @@ fn slow_replicator_limits_the_answers_on_their_way() {
 /// A replicator closes the stream if the hashes of the operations are wrong.
 #[test]
 fn interrupted_copy_asks_the_next_member_and_ignores_earlier_answers() {
-    let mut copier = Copier::up_to(3);
+    let mut copier = HistoryCopyFixture::up_to(3);
     let earlier = copier.poll().remove(0);
     copier.connect();
     let later = copier.poll().remove(0);
     assert_ne!(earlier.source, later.source);
-    copier.answer(&earlier, 1..=3);
+    copier.respond(&earlier, 1..=3);
     copier.poll();
     assert!(copier.fed.is_empty());
 }
 
 #[test]
 fn a_submission_may_take_many_answers_before_it_is_committed() {
-    let mut copier = Copier::up_to(20);
+    let mut copier = HistoryCopyFixture::up_to(20);
     let mut requests = copier.poll();
     for index in 1..=20 {
-        copier.answer(&requests[0], [index]);
+        copier.respond(&requests[0], [index]);
         requests = copier.poll();
         assert_eq!(copier.fed.last(), Some(&index));
         copier.feed.progress(ReplicatorProgress {

@@ -4,12 +4,14 @@ use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::{empty_position, log, operation_at, position, started, view};
 use crate::api::{ReplicatorPosition, ReplicatorProgress, ToReplicator};
-use crate::feed::{Step, View};
+use crate::feed::{ReplicatorFeedContext, ReplicatorFeedEffect};
 
 /// The term and the mark of each [`ToReplicator::Leading`].
-fn leading_messages(steps: &[Step]) -> Vec<(Option<Term>, OperationIndex)> {
-    let leading = |step: &Step| match step {
-        Step::Send(ToReplicator::Leading(leading)) => Some((leading.leads, leading.execute_after)),
+fn leading_messages(steps: &[ReplicatorFeedEffect]) -> Vec<(Option<Term>, OperationIndex)> {
+    let leading = |step: &ReplicatorFeedEffect| match step {
+        ReplicatorFeedEffect::Send(ToReplicator::Leading(leading)) => {
+            Some((leading.leads, leading.execute_after))
+        }
         _ => None,
     };
     steps.iter().filter_map(leading).collect()
@@ -39,7 +41,7 @@ fn leadership_is_reported_at_once_and_a_mark_after_the_previous_mark_is_reached(
         on_leader: true,
         ..empty_position()
     };
-    let view = |committed, mark, executes_in| View {
+    let view = |committed, mark, executes_in| ReplicatorFeedContext {
         executes_in,
         mark,
         ..view(&log, committed)
@@ -80,7 +82,7 @@ fn leadership_is_reported_at_once_and_a_mark_after_the_previous_mark_is_reached(
     let steps = feed.poll(view(OperationIndex(5), OperationIndex(3), Some(Term(2))));
     assert!(leading_messages(&steps).is_empty(), "it executes on every node");
     assert_eq!(
-        feed.executed_for_all(view(OperationIndex(5), OperationIndex(3), Some(Term(2)))),
+        feed.executed_as_leader(view(OperationIndex(5), OperationIndex(3), Some(Term(2)))),
         None
     );
 }
@@ -96,7 +98,7 @@ fn only_operations_executed_in_the_leaders_own_term_are_marked() {
         )
     };
     let (mut feed, _) = started(on_leader, &log, OperationIndex(5));
-    let view = |executes_in| View {
+    let view = |executes_in| ReplicatorFeedContext {
         executes_in,
         mark: OperationIndex(2),
         ..view(&log, OperationIndex(5))
@@ -104,14 +106,14 @@ fn only_operations_executed_in_the_leaders_own_term_are_marked() {
     // The replicator has executed up to 4 in an earlier term.
     feed.progress(executed(OperationIndex(4), None));
     feed.poll(view(Some(Term(7))));
-    assert_eq!(feed.executed_for_all(view(Some(Term(7)))), None);
+    assert_eq!(feed.executed_as_leader(view(Some(Term(7)))), None);
     assert_eq!(
         (feed.executed(), feed.executed_by_now()),
         (Some(OperationIndex(2)), Some(OperationIndex(2)))
     );
     feed.progress(executed(OperationIndex(3), Some(Term(7))));
     assert_eq!(
-        feed.executed_for_all(view(Some(Term(7)))),
+        feed.executed_as_leader(view(Some(Term(7)))),
         Some(OperationIndex(3))
     );
     assert_eq!(
@@ -119,11 +121,11 @@ fn only_operations_executed_in_the_leaders_own_term_are_marked() {
         (Some(OperationIndex(2)), Some(OperationIndex(3)))
     );
     assert_eq!(
-        feed.executed_for_all(view(Some(Term(8)))),
+        feed.executed_as_leader(view(Some(Term(8)))),
         None,
         "the replicator does not know that term"
     );
-    assert_eq!(feed.executed_for_all(view(None)), None);
+    assert_eq!(feed.executed_as_leader(view(None)), None);
     feed.closed();
-    assert_eq!(feed.executed_for_all(view(Some(Term(7)))), None);
+    assert_eq!(feed.executed_as_leader(view(Some(Term(7)))), None);
 }

@@ -12,7 +12,7 @@ use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
-use super::{Feed, Step, View};
+use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect};
 use crate::api::{OperationPosition, ReplicatorPosition};
 
 /// A log of term 1 with a no-op and this many operations, all on disk.
@@ -38,21 +38,21 @@ fn push(log: &mut ReplicaLog, term: u64, payload: Payload) {
 }
 
 /// The whole log is on disk, and this many operations are committed.
-fn view(log: &ReplicaLog, committed: OperationIndex) -> View<'_> {
+fn view(log: &ReplicaLog, committed: OperationIndex) -> ReplicatorFeedContext<'_> {
     let commit = if committed == OperationIndex(0) {
         0
     } else {
         log.log_index_of(committed).unwrap().0
     };
-    View {
-        history: &super::HistoryView::NONE,
+    ReplicatorFeedContext {
+        history: &super::FeedHistoryContext::NONE,
         log,
         commit: LogIndex(commit),
         persisted: log.last().index,
         snapshot: None,
         start: *log.base(),
         first_snapshot: None,
-        may_wait: false,
+        may_delay: false,
         planted: Planted::default(),
         executes_in: None,
         mark: OperationIndex(0),
@@ -110,15 +110,19 @@ fn empty_position() -> ReplicatorPosition {
 }
 
 /// A feed whose replicator has sent this position.
-fn connected(position: ReplicatorPosition) -> Feed {
-    let mut feed = Feed::new(cluster(1));
+fn connected(position: ReplicatorPosition) -> ReplicatorFeed {
+    let mut feed = ReplicatorFeed::new(cluster(1));
     feed.opened();
     feed.position(position);
     feed
 }
 
 /// A feed whose replicator has sent its position, and its first steps.
-fn started(position: ReplicatorPosition, log: &ReplicaLog, committed: OperationIndex) -> (Feed, Vec<Step>) {
+fn started(
+    position: ReplicatorPosition,
+    log: &ReplicaLog,
+    committed: OperationIndex,
+) -> (ReplicatorFeed, Vec<ReplicatorFeedEffect>) {
     let mut feed = connected(position);
     let steps = feed.poll(view(log, committed));
     (feed, steps)

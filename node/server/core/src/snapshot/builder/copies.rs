@@ -8,7 +8,7 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::message::LogPosition;
 
-use super::Situation;
+use super::SnapshotBuilderContext;
 use crate::log_budget::SnapshotInterval;
 
 /// Number of copies that are made between two snapshots.
@@ -22,23 +22,23 @@ const KEYS_MAX: usize = 8_192;
 
 /// The replicated state after some recent entries, oldest first. The entries may be uncommitted.
 #[derive(Debug, Default)]
-pub(super) struct StateCopies(VecDeque<(LogPosition, ReplicatedState)>);
+pub(super) struct ReplicatedStateCopies(VecDeque<(LogPosition, ReplicatedState)>);
 
-impl StateCopies {
+impl ReplicatedStateCopies {
     /// Makes a copy if that is due. The builder's own state is at `applied_through`, and the next snapshot waits for `bytes_min` of log.
     pub(super) fn update(
         &mut self,
-        situation: Situation<'_>,
+        health: SnapshotBuilderContext<'_>,
         interval: SnapshotInterval,
         bytes_min: u64,
         applied_through: LogIndex,
     ) {
-        let Situation {
+        let SnapshotBuilderContext {
             log,
             log_size,
             executed,
             ..
-        } = situation;
+        } = health;
         // The replicator chooses no operation before those that it has executed.
         while self
             .0
@@ -95,10 +95,16 @@ mod tests {
     use raftlog_raft::ids::{OperationIndex, Term};
 
     use super::*;
-    use crate::log_size::LogSize;
+    use crate::log_size::LogSizeEstimator;
 
     /// Appends operations up to that index, with a copy after every tenth.
-    fn append(copies: &mut StateCopies, log: &mut ReplicaLog, through: u64, term: Term, executed: u64) {
+    fn append(
+        copies: &mut ReplicatedStateCopies,
+        log: &mut ReplicaLog,
+        through: u64,
+        term: Term,
+        executed: u64,
+    ) {
         let interval = SnapshotInterval {
             entries: 9 * PER_SNAPSHOT,
             bytes: u64::MAX,
@@ -110,10 +116,10 @@ mod tests {
                 session: None,
             });
             log.push(log.replicated_state().next_entry(index, term, operation));
-            let situation = Situation {
+            let health = SnapshotBuilderContext {
                 moves_history: false,
                 log,
-                log_size: &LogSize::new(LogIndex(0), 1),
+                log_size: &LogSizeEstimator::new(LogIndex(0), 1),
                 committed: LogIndex(0),
                 executed: Some(OperationIndex(executed)),
                 only_requested: false,
@@ -121,13 +127,13 @@ mod tests {
                 is_needed: false,
                 entry_to_erase: None,
             };
-            copies.update(situation, interval, 0, LogIndex(0));
+            copies.update(health, interval, 0, LogIndex(0));
         }
     }
 
     #[test]
     fn copies_stay_near_the_executed_operation() {
-        let mut copies = StateCopies::default();
+        let mut copies = ReplicatedStateCopies::default();
         let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         append(&mut copies, &mut log, 200, Term(1), 55);
         assert!(copies.0.iter().map(|(at, _)| at.index.0).eq([50, 60, 70, 80]));
@@ -141,7 +147,7 @@ mod tests {
 
     #[test]
     fn many_sessions_are_copied_once_before_a_snapshot_is_due() {
-        let mut copies = StateCopies::default();
+        let mut copies = ReplicatedStateCopies::default();
         let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         for index in (1..=200).map(LogIndex) {
             log.push(
@@ -149,7 +155,7 @@ mod tests {
                     .next_entry(index, Term(1), Payload::SessionOpened),
             );
         }
-        // A copy that stands for the last of those while the sessions were few.
+        // This stands for the last copy that was made while there were few sessions.
         copies.0.push_back((log.last(), ReplicatedState::default()));
         append(&mut copies, &mut log, 390, Term(1), 0);
         assert!(copies.0.iter().map(|(at, _)| at.index.0).eq([200, 280]));
@@ -157,7 +163,7 @@ mod tests {
 
     #[test]
     fn copy_of_a_truncated_entry_is_not_used() {
-        let mut copies = StateCopies::default();
+        let mut copies = ReplicatedStateCopies::default();
         let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         append(&mut copies, &mut log, 25, Term(1), 0);
         log.truncate(LogIndex(15));

@@ -3,12 +3,12 @@
 use crate::api::SnapshotFailure;
 
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(super) struct SnapshotFailureTracker {
     current: Option<SnapshotFailure>,
     was_interrupted: bool,
 }
 
-impl Failures {
+impl SnapshotFailureTracker {
     pub(super) fn current(&self) -> Option<&SnapshotFailure> {
         self.current.as_ref()
     }
@@ -37,8 +37,8 @@ mod tests {
 
     #[test]
     fn single_interruption_is_no_failure() {
-        let mut failures = Failures::default();
-        let attempts = |failures: &Failures| failures.current().map(|failure| failure.attempts);
+        let mut failures = SnapshotFailureTracker::default();
+        let attempts = |failures: &SnapshotFailureTracker| failures.current().map(|failure| failure.attempts);
         failures.interrupted("the replicator disconnected");
         assert_eq!(attempts(&failures), None);
         failures.interrupted("the replicator disconnected");

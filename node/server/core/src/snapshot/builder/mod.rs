@@ -5,11 +5,11 @@
 //! snapshot. Each call does a bounded amount of work: a batch of entries, or as much of the replicated state as the disk's queue has
 //! space for.
 
+mod context;
 mod copies;
 mod failures;
 mod recent;
 mod requests;
-mod situation;
 mod writer;
 
 use std::time::Duration;
@@ -26,17 +26,17 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{DataLength, Manifest, Snapshots, Whole};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::contents::{Contents, Origin};
+use super::contents::{SnapshotContentsInfo, SnapshotOrigin};
 use crate::api::{
-    SnapshotChunk, SnapshotFailure, SnapshotRefusal, StateSnapshot, TakenSnapshot, ToReplicator,
+    CompletedSnapshot, SnapshotChunk, SnapshotFailure, StateSnapshot, TakeSnapshotError, ToReplicator,
 };
 use crate::log_budget::SnapshotInterval;
 
-use copies::StateCopies;
-use failures::Failures;
-use recent::Recent;
-use requests::SnapshotRequests;
-pub(crate) use situation::{Situation, whole_submissions};
+pub(crate) use context::{SnapshotBuilderContext, last_submission_boundary};
+use copies::ReplicatedStateCopies;
+use failures::SnapshotFailureTracker;
+use recent::RecentSnapshotCache;
+use requests::SnapshotRequestQueue;
 use writer::SnapshotWriter;
 
 /// Bytes of entries that are applied to the replicated state at once.
@@ -44,7 +44,7 @@ const APPLY_BYTES: usize = 256 << 10;
 /// After a failed attempt, the next attempt waits this long.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Why an attempt failed when the store refused the snapshot.
+/// Why an attempt failed when the store rejected the snapshot.
 const DISPLACED: &str = "another snapshot took its place";
 const NOT_COMMITTED: &str =
     "the replicator's state is at an operation that is not known to be committed here";
@@ -55,35 +55,35 @@ const DISCONNECTED: &str = "the replicator disconnected";
 #[derive(Debug)]
 pub(crate) struct SnapshotBuilder {
     interval: SnapshotInterval,
-    origin: Origin,
+    origin: SnapshotOrigin,
     /// The state that the log replicates, up to and including the entry at `applied_through`.
     replicated_state: ReplicatedState,
     applied_through: LogIndex,
     /// Entries from this index on are being read back from disk.
     reading_from: Option<LogIndex>,
-    copies: StateCopies,
-    state: State,
-    /// The ID of the last *order*, which is the builder's request to the replicator for its state.
-    last_order: u64,
+    copies: ReplicatedStateCopies,
+    state: SnapshotBuilderState,
+    /// The ID of the builder's last request to the replicator for its state.
+    last_state_request: u64,
     /// After a failed attempt, the next attempt starts at this time at the earliest.
     not_before: Option<MonotonicTime>,
     planted: Planted,
-    requests: SnapshotRequests,
-    failures: Failures,
-    recent: Recent,
+    requests: SnapshotRequestQueue,
+    failures: SnapshotFailureTracker,
+    recent: RecentSnapshotCache,
 }
 
 #[derive(Debug)]
-enum State {
+enum SnapshotBuilderState {
     Idle,
     /// The replicator has a request with this ID, and has not responded.
-    Ordered(u64),
+    Requested(u64),
     Writing(Box<SnapshotWriter>),
 }
 
 /// The next action for the builder.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum SnapshotBuilderEffect {
     /// Send this to the replicator.
     Send(ToReplicator),
     /// Read these entries, as many as fit into `bytes_max`, then call [`SnapshotBuilder::entries_read`].
@@ -93,33 +93,33 @@ pub(crate) enum Step {
         bytes_max: usize,
     },
     /// End the stream to the replicator: its state contradicts the log, for this reason.
-    Refuse(String),
+    Reject(String),
 }
 
 impl SnapshotBuilder {
     /// `replicated_state` is the state after the entry at `applied_through`.
     pub(crate) fn new(
         interval: SnapshotInterval,
-        origin: Origin,
+        origin: SnapshotOrigin,
         replicated_state: ReplicatedState,
         applied_through: LogIndex,
         planted: Planted,
     ) -> Self {
-        let mut recent = Recent::default();
-        recent.note(applied_through, &replicated_state);
+        let mut recent = RecentSnapshotCache::default();
+        recent.record(applied_through, &replicated_state);
         Self {
             interval,
             origin,
             replicated_state,
             applied_through,
             reading_from: None,
-            copies: StateCopies::default(),
-            state: State::Idle,
-            last_order: 0,
+            copies: ReplicatedStateCopies::default(),
+            state: SnapshotBuilderState::Idle,
+            last_state_request: 0,
             not_before: None,
             planted,
-            requests: SnapshotRequests::default(),
-            failures: Failures::default(),
+            requests: SnapshotRequestQueue::default(),
+            failures: SnapshotFailureTracker::default(),
             recent,
         }
     }
@@ -139,28 +139,29 @@ impl SnapshotBuilder {
         }
     }
 
-    pub(crate) fn refuse_requests(&mut self, why: &'static str) {
-        self.requests.refuse_all(why);
+    pub(crate) fn reject_requests(&mut self, why: &'static str) {
+        self.requests.reject_all(why);
     }
 
     /// The responses to requests that are due.
     pub(crate) fn responses(
         &mut self,
         snapshots: &Snapshots,
-    ) -> Vec<(RequestId, Result<TakenSnapshot, SnapshotRefusal>)> {
+    ) -> Vec<(RequestId, Result<CompletedSnapshot, TakeSnapshotError>)> {
         if snapshots
             .newest()
             .is_some_and(|newest| newest.index == self.applied_through)
         {
-            self.recent.note(self.applied_through, &self.replicated_state);
+            self.recent.record(self.applied_through, &self.replicated_state);
         }
         let newest = snapshots
             .newest()
             .filter(|_| self.requests.has_pending())
             .and_then(|manifest| {
-                let Contents { position, origin, .. } = Contents::of(manifest).ok()?;
+                let SnapshotContentsInfo { position, origin, .. } =
+                    SnapshotContentsInfo::of(manifest).ok()?;
                 // After a recovery, the newest snapshot may still belong to the old cluster.
-                (origin.cluster == self.origin.cluster).then(|| TakenSnapshot {
+                (origin.cluster == self.origin.cluster).then(|| CompletedSnapshot {
                     manifest: manifest.clone(),
                     position,
                     table: self.recent.table_at(manifest.index),
@@ -192,73 +193,73 @@ impl SnapshotBuilder {
     /// Continues a snapshot, or begins a snapshot that is due.
     pub(crate) fn poll(
         &mut self,
-        situation: Situation<'_>,
+        health: SnapshotBuilderContext<'_>,
         snapshots: &mut Snapshots,
         now: MonotonicTime,
-    ) -> Vec<Step> {
+    ) -> Vec<SnapshotBuilderEffect> {
         // The disk may be full because of the unfinished snapshot. Also, while a chunk is held, no other message of the replicator is
         // read.
-        if matches!(self.state, State::Writing(_)) && snapshots.is_full_disk() {
+        if matches!(self.state, SnapshotBuilderState::Writing(_)) && snapshots.is_full_disk() {
             self.failures.failed(DISK_FULL);
             self.retry_later(snapshots, now, DISK_FULL);
         }
         self.write_held(snapshots, now);
         let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
-        let delaying = snapshots.newest().filter(|_| !situation.is_needed);
+        let delaying = snapshots.newest().filter(|_| !health.is_needed);
         let bytes_min = delaying.map_or(0, |manifest| self.interval.bytes_min(manifest.whole.bytes));
         let mut steps = Vec::new();
-        if matches!(self.state, State::Idle)
+        if matches!(self.state, SnapshotBuilderState::Idle)
             && self.not_before.is_none()
-            && self.is_due(situation, newest, bytes_min)
+            && self.is_due(health, newest, bytes_min)
         {
-            self.last_order += 1;
-            self.state = State::Ordered(self.last_order);
-            steps.push(Step::Send(ToReplicator::TakeSnapshot { id: self.last_order }));
+            self.last_state_request += 1;
+            self.state = SnapshotBuilderState::Requested(self.last_state_request);
+            steps.push(SnapshotBuilderEffect::Send(ToReplicator::TakeSnapshot {
+                id: self.last_state_request,
+            }));
         }
         let target = match &self.state {
-            State::Writing(writer) => writer.last_index(),
+            SnapshotBuilderState::Writing(writer) => writer.last_index(),
             // A snapshot from the leader may end beyond the known commit index until the log begins after it.
-            _ => newest.min(situation.committed),
+            _ => newest.min(health.committed),
         };
         if self.reading_from.is_none()
-            && let Some((index, state)) = self.copies.take(target, situation.log)
+            && let Some((index, state)) = self.copies.take(target, health.log)
             && index > self.applied_through
         {
             self.reset(state, index);
         }
         // The replicator has chosen the operation of a requested snapshot, perhaps long ago: the copy before it has to stay.
-        if !matches!(self.state, State::Ordered(_)) {
+        if !matches!(self.state, SnapshotBuilderState::Requested(_)) {
             self.copies
-                .update(situation, self.interval, bytes_min, self.applied_through);
+                .update(health, self.interval, bytes_min, self.applied_through);
         }
         if self.applied_through < target {
             if self.reading_from.is_none() {
                 self.reading_from = Some(self.applied_through + 1);
-                steps.push(Step::Read {
+                steps.push(SnapshotBuilderEffect::Read {
                     first: self.applied_through + 1,
                     last: target,
                     bytes_max: APPLY_BYTES,
                 });
             }
         } else if let Err(why) = self.write_replicated_state(snapshots, now) {
-            steps.push(Step::Refuse(why.to_string()));
+            steps.push(SnapshotBuilderEffect::Reject(why.to_string()));
         }
         steps
     }
 
     /// Whether a snapshot is due. The limit on entries counts only once the log after `newest` has `bytes_min`.
-    fn is_due(&self, situation: Situation<'_>, newest: LogIndex, bytes_min: u64) -> bool {
-        let Situation { log, log_size, .. } = situation;
-        let executed = situation
-            .executed
-            .filter(|&executed| executed > OperationIndex(0));
-        let Some(executed) = executed.filter(|&executed| situation.has_committed(executed)) else {
+    fn is_due(&self, health: SnapshotBuilderContext<'_>, newest: LogIndex, bytes_min: u64) -> bool {
+        let SnapshotBuilderContext { log, log_size, .. } = health;
+        let executed = health.executed.filter(|&executed| executed > OperationIndex(0));
+        let Some(executed) = executed.filter(|&executed| health.has_committed(executed)) else {
             return false;
         };
         if executed < log.base().operation_index {
             return false;
         }
-        let last = situation.last_covered(executed);
+        let last = health.last_covered(executed);
         let entries = last.since(newest);
         // Operations that were executed when a request arrived may not be durable yet.
         let is_requested = self.requests.wants(executed);
@@ -267,17 +268,16 @@ impl SnapshotBuilder {
         let count = entries.max(executed.since(log.operation_index_at(since)));
         let bytes = log_size.between(newest, last);
         let is_long = count >= self.interval.entries
-            || situation.moves_history && self.interval.is_long_second_copy(bytes);
+            || health.moves_history && self.interval.is_long_second_copy(bytes);
         let is_due = is_long && bytes >= bytes_min || bytes >= self.interval.bytes;
-        let is_for_erasure = situation
+        let is_for_erasure = health
             .entry_to_erase
             .is_some_and(|entry| newest < entry && entry <= last);
         entries > 0
-            && (is_requested
-                || (is_due || is_for_erasure || situation.lacks_state) && !situation.only_requested)
+            && (is_requested || (is_due || is_for_erasure || health.lacks_state) && !health.only_requested)
     }
 
-    /// Takes the entries of a [`Step::Read`] from `log`.
+    /// Takes the entries of a [`SnapshotBuilderEffect::Read`] from `log`.
     pub(crate) fn entries_read(&mut self, entries: &[LogEntry], log: &ReplicaLog) {
         let first = self.reading_from.take();
         assert!(
@@ -309,13 +309,13 @@ impl SnapshotBuilder {
     pub(crate) fn chunk(
         &mut self,
         chunk: SnapshotChunk,
-        situation: Situation<'_>,
+        health: SnapshotBuilderContext<'_>,
         snapshots: &mut Snapshots,
         now: MonotonicTime,
     ) -> anyhow::Result<()> {
-        let taken = self.take_chunk(chunk, situation, snapshots, now);
+        let taken = self.take_chunk(chunk, health, snapshots, now);
         if let Err(why) = &taken {
-            self.give_up(snapshots);
+            self.abandon(snapshots);
             self.failures.failed(&why.to_string());
         }
         taken
@@ -324,17 +324,17 @@ impl SnapshotBuilder {
     fn take_chunk(
         &mut self,
         chunk: SnapshotChunk,
-        situation: Situation<'_>,
+        health: SnapshotBuilderContext<'_>,
         snapshots: &mut Snapshots,
         now: MonotonicTime,
     ) -> anyhow::Result<()> {
         let order = match &self.state {
-            State::Idle => None,
-            State::Ordered(order) => Some(*order),
-            State::Writing(writer) => Some(writer.order()),
+            SnapshotBuilderState::Idle => None,
+            SnapshotBuilderState::Requested(order) => Some(*order),
+            SnapshotBuilderState::Writing(writer) => Some(writer.request_id()),
         };
         if order != Some(chunk.id) {
-            // It answers a request that was given up.
+            // The chunk belongs to an abandoned request.
             return Ok(());
         }
         let SnapshotChunk {
@@ -344,8 +344,10 @@ impl SnapshotBuilder {
             data,
         } = chunk;
         match (&self.state, snapshot) {
-            (State::Ordered(_), Some(state)) => self.begin(id, state, situation, snapshots, now)?,
-            (State::Writing(_), None) => {}
+            (SnapshotBuilderState::Requested(_), Some(state)) => {
+                self.begin(id, state, health, snapshots, now)?
+            }
+            (SnapshotBuilderState::Writing(_), None) => {}
             (_, None) => {
                 bail!("the first chunk of its snapshot does not describe the snapshot");
             }
@@ -353,7 +355,7 @@ impl SnapshotBuilder {
                 bail!("a snapshot begins before the previous snapshot is complete");
             }
         }
-        let State::Writing(writer) = &mut self.state else {
+        let SnapshotBuilderState::Writing(writer) = &mut self.state else {
             return Ok(());
         };
         let has_waited = writer.receive(offset, data)?;
@@ -368,11 +370,11 @@ impl SnapshotBuilder {
 
     /// Whether the replicator may send the next chunk.
     pub(crate) fn is_ready_for_chunk(&self) -> bool {
-        !matches!(&self.state, State::Writing(writer) if writer.is_holding())
+        !matches!(&self.state, SnapshotBuilderState::Writing(writer) if writer.is_holding())
     }
 
     fn write_held(&mut self, snapshots: &mut Snapshots, now: MonotonicTime) {
-        if let State::Writing(writer) = &mut self.state
+        if let SnapshotBuilderState::Writing(writer) = &mut self.state
             && writer.write_held(snapshots).is_err()
         {
             self.retry_later(snapshots, now, DISPLACED);
@@ -384,11 +386,11 @@ impl SnapshotBuilder {
         &mut self,
         order: u64,
         state: StateSnapshot,
-        situation: Situation<'_>,
+        health: SnapshotBuilderContext<'_>,
         snapshots: &mut Snapshots,
         now: MonotonicTime,
     ) -> anyhow::Result<()> {
-        let log = situation.log;
+        let log = health.log;
         let position = state.position;
         let held = log.replicated_state().operation_index;
         if position.index > held {
@@ -398,10 +400,9 @@ impl SnapshotBuilder {
             );
         }
         let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
-        let last = situation.last_covered(position.index);
-        let is_useful =
-            situation.has_committed(position.index) && last > newest && last >= self.applied_through;
-        let Some(term) = situation.term_of(position).filter(|_| is_useful) else {
+        let last = health.last_covered(position.index);
+        let is_useful = health.has_committed(position.index) && last > newest && last >= self.applied_through;
+        let Some(term) = health.term_of(position).filter(|_| is_useful) else {
             // The replicator went back, the leader's newer snapshot arrived meanwhile, or this node has restarted and does not know yet
             // that all of it is committed.
             self.failures.interrupted(NOT_COMMITTED);
@@ -425,7 +426,7 @@ impl SnapshotBuilder {
             index: last,
             term: log.term_at(last).unwrap_or(term),
         };
-        let contents = Contents {
+        let contents = SnapshotContentsInfo {
             position,
             state_bytes: state.size,
             origin: self.origin,
@@ -436,10 +437,10 @@ impl SnapshotBuilder {
             metadata: contents.encode(),
             whole: Whole::default(),
         };
-        if let Err(refused) = snapshots.begin(manifest, DataLength::Unknown) {
-            bail!("its snapshot of {} bytes is refused: {refused}", state.size);
+        if let Err(rejected) = snapshots.begin(manifest, DataLength::Unknown) {
+            bail!("its snapshot of {} bytes is refused: {rejected}", state.size);
         }
-        self.state = State::Writing(Box::new(SnapshotWriter::new(order, last, contents, now)));
+        self.state = SnapshotBuilderState::Writing(Box::new(SnapshotWriter::new(order, last, contents, now)));
         Ok(())
     }
 
@@ -449,7 +450,7 @@ impl SnapshotBuilder {
         snapshots: &mut Snapshots,
         now: MonotonicTime,
     ) -> anyhow::Result<()> {
-        let State::Writing(writer) = &mut self.state else {
+        let SnapshotBuilderState::Writing(writer) = &mut self.state else {
             return Ok(());
         };
         if !writer.wants_replicated_state() {
@@ -493,32 +494,32 @@ impl SnapshotBuilder {
         index: LogIndex,
         now: MonotonicTime,
     ) -> Option<(OperationIndex, Duration)> {
-        let State::Writing(writer) = &self.state else {
+        let SnapshotBuilderState::Writing(writer) = &self.state else {
             return None;
         };
         let saved = writer.saved(index, now)?;
-        self.state = State::Idle;
-        self.failures = Failures::default();
+        self.state = SnapshotBuilderState::Idle;
+        self.failures = SnapshotFailureTracker::default();
         Some(saved)
     }
 
     /// The stream to the replicator ended. A snapshot whose state is complete is still finished.
     pub(crate) fn stream_closed(&mut self, snapshots: &mut Snapshots) {
         let is_incomplete = match &self.state {
-            State::Idle => false,
-            State::Ordered(_) => true,
-            State::Writing(writer) => !writer.has_whole_state(),
+            SnapshotBuilderState::Idle => false,
+            SnapshotBuilderState::Requested(_) => true,
+            SnapshotBuilderState::Writing(writer) => !writer.has_whole_state(),
         };
         if is_incomplete {
-            self.give_up(snapshots);
+            self.abandon(snapshots);
             self.failures.interrupted(DISCONNECTED);
         }
-        self.requests.refuse_all(DISCONNECTED);
+        self.requests.reject_all(DISCONNECTED);
     }
 
     /// The store receives a snapshot from the leader, which displaces the snapshot that was being written.
     pub(crate) fn displaced(&mut self) {
-        self.state = State::Idle;
+        self.state = SnapshotBuilderState::Idle;
     }
 
     /// Continues with the replicated state from one of the copies, or from a snapshot from the leader after which the log now begins.
@@ -529,13 +530,15 @@ impl SnapshotBuilder {
     }
 
     fn retry_later(&mut self, snapshots: &mut Snapshots, now: MonotonicTime, why: &'static str) {
-        self.give_up(snapshots);
+        self.abandon(snapshots);
         self.not_before = Some(now + RETRY_DELAY);
-        self.requests.refuse_all(why);
+        self.requests.reject_all(why);
     }
 
-    fn give_up(&mut self, snapshots: &mut Snapshots) {
-        if let State::Writing(_) = std::mem::replace(&mut self.state, State::Idle) {
+    fn abandon(&mut self, snapshots: &mut Snapshots) {
+        if let SnapshotBuilderState::Writing(_) =
+            std::mem::replace(&mut self.state, SnapshotBuilderState::Idle)
+        {
             snapshots.abandon();
         }
     }

@@ -11,7 +11,7 @@ use raftlog_time::UnixMicros;
 const TIMES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Recent {
+pub(super) struct RecentSnapshotCache {
     /// The last entry of the newest snapshot.
     last: LogIndex,
     /// The consumers in that snapshot.
@@ -20,9 +20,9 @@ pub(super) struct Recent {
     times: VecDeque<(OperationIndex, UnixMicros)>,
 }
 
-impl Recent {
+impl RecentSnapshotCache {
     /// Takes the state of the snapshot that ends with the entry `last`.
-    pub(super) fn note(&mut self, last: LogIndex, state: &ReplicatedState) {
+    pub(super) fn record(&mut self, last: LogIndex, state: &ReplicatedState) {
         if last <= self.last {
             return;
         }

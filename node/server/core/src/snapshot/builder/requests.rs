@@ -5,19 +5,19 @@ use std::time::Duration;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
-use crate::api::{SnapshotRefusal, TakenSnapshot};
+use crate::api::{CompletedSnapshot, TakeSnapshotError};
 
 /// Requests that can wait for a snapshot at the same time.
 const PENDING_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct SnapshotRequests {
-    pending: Vec<PendingRequest>,
-    refused: Vec<(RequestId, SnapshotRefusal)>,
+pub(super) struct SnapshotRequestQueue {
+    pending: Vec<PendingSnapshotRequest>,
+    rejected: Vec<(RequestId, TakeSnapshotError)>,
 }
 
 #[derive(Debug)]
-struct PendingRequest {
+struct PendingSnapshotRequest {
     id: RequestId,
     /// The last operation that was executed when the request arrived. The snapshot must contain it.
     executed: OperationIndex,
@@ -26,8 +26,8 @@ struct PendingRequest {
     deadline: MonotonicTime,
 }
 
-impl SnapshotRequests {
-    /// Accepts or refuses a request, and returns whether it was accepted. `executed` is `None` while no replicator is fed.
+impl SnapshotRequestQueue {
+    /// Accepts or rejects a request, and returns whether it was accepted. `executed` is `None` while no replicator is fed.
     pub(super) fn add(
         &mut self,
         now: MonotonicTime,
@@ -35,13 +35,13 @@ impl SnapshotRequests {
         within: Duration,
         executed: Option<(OperationIndex, LogIndex)>,
     ) -> bool {
-        let refusal = match executed {
-            None => SnapshotRefusal::NoReplicator,
-            Some((OperationIndex(0), _)) => SnapshotRefusal::NothingExecuted,
-            Some(_) if self.pending.len() >= PENDING_MAX => SnapshotRefusal::Busy,
+        let rejection = match executed {
+            None => TakeSnapshotError::NoReplicator,
+            Some((OperationIndex(0), _)) => TakeSnapshotError::NothingExecuted,
+            Some(_) if self.pending.len() >= PENDING_MAX => TakeSnapshotError::Busy,
             Some((executed, checkpoint)) => {
                 let deadline = now + within;
-                self.pending.push(PendingRequest {
+                self.pending.push(PendingSnapshotRequest {
                     id,
                     executed,
                     checkpoint,
@@ -50,7 +50,7 @@ impl SnapshotRequests {
                 return true;
             }
         };
-        self.refused.push((id, refusal));
+        self.rejected.push((id, rejection));
         false
     }
 
@@ -66,10 +66,13 @@ impl SnapshotRequests {
     /// The responses that are due, given the newest snapshot on disk.
     pub(super) fn responses(
         &mut self,
-        newest: Option<&TakenSnapshot>,
-    ) -> Vec<(RequestId, Result<TakenSnapshot, SnapshotRefusal>)> {
-        let refused = self.refused.drain(..).map(|(id, refusal)| (id, Err(refusal)));
-        let mut responses: Vec<_> = refused.collect();
+        newest: Option<&CompletedSnapshot>,
+    ) -> Vec<(RequestId, Result<CompletedSnapshot, TakeSnapshotError>)> {
+        let rejected = self
+            .rejected
+            .drain(..)
+            .map(|(id, rejection)| (id, Err(rejection)));
+        let mut responses: Vec<_> = rejected.collect();
         if let Some(newest) = newest {
             let satisfied = self.pending.extract_if(.., |request| {
                 request.executed <= newest.position.index && request.checkpoint <= newest.manifest.index
@@ -83,16 +86,16 @@ impl SnapshotRequests {
         self.pending.iter().map(|request| request.deadline).min()
     }
 
-    /// Refuses the requests whose deadline has passed.
+    /// Rejects the requests whose deadline has passed.
     pub(super) fn expire(&mut self, now: MonotonicTime) {
         let expired = self.pending.extract_if(.., |request| request.deadline <= now);
-        self.refused
-            .extend(expired.map(|request| (request.id, SnapshotRefusal::TimedOut)));
+        self.rejected
+            .extend(expired.map(|request| (request.id, TakeSnapshotError::TimedOut)));
     }
 
-    pub(super) fn refuse_all(&mut self, why: &'static str) {
+    pub(super) fn reject_all(&mut self, why: &'static str) {
         let all = self.pending.drain(..);
-        self.refused
-            .extend(all.map(|request| (request.id, SnapshotRefusal::Failed(why))));
+        self.rejected
+            .extend(all.map(|request| (request.id, TakeSnapshotError::Failed(why))));
     }
 }

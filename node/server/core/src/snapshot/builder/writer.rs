@@ -10,18 +10,18 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{Refused, Snapshots};
 use raftlog_time::MonotonicTime;
 
-use crate::snapshot::contents::Contents;
+use crate::snapshot::contents::SnapshotContentsInfo;
 
 /// The replicated state is encoded in pieces of this size, which one session may exceed.
 const PIECE_BYTES: usize = 128 << 10;
 
 #[derive(Debug)]
 pub(super) struct SnapshotWriter {
-    /// The order that the replicator's chunks answer.
-    order: u64,
+    /// The ID of the request that the replicator's chunks belong to.
+    request_id: u64,
     /// The last entry that the snapshot covers.
     last: LogPosition,
-    contents: Contents,
+    contents: SnapshotContentsInfo,
     /// Bytes of the replicator's state received so far.
     state_received: u64,
     /// The last chunk and its offset, while the disk's queue has no space for it. The replicator waits meanwhile.
@@ -36,9 +36,14 @@ pub(super) struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    pub(super) fn new(order: u64, last: LogPosition, contents: Contents, now: MonotonicTime) -> Self {
+    pub(super) fn new(
+        request_id: u64,
+        last: LogPosition,
+        contents: SnapshotContentsInfo,
+        now: MonotonicTime,
+    ) -> Self {
         Self {
-            order,
+            request_id,
             last,
             contents,
             state_received: 0,
@@ -51,8 +56,8 @@ impl SnapshotWriter {
         }
     }
 
-    pub(super) fn order(&self) -> u64 {
-        self.order
+    pub(super) fn request_id(&self) -> u64 {
+        self.request_id
     }
 
     pub(super) fn last_index(&self) -> LogIndex {
@@ -94,7 +99,7 @@ impl SnapshotWriter {
         match snapshots.receive(*offset, data) {
             Ok(()) => self.held = None,
             Err(Refused::Busy) => {}
-            Err(refused) => return Err(refused),
+            Err(rejected) => return Err(rejected),
         }
         Ok(())
     }
@@ -149,7 +154,7 @@ impl SnapshotWriter {
                     self.piece.clear();
                 }
                 Err(Refused::Busy) => return Ok(()),
-                Err(refused) => return Err(refused),
+                Err(rejected) => return Err(rejected),
             }
         }
         self.is_finished = true;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use raftlog_application::entry::PlainOperation;
-use raftlog_core::{Input, Proposal, ProposalRejection, ProposalStreamId};
+use raftlog_core::{NodeInput, Proposal, ProposalRejection, ProposalStreamId};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::ids::{OperationIndex, Term};
 use tokio::sync::{Semaphore, mpsc};
@@ -167,7 +167,7 @@ impl Drop for StreamCloseGuard {
     fn drop(&mut self) {
         let core = self.core.clone();
         let stream = self.stream;
-        tokio::spawn(async move { core.input(Input::StreamClosed(stream)).await });
+        tokio::spawn(async move { core.input(NodeInput::StreamClosed(stream)).await });
     }
 }
 

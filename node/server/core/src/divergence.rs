@@ -9,18 +9,18 @@ use raftlog_raft::ids::{MemberId, OperationIndex};
 /// The ID of a state that is older than the process of its replicator.
 const INHERITED_STATE: u64 = 0;
 
-/// The knowledge that a member keeps from round to round.
+/// Detects whether this member's state machine has diverged. It keeps its state from round to round.
 #[derive(Debug, Default)]
-pub struct ResultComparison {
-    own: Seen,
-    /// The members that have answered in the last round.
-    others: BTreeMap<MemberId, Seen>,
-    outvoted: Option<Outvoted>,
+pub struct DivergenceDetector {
+    own: MemberResultCursor,
+    /// The members that have responded in the last round.
+    others: BTreeMap<MemberId, MemberResultCursor>,
+    minority: Option<MinorityResult>,
 }
 
 /// How far the results of one member's state machine have been compared.
 #[derive(Debug, Default, Clone, Copy)]
-struct Seen {
+struct MemberResultCursor {
     /// Identifies the state. It changes when the state is restored or rebuilt, and the comparison then begins again.
     state_id: u64,
     /// The last operation that both this state and the own state include.
@@ -29,15 +29,15 @@ struct Seen {
     compared: u64,
 }
 
-/// A result of the own state machine against which a majority agrees.
+/// A result of this member's state machine for which a majority agrees on another value.
 #[derive(Debug, Clone, Copy)]
-struct Outvoted {
+struct MinorityResult {
     index: u64,
     /// The state was restored or rebuilt since.
     is_replaced: bool,
 }
 
-impl Seen {
+impl MemberResultCursor {
     fn after_round(self, state: &StateResults, from: u64, to: u64) -> Self {
         let applied = state.applied_index.min(to);
         let before = if self.state_id == state.state_id {
@@ -58,15 +58,15 @@ impl Seen {
     }
 }
 
-impl ResultComparison {
+impl DivergenceDetector {
     /// Continues with the last [`Self::minority_at`] of an earlier process.
     pub fn resume(minority_at: Option<OperationIndex>) -> Self {
-        let outvoted = minority_at.map(|index| Outvoted {
+        let outvoted = minority_at.map(|index| MinorityResult {
             index: index.0,
             is_replaced: false,
         });
         Self {
-            outvoted,
+            minority: outvoted,
             ..Self::default()
         }
     }
@@ -80,18 +80,18 @@ impl ResultComparison {
 
     /// Whether results are known to wait for the next round.
     pub fn is_behind(&self) -> bool {
-        self.own.is_behind() || self.others.values().any(Seen::is_behind)
+        self.own.is_behind() || self.others.values().any(MemberResultCursor::is_behind)
     }
 
     /// An operation at which the own state machine is in the minority.
     pub fn minority_at(&self) -> Option<OperationIndex> {
-        self.outvoted.map(|outvoted| OperationIndex(outvoted.index))
+        self.minority.map(|outvoted| OperationIndex(outvoted.index))
     }
 
-    /// Takes the results from [`Self::next_index`] through the last of `own`. `members` also counts this member and the silent ones.
+    /// Takes the results from [`Self::next_index`] through the last of `own`. `members` also counts this member and unresponsive members.
     pub fn round(&mut self, own: &StateResults, others: &BTreeMap<MemberId, StateResults>, members: usize) {
         let from = self.next_index();
-        if let Some(outvoted) = &mut self.outvoted {
+        if let Some(outvoted) = &mut self.minority {
             outvoted.is_replaced |= ![self.own.state_id, INHERITED_STATE].contains(&own.state_id);
         }
         self.own = self.own.after_round(own, from, own.applied_index);
@@ -101,7 +101,7 @@ impl ResultComparison {
             *seen = seen.after_round(state, from, own.applied_index);
         }
         if others.values().chain([own]).any(|state| state.results_may_differ) {
-            self.outvoted = None;
+            self.minority = None;
         } else if !self.own.is_behind() {
             self.vote(own, others, members);
         }
@@ -124,10 +124,10 @@ impl ResultComparison {
                 continue;
             };
             // Later results of the same state prove nothing: they need not depend on the part that differs.
-            self.outvoted
+            self.minority
                 .take_if(|old| index == old.index || index > old.index && old.is_replaced);
-            if winner != hash && self.outvoted.is_none_or(|old| index < old.index) {
-                self.outvoted = Some(Outvoted {
+            if winner != hash && self.minority.is_none_or(|old| index < old.index) {
+                self.minority = Some(MinorityResult {
                     index,
                     is_replaced: false,
                 });
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn member_is_in_the_minority_until_its_state_or_the_majority_changes() {
         const OUTVOTED: &str = "1:ax 1:ab 1:ab";
-        // The states that answer in a cluster of three, the own state first.
+        // The states of the members that respond in a cluster of three, this member's first.
         let cases: [(&str, &[&str], Option<u64>); 15] = [
             ("equal", &["1:ab 1:ab 1:ab"], None),
             ("in the majority", &["1:ab 1:ax 1:ab"], None),
@@ -193,7 +193,7 @@ mod tests {
             ("the majority follows", &[OUTVOTED, "1:ax 2:ax 1:ab"], None),
         ];
         for (name, steps, expected) in cases {
-            let mut comparison = ResultComparison::default();
+            let mut comparison = DivergenceDetector::default();
             // The first round may only show that there is more to compare.
             for step in steps.iter().flat_map(|step| [step, step]) {
                 let from = comparison.next_index();
@@ -218,7 +218,7 @@ mod tests {
             results: vec![run(u64::MAX), run(0)],
             ..StateResults::default()
         };
-        let mut comparison = ResultComparison::default();
+        let mut comparison = DivergenceDetector::default();
         comparison.round(&state, &[(MemberId::new(1).unwrap(), state.clone())].into(), 3);
         assert_eq!(comparison.minority_at(), None);
         assert_eq!(comparison.next_index(), u64::MAX);

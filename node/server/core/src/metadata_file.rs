@@ -3,23 +3,23 @@
 use bytes::BufMut as _;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, OpenError, Outcome};
 
-/// No such file is as long.
+/// Longer than any such file.
 const READ_BYTES: usize = 512;
 
 /// A value with a file of its own.
-pub(crate) trait Value: Copy + PartialEq {
+pub(crate) trait MetadataFileValue: Copy + PartialEq {
     const FILE: FileName;
     const MAGIC: &[u8; 8];
     /// The ID of the operation that changes the file. The highest ID is that of the identity file.
-    const CHANGE: OpId;
+    const WRITE_OP_ID: OpId;
 
-    fn put(&self, out: &mut Vec<u8>);
+    fn encode(&self, out: &mut Vec<u8>);
 
-    fn get(from: &[u8]) -> Option<Self>;
+    fn decode(from: &[u8]) -> Option<Self>;
 }
 
 /// Reads a value; `None` if its file does not exist.
-pub(crate) fn load<V: Value>(disk: &mut dyn Disk) -> Result<Option<V>, OpenError> {
+pub(crate) fn load<V: MetadataFileValue>(disk: &mut dyn Disk) -> Result<Option<V>, OpenError> {
     let read = Op::Read {
         file: V::FILE,
         offset: 0,
@@ -31,7 +31,7 @@ pub(crate) fn load<V: Value>(disk: &mut dyn Disk) -> Result<Option<V>, OpenError
         Err(error) if error.kind == DiskErrorKind::Missing => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    let value = bytes.strip_prefix(V::MAGIC).and_then(V::get);
+    let value = bytes.strip_prefix(V::MAGIC).and_then(V::decode);
     let intact = value.filter(|value| encode(value) == bytes);
     intact.map(Some).ok_or_else(|| OpenError::Corrupt {
         file: format!("{}/{}", disk.directory(), V::FILE),
@@ -41,38 +41,38 @@ pub(crate) fn load<V: Value>(disk: &mut dyn Disk) -> Result<Option<V>, OpenError
 }
 
 /// The operation that writes a value.
-pub(crate) fn store<V: Value>(value: &V) -> Op {
+pub(crate) fn store<V: MetadataFileValue>(value: &V) -> Op {
     Op::Replace {
         file: V::FILE,
         data: encode(value).into(),
     }
 }
 
-fn encode<V: Value>(value: &V) -> Vec<u8> {
+fn encode<V: MetadataFileValue>(value: &V) -> Vec<u8> {
     let mut out = V::MAGIC.to_vec();
-    value.put(&mut out);
+    value.encode(&mut out);
     out.put_u32_le(crc32fast::hash(&out));
     out
 }
 
-/// The contents of the file, and their change.
+/// The contents of the file, and a pending write to it.
 #[derive(Debug)]
-pub(crate) struct SmallFile<V> {
+pub(crate) struct MetadataFile<V> {
     stored: Option<V>,
     /// It differs from `stored` only while there is a change.
     wanted: Option<V>,
-    change: Option<Change>,
+    change: Option<MetadataWriteState>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Change {
+enum MetadataWriteState {
     Due,
     InFlight,
     /// The disk had no space.
-    Held,
+    DiskFull,
 }
 
-impl<V: Value> SmallFile<V> {
+impl<V: MetadataFileValue> MetadataFile<V> {
     pub(crate) fn open(disk: &mut dyn Disk) -> Result<Self, OpenError> {
         let stored = load(disk)?;
         Ok(Self {
@@ -95,19 +95,19 @@ impl<V: Value> SmallFile<V> {
     pub(crate) fn set(&mut self, value: Option<V>) {
         if !self.is_changing() && value != self.stored {
             self.wanted = value;
-            self.change = Some(Change::Due);
+            self.change = Some(MetadataWriteState::Due);
         }
     }
 
     pub(crate) fn next_op(&mut self) -> Option<(OpId, Op)> {
-        if self.change != Some(Change::Due) {
+        if self.change != Some(MetadataWriteState::Due) {
             return None;
         }
-        self.change = Some(Change::InFlight);
+        self.change = Some(MetadataWriteState::InFlight);
         let op = self
             .wanted
             .map_or(Op::Remove { file: V::FILE }, |value| store(&value));
-        Some((V::CHANGE, op))
+        Some((V::WRITE_OP_ID, op))
     }
 
     /// Takes the result of the operation. An error is fatal.
@@ -117,19 +117,21 @@ impl<V: Value> SmallFile<V> {
                 self.stored = self.wanted;
                 self.change = None;
             }
-            Err(error) if error.kind == DiskErrorKind::Full => self.change = Some(Change::Held),
+            Err(error) if error.kind == DiskErrorKind::Full => {
+                self.change = Some(MetadataWriteState::DiskFull)
+            }
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
     pub(crate) fn is_full_disk(&self) -> bool {
-        self.change == Some(Change::Held)
+        self.change == Some(MetadataWriteState::DiskFull)
     }
 
     pub(crate) fn retry(&mut self) {
         if self.is_full_disk() {
-            self.change = Some(Change::Due);
+            self.change = Some(MetadataWriteState::Due);
         }
     }
 }

@@ -11,12 +11,12 @@ use raftlog_raft::message::Comparison;
 use raftlog_storage::{Append, Wal};
 
 #[derive(Debug)]
-pub(super) struct LogIo {
+pub(super) struct WalIoTracker {
     /// The number of appends that the log took before the first append of consensus. The log's ticket for an append is higher by this
     /// number than the ticket that consensus has for it.
     earlier_appends: u64,
     /// Pending reads, oldest first.
-    reads: VecDeque<(u64, ReadPurpose)>,
+    reads: VecDeque<(u64, WalReadPurpose)>,
     last_read: u64,
     /// The end of the log was corrupt, and the log has not been told yet that it is repaired.
     needs_repair: bool,
@@ -24,7 +24,7 @@ pub(super) struct LogIo {
 
 /// Why entries are read back from disk.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum ReadPurpose {
+pub(super) enum WalReadPurpose {
     /// To send them to a follower.
     Replicate(MemberId),
     /// To send them to the replicator.
@@ -41,13 +41,13 @@ pub(super) enum ReadPurpose {
 
 /// Entries from `first` through `last`, as many as fit into `bytes_max`, but at least one.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ReadRange {
+pub(super) struct WalReadRange {
     pub(super) first: LogIndex,
     pub(super) last: LogIndex,
     pub(super) bytes_max: usize,
 }
 
-impl ReadRange {
+impl WalReadRange {
     pub(super) fn one(index: LogIndex) -> Self {
         Self {
             first: index,
@@ -57,7 +57,7 @@ impl ReadRange {
     }
 }
 
-impl LogIo {
+impl WalIoTracker {
     pub(super) fn new(earlier_appends: u64, needs_repair: bool) -> Self {
         Self {
             earlier_appends,
@@ -94,13 +94,13 @@ impl LogIo {
     /// Starts a read. Returns its ID, and the entries if they are in memory.
     pub(super) fn read(
         &mut self,
-        purpose: ReadPurpose,
-        range: ReadRange,
+        purpose: WalReadPurpose,
+        range: WalReadRange,
         wal: &mut Wal<LogEntry>,
     ) -> (u64, Option<Vec<LogEntry>>) {
         self.last_read += 1;
         self.reads.push_back((self.last_read, purpose));
-        let ReadRange {
+        let WalReadRange {
             first,
             last,
             bytes_max,
@@ -109,7 +109,7 @@ impl LogIo {
     }
 
     /// Ends a pending read.
-    pub(super) fn read_done(&mut self, id: u64) -> Option<ReadPurpose> {
+    pub(super) fn read_done(&mut self, id: u64) -> Option<WalReadPurpose> {
         let at = self.reads.iter().position(|(read, _)| *read == id)?;
         let (_, purpose) = self.reads.remove(at)?;
         Some(purpose)

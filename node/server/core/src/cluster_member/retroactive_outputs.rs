@@ -4,24 +4,24 @@
 use raftlog_application::RaftReplica;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::feed::Feed;
-use crate::notice::Notice;
+use crate::feed::ReplicatorFeed;
+use crate::notice::NodeLogNotice;
 
 #[derive(Debug, Default)]
-pub(super) struct FirstOutputs {
+pub(super) struct RetroactiveOutputDetector {
     /// The operations up to here were executed without outputs, or are older than the state machine's connection.
     history: OperationIndex,
     has_emitted: bool,
 }
 
-impl FirstOutputs {
+impl RetroactiveOutputDetector {
     /// A replicator has connected with that commit index.
-    pub(super) fn replicator_has(&mut self, commit: OperationIndex) {
+    pub(super) fn replicator_connected(&mut self, commit: OperationIndex) {
         self.history = self.history.max(commit);
     }
 
     /// Takes the replicator's latest progress, and returns the warning if that is due.
-    pub(super) fn warning(&mut self, feed: &Feed, raft: &RaftReplica) -> Option<Notice> {
+    pub(super) fn warning(&mut self, feed: &ReplicatorFeed, raft: &RaftReplica) -> Option<NodeLogNotice> {
         let progress = feed.reported_progress();
         let had_emitted = self.has_emitted;
         self.has_emitted = progress.last_output > 0;
@@ -29,12 +29,12 @@ impl FirstOutputs {
             self.history = self.history.max(progress.executed_index);
             let is_away = feed.executor_status().is_some_and(|executor| !executor.connected);
             if is_away && self.history > OperationIndex(0) {
-                self.replicator_has(progress.commit_index);
+                self.replicator_connected(progress.commit_index);
             }
             return None;
         }
         let is_first = !had_emitted && raft.log().replicated_state().outputs == 0;
-        (is_first && progress.executed_index <= self.history).then(|| Notice::OutputsForHistory {
+        (is_first && progress.executed_index <= self.history).then(|| NodeLogNotice::OutputsForHistory {
             node: raft.config().node,
             through: self.history,
         })

@@ -12,36 +12,36 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_AFTER: Duration = INTERVAL.checked_div(2).expect("the divisor is not 0");
 /// After a client has waited for an execution, reports are not delayed for this time.
 const AWAITED_FOR: Duration = Duration::from_secs(1);
-/// After this many delays in a row during which commits ceased, clients are taken to wait for executions.
+/// After this many consecutive delays during which commits ceased, clients are assumed to wait for executions.
 const IDLE_DELAYS_MAX: u32 = 3;
 
 /// Decides when commits are reported.
 #[derive(Debug, Default)]
-pub(super) struct FeedPace {
+pub(super) struct CommitReportThrottle {
     /// No report is due before this time.
     next: MonotonicTime,
     /// Whether a report waits for that time.
     is_delaying: bool,
-    /// Until this time, a client is taken to wait for executions, and no report is delayed.
+    /// Until this time, a client is assumed to wait for executions, and no report is delayed.
     awaited_until: MonotonicTime,
     /// The last commit index.
     committed: OperationIndex,
-    /// When that was reached.
+    /// When `committed` was reached.
     committed_at: MonotonicTime,
     /// Number of delays in a row whose second half had no commit.
     idle_delays: u32,
 }
 
-impl FeedPace {
+impl CommitReportThrottle {
     /// A client waits for the execution of an operation or for its result, and is likely to do so again. Queries do not call this: they
     /// prevent a delay only while they wait.
     pub(super) fn awaited(&mut self, now: MonotonicTime) {
         self.awaited_until = now + AWAITED_FOR;
     }
 
-    /// Whether the pace allows a report to be delayed now. `poll_feed` still reports at once if a query or another read waits for the
+    /// Whether the throttle allows a report to be delayed now. `poll_feed` still reports at once if a query or another read waits for the
     /// commit, or if a watch or the next outputs wait for it and the load is not high.
-    pub(super) fn may_wait(&self, now: MonotonicTime) -> bool {
+    pub(super) fn may_delay(&self, now: MonotonicTime) -> bool {
         (self.awaited_until..self.next).contains(&now)
     }
 
@@ -87,13 +87,13 @@ mod tests {
     use super::*;
 
     /// The reports within 500 ms for a client that needs a millisecond for each commit.
-    fn reports(mut pace: FeedPace, waits_for_reports: bool) -> u32 {
+    fn reports(mut pace: CommitReportThrottle, waits_for_reports: bool) -> u32 {
         let mut commit = 0;
         let mut reported = 0;
         let mut reports = 0;
         for now in (0..500).map(|millis| MonotonicTime(millis * 1_000)) {
             commit += u64::from(!waits_for_reports || reported == commit);
-            let is_delayed = pace.may_wait(now);
+            let is_delayed = pace.may_delay(now);
             pace.observe(now, OperationIndex(commit), is_delayed);
             if !is_delayed {
                 reported = commit;
@@ -106,13 +106,13 @@ mod tests {
 
     #[test]
     fn commits_share_reports_unless_a_client_waits_for_them() {
-        assert_eq!(reports(FeedPace::default(), false), 50);
+        assert_eq!(reports(CommitReportThrottle::default(), false), 50);
         assert_eq!(
-            reports(FeedPace::default(), true),
+            reports(CommitReportThrottle::default(), true),
             473,
             "three reports are delayed"
         );
-        let mut awaited = FeedPace::default();
+        let mut awaited = CommitReportThrottle::default();
         awaited.awaited(MonotonicTime(0));
         assert_eq!(reports(awaited, false), 500);
     }

@@ -5,13 +5,13 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
 use crate::api::OperationPosition;
-use crate::log_size::LogSize;
+use crate::log_size::LogSizeEstimator;
 
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(crate) struct Situation<'a> {
+pub(crate) struct SnapshotBuilderContext<'a> {
     pub(crate) log: &'a ReplicaLog,
-    pub(crate) log_size: &'a LogSize,
+    pub(crate) log_size: &'a LogSizeEstimator,
     /// The last entry that is both committed and on this node's disk.
     pub(crate) committed: LogIndex,
     /// The last end of a submission that the replicator has durably executed; `None` while it is not fed.
@@ -29,21 +29,25 @@ pub(crate) struct Situation<'a> {
 }
 
 /// The last end of a submission at or before `executed`. An executor may stay inside a submission for any time, and no snapshot ends there.
-pub(crate) fn whole_submissions(log: &ReplicaLog, executed: OperationIndex) -> OperationIndex {
+pub(crate) fn last_submission_boundary(log: &ReplicaLog, executed: OperationIndex) -> OperationIndex {
     match log.log_index_of(executed) {
         Some(at) if log.operation_index_at(at) != executed => log.operation_index_at(at - 1),
         _ => executed,
     }
 }
 
-impl<'a> Situation<'a> {
-    /// The situation of a member whose replicator has durably executed that far. Nothing hastens or delays the next snapshot.
-    pub(crate) fn of(raft: &'a RaftReplica, log_size: &'a LogSize, executed: Option<OperationIndex>) -> Self {
+impl<'a> SnapshotBuilderContext<'a> {
+    /// The context of a member whose replicator has durably executed that far. Nothing hastens or delays the next snapshot.
+    pub(crate) fn of(
+        raft: &'a RaftReplica,
+        log_size: &'a LogSizeEstimator,
+        executed: Option<OperationIndex>,
+    ) -> Self {
         Self {
             log: raft.log(),
             log_size,
             committed: raft.commit().min(raft.persisted_index()),
-            executed: executed.map(|executed| whole_submissions(raft.log(), executed)),
+            executed: executed.map(|executed| last_submission_boundary(raft.log(), executed)),
             only_requested: false,
             is_needed: false,
             lacks_state: false,
