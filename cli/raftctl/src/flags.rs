@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use raftlog_http_api::GivenTime;
+use raftlog_http_api::UserTimestamp;
 
 use crate::{common::EndpointList, credentials::CredentialFlags, output::OutputFormat};
 
@@ -55,8 +55,8 @@ pub(crate) fn positive_duration(text: &str, examples: &str) -> anyhow::Result<Du
 }
 
 /// Parses RFC 3339. A time without an offset is in UTC.
-pub(crate) fn time(text: &str) -> Option<GivenTime> {
-    GivenTime::parse(text).or_else(|| GivenTime::parse(&format!("{text}Z")))
+pub(crate) fn time(text: &str) -> Option<UserTimestamp> {
+    UserTimestamp::parse(text).or_else(|| UserTimestamp::parse(&format!("{text}Z")))
 }
 
 /// A time, or a duration before now.

@@ -61,7 +61,7 @@ pub(crate) struct NodeServerConfig {
     pub(crate) feature_level_delay: Duration,
     pub(crate) http_listen: SocketAddr,
     /// `None` if the HTTP API is off.
-    pub(crate) http_api: Option<raftlog_http_api::Settings>,
+    pub(crate) http_api: Option<raftlog_http_api::HttpApiConfig>,
     pub(crate) log_format: LogFormat,
     pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
     pub(crate) tls_files: TlsFiles,
@@ -129,7 +129,7 @@ impl NodeServerConfig {
             min_version: flags.tls_min_version,
         };
         tls_files.check()?;
-        let mut http_api = raftlog_http_api::Settings {
+        let mut http_api = raftlog_http_api::HttpApiConfig {
             cors_origins: parse_list("--cors-origin", &flags.cors_origins)?,
             hosts: parse_list("--http-api-host", &flags.http_api_hosts)?,
         };

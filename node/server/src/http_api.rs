@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_access::{CallerIdentity, ReadVisibility};
-use raftlog_http_api::{Backend, Client, Replicator};
+use raftlog_http_api::{HttpApiBackend, HttpCaller, ReplicatorReadBackend};
 use raftlog_net::budget::MemoryBudgetShare;
 use raftlog_net::streams::{self, StreamSlot};
 use raftlog_proto::v1::{consumer_answer, consumer_call};
@@ -35,10 +35,10 @@ pub(crate) struct NodeHttpBackend {
 }
 
 #[tonic::async_trait]
-impl Backend for NodeHttpBackend {
+impl HttpApiBackend for NodeHttpBackend {
     async fn append(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         submission: v1::AppendSubmission,
         wait_for: v1::WaitFor,
         timeout: Duration,
@@ -63,7 +63,7 @@ impl Backend for NodeHttpBackend {
 
     async fn consumers(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         request: consumer_call::Request,
         timeout: Duration,
     ) -> Result<(consumer_answer::Response, MemoryBudgetShare), Status> {
@@ -82,7 +82,7 @@ impl Backend for NodeHttpBackend {
 
     async fn erase(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         request: v1::EraseRequest,
         timeout: Duration,
     ) -> Result<v1::EraseResponse, Status> {
@@ -91,7 +91,7 @@ impl Backend for NodeHttpBackend {
 
     async fn erasure(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         request: v1::GetErasureRequest,
         timeout: Duration,
     ) -> Result<v1::GetErasureResponse, Status> {
@@ -104,13 +104,13 @@ impl Backend for NodeHttpBackend {
         self.probe.status_for(client)
     }
 
-    fn replicator(&self) -> Arc<dyn Replicator> {
+    fn replicator(&self) -> Arc<dyn ReplicatorReadBackend> {
         Arc::new(self.relay.clone())
     }
 }
 
 #[tonic::async_trait]
-impl Replicator for LogReadRelay {
+impl ReplicatorReadBackend for LogReadRelay {
     fn slot(
         &self,
         kind: streams::StreamSlotKind,
@@ -149,7 +149,7 @@ impl Replicator for LogReadRelay {
 }
 
 impl NodeHttpBackend {
-    fn origin(&self, client: Client<'_>, timeout: Duration) -> Result<RequestOrigin, Status> {
+    fn origin(&self, client: HttpCaller<'_>, timeout: Duration) -> Result<RequestOrigin, Status> {
         let mut origin = RequestOrigin::of(&request((), client), self.operations.core.published().member_id)?;
         origin.from = client.address;
         origin.time = Some((Instant::now(), timeout));
@@ -158,7 +158,7 @@ impl NodeHttpBackend {
 
     async fn submit(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         submission: v1::AppendSubmission,
         wait_for: v1::WaitFor,
         timeout: Duration,
@@ -190,7 +190,7 @@ impl NodeHttpBackend {
     /// Submits an operation in the form that every feature level supports.
     async fn submit_plain(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         operation: Bytes,
         wait_for: v1::WaitFor,
         deadline: Instant,
@@ -226,7 +226,7 @@ impl NodeHttpBackend {
 }
 
 /// The request of a gRPC client with the same identity and limits. No header of the client becomes metadata.
-fn request<T>(message: T, client: Client<'_>) -> Request<T> {
+fn request<T>(message: T, client: HttpCaller<'_>) -> Request<T> {
     let mut request = Request::new(message);
     if let Some(identity) = client.identity {
         request.extensions_mut().insert(identity.clone());
@@ -255,7 +255,7 @@ fn no_outcome() -> Status {
 }
 
 /// The span of a request that may change something.
-fn span(client: Client<'_>) -> Option<Span> {
+fn span(client: HttpCaller<'_>) -> Option<Span> {
     let method = &client.request.method;
     let route = client.route;
     if !raftlog_trace::is_on() || method.is_safe() {

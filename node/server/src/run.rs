@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use prometheus_client::registry::Registry;
 use raftlog_access::{AccessFiles, AccessGuard};
-use raftlog_http_api::Api;
+use raftlog_http_api::HttpApi;
 use raftlog_net::listener;
 use raftlog_net::listener::{BoundedListener, ConnectionLimiter};
 use raftlog_planted::Planted;
@@ -382,7 +382,7 @@ fn start(
     );
     services.relay.register(&mut registry);
     services.consumers.register(&mut registry);
-    let api_metrics = raftlog_http_api::Metrics::default();
+    let api_metrics = raftlog_http_api::HttpApiMetrics::default();
     api_metrics.register(&mut registry);
     let probe = Arc::new(probe(&shared, registry));
     let api = config.http_api.clone().map(|settings| {
@@ -393,7 +393,7 @@ fn start(
             relay: services.relay.clone(),
             probe: Arc::clone(&probe),
         };
-        Api::new(Box::new(backend), shared.guard.clone(), settings, api_metrics)
+        HttpApi::new(Box::new(backend), shared.guard.clone(), settings, api_metrics)
     });
     let drain = shared.lifecycle.drain.clone();
     let serving = tokio::spawn(serve::serve(

@@ -17,13 +17,13 @@ use raftlog_net::listener::{CallerConnection, ConnectionSecurity};
 use raftlog_proto::reason;
 use tower::ServiceExt as _;
 
-use crate::backend::Backend;
-use crate::metrics::{Answered, Metrics};
-use crate::parameters::Parameters;
-use crate::problem::{Asked, Problem};
-use crate::settings::Settings;
-use crate::shared::Shared;
-use crate::{consumers, erasures, json, pages, query, read, submit};
+use crate::backend::HttpApiBackend;
+use crate::metrics::{HttpApiMetrics, HttpStatusLabel};
+use crate::parameters::QueryParameters;
+use crate::problem::{HttpProblem, HttpRequestKind};
+use crate::settings::HttpApiConfig;
+use crate::shared::HttpApiState;
+use crate::{consumers, cors, erasures, json, query, read, submit};
 
 const OPERATIONS: &str = "/v1/operations";
 const SUBMISSIONS: &str = "/v1/submissions";
@@ -31,7 +31,7 @@ const CLOUD_EVENTS: &str = "/v1/cloudevents";
 const SUBJECTS: &str = "/v1/subjects";
 const GET_STATUS: &str = "/raftlog.v1.Operations/GetStatus";
 
-/// The API refuses this header. When its timeout has passed, the gRPC server answers any request of HTTP/2 with an empty 200, which looks
+/// The API rejects this header. When its timeout has passed, the gRPC server responds to any HTTP/2 request with an empty 200, which looks
 /// like success.
 pub(crate) static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
@@ -61,35 +61,40 @@ GET  /v1/consumers              list the consumers
 
 /// The HTTP API of a node. Clones share it.
 #[derive(Clone)]
-pub struct Api(Arc<Routed>);
+pub struct HttpApi(Arc<HttpApiInner>);
 
-struct Routed {
-    settings: Settings,
-    shared: Arc<Shared>,
+struct HttpApiInner {
+    settings: HttpApiConfig,
+    shared: Arc<HttpApiState>,
     router: Router,
 }
 
-impl Api {
+impl HttpApi {
     /// The API for these services, behind the same guard as gRPC.
-    pub fn new(backend: Box<dyn Backend>, guard: AccessGuard, settings: Settings, metrics: Metrics) -> Self {
-        let shared = Arc::new(Shared::new(backend, guard, metrics));
-        Self(Arc::new(Routed {
+    pub fn new(
+        backend: Box<dyn HttpApiBackend>,
+        guard: AccessGuard,
+        settings: HttpApiConfig,
+        metrics: HttpApiMetrics,
+    ) -> Self {
+        let shared = Arc::new(HttpApiState::new(backend, guard, metrics));
+        Self(Arc::new(HttpApiInner {
             settings,
             router: router(Arc::clone(&shared)),
             shared,
         }))
     }
 
-    pub(crate) fn settings(&self) -> &Settings {
+    pub(crate) fn settings(&self) -> &HttpApiConfig {
         &self.0.settings
     }
 
-    /// Answers a request, which has its [`Caller`] in its extensions.
-    pub(crate) async fn answer(self, request: Request) -> Response {
+    /// Handles a request, which has its [`CallerConnection`] in its extensions.
+    pub(crate) async fn handle(self, request: Request) -> Response {
         let asked = match (request.method(), request.uri().path()) {
-            (&Method::POST, OPERATIONS | SUBMISSIONS | CLOUD_EVENTS) => Asked::Submission,
-            (&Method::GET, OPERATIONS) => read::asked(request.uri(), request.headers()),
-            _ => Asked::Other,
+            (&Method::POST, OPERATIONS | SUBMISSIONS | CLOUD_EVENTS) => HttpRequestKind::Submission,
+            (&Method::GET, OPERATIONS) => read::request_kind(request.uri(), request.headers()),
+            _ => HttpRequestKind::Other,
         };
         let is_head = request.method() == Method::HEAD;
         let (origin, routed) = match self.settings().check_origin(request.headers()) {
@@ -99,12 +104,12 @@ impl Api {
             }
             Err(problem) => (None, Err(problem)),
         };
-        let refuse = |problem: Problem| (problem.status_for(&asked), problem.response(&asked));
-        let (status, mut response) = routed.map_or_else(refuse, |mut routed| {
+        let reject = |problem: HttpProblem| (problem.status_for(&asked), problem.response(&asked));
+        let (status, mut response) = routed.map_or_else(reject, |mut routed| {
             let Some(problem) = routed.extensions_mut().remove() else {
                 return (routed.status(), routed);
             };
-            let (status, mut response) = refuse(problem);
+            let (status, mut response) = reject(problem);
             if let Some(methods) = routed.headers_mut().remove(ALLOW) {
                 response.headers_mut().insert(ALLOW, methods);
             }
@@ -115,15 +120,15 @@ impl Api {
             .shared
             .metrics
             .requests
-            .get_or_create(&Answered { code })
+            .get_or_create(&HttpStatusLabel { code })
             .inc();
         let headers = response.headers_mut();
-        if asked != Asked::Submission {
+        if asked != HttpRequestKind::Submission {
             headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store"));
         }
         if let Some(origin) = origin {
-            pages::share_with(origin, headers);
+            cors::add_cors_headers(origin, headers);
         }
         if is_head {
             *response.body_mut() = Body::empty();
@@ -131,28 +136,28 @@ impl Api {
         response
     }
 
-    async fn route(&self, request: Request, is_from_page: bool) -> Result<Response, Problem> {
+    async fn route(&self, request: Request, is_from_page: bool) -> Result<Response, HttpProblem> {
         let caller = CallerConnection::of(request.extensions());
         if caller.is_none_or(|caller| caller.channel() == ConnectionSecurity::Plaintext) {
             self.settings().check_host(&request)?;
         }
-        if is_from_page && let Some(response) = pages::preflight(&request) {
+        if is_from_page && let Some(response) = cors::preflight(&request) {
             return Ok(response);
         }
         if caller.is_some_and(|caller| !caller.admit()) {
-            return Err(Problem::new(
+            return Err(HttpProblem::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 reason::BACKPRESSURE,
                 "this node has too many connections; ask another node, or close connections that are not needed",
             ));
         }
         if request.version() == Version::HTTP_2 && request.headers().contains_key(&GRPC_TIMEOUT) {
-            return Err(Problem::invalid(
+            return Err(HttpProblem::invalid(
                 "the header grpc-timeout is only for gRPC: use the parameter timeout",
             ));
         }
         if [Method::POST, Method::PUT, Method::DELETE].contains(request.method()) {
-            refuse_preconditions(request.headers())?;
+            reject_preconditions(request.headers())?;
             // The most frequent request bypasses the router, which saves time.
             if request.method() == Method::POST && request.uri().path() == OPERATIONS {
                 return submit::operation(State(Arc::clone(&self.0.shared)), request).await;
@@ -163,19 +168,19 @@ impl Api {
     }
 }
 
-/// Refuses the preconditions of HTTP, which the API does not support. A client that sends one relies on it, so it must not be ignored.
-fn refuse_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
+/// Rejects the preconditions of HTTP, which the API does not support. A client that sends one relies on it, so it must not be ignored.
+fn reject_preconditions(headers: &HeaderMap) -> Result<(), HttpProblem> {
     let is_precondition = |name: &&HeaderName| [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE].contains(name);
     headers.keys().find(is_precondition).map_or(Ok(()), |name| {
-        Err(Problem::invalid(format!(
+        Err(HttpProblem::invalid(format!(
             "the header {name} is not supported: remove it; to append on a condition, give a subject and unchanged_since, which is 0 for a new subject"
         )))
     })
 }
 
 /// All paths but those of consumers.
-fn routes() -> Vec<(&'static str, MethodRouter<Arc<Shared>>)> {
-    let groups = read::Groups::new();
+fn routes() -> Vec<(&'static str, MethodRouter<Arc<HttpApiState>>)> {
+    let groups = read::WatchGroupRegistry::new();
     let operations = move |shared, request| read::operations(shared, groups, request);
     vec![
         (OPERATIONS, get(operations).post(submit::operation)),
@@ -184,15 +189,15 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<Shared>>)> {
         (CLOUD_EVENTS, post(submit::cloud_event)),
         (SUBJECTS, get(read::subjects::list)),
         ("/v1/query", post(query::query)),
-        (erasures::ALL, post(erasures::erase)),
-        (erasures::ONE, get(erasures::progress)),
+        (erasures::ERASURES_PATH, post(erasures::erase)),
+        (erasures::ERASURE_PATH, get(erasures::progress)),
         ("/v1/status", get(describe)),
         ("/openapi.json", get(describe)),
         ("/", get(describe)),
     ]
 }
 
-fn router(shared: Arc<Shared>) -> Router {
+fn router(shared: Arc<HttpApiState>) -> Router {
     let routes = routes().into_iter();
     routes
         .fold(consumers::router(), |router, (path, methods)| {
@@ -200,19 +205,19 @@ fn router(shared: Arc<Shared>) -> Router {
         })
         .method_not_allowed_fallback(async || {
             let detail = "this path does not take this method: GET / lists the requests";
-            Problem::new(StatusCode::METHOD_NOT_ALLOWED, reason::INVALID_REQUEST, detail)
+            HttpProblem::new(StatusCode::METHOD_NOT_ALLOWED, reason::INVALID_REQUEST, detail)
         })
         .fallback(async || {
             let detail = "there is no such path: GET / lists the requests, and gRPC needs HTTP/2";
-            Problem::new(StatusCode::NOT_FOUND, reason::INVALID_REQUEST, detail)
+            HttpProblem::new(StatusCode::NOT_FOUND, reason::INVALID_REQUEST, detail)
         })
         .with_state(shared)
 }
 
-/// Answers the requests that need no permission: the index, the OpenAPI document and the status.
-async fn describe(State(shared): State<Arc<Shared>>, request: Parts) -> Result<Response, Problem> {
+/// Handles the requests that need no permission: the index, the OpenAPI document and the status.
+async fn describe(State(shared): State<Arc<HttpApiState>>, request: Parts) -> Result<Response, HttpProblem> {
     let pass = shared.admit(GET_STATUS, &request).await?;
-    Parameters::of(&request.uri, &[])?;
+    QueryParameters::of(&request.uri, &[])?;
     Ok(match request.uri.path() {
         "/" => json::typed("text/plain; charset=utf-8", INDEX),
         "/openapi.json" => json::typed("application/json", OPENAPI),
@@ -236,7 +241,7 @@ mod tests {
         let served = routes().into_iter().map(|(path, _)| path);
         let served = served.chain(consumers::ROUTES.iter().map(|route| route.path));
         assert_eq!(served.collect::<BTreeSet<_>>(), paths);
-        // The router does not tell its methods.
+        // The router does not expose its methods.
         let document: Value = serde_json::from_str(OPENAPI).unwrap();
         for (path, methods) in document["paths"].as_object().unwrap() {
             for method in methods
@@ -269,8 +274,8 @@ mod tests {
             (OPERATIONS, "get", read::PARAMETERS),
             ("/v1/operations/{index}", "get", read::SINGLE_PARAMETERS),
             ("/v1/query", "post", query::PARAMETERS),
-            (erasures::ALL, "post", erasures::ERASE_PARAMETERS),
-            (erasures::ONE, "get", erasures::PROGRESS_PARAMETERS),
+            (erasures::ERASURES_PATH, "post", erasures::ERASE_PARAMETERS),
+            (erasures::ERASURE_PATH, "get", erasures::PROGRESS_PARAMETERS),
         ]) {
             let listed = document["paths"][path][method.to_lowercase()]["parameters"]
                 .as_array()

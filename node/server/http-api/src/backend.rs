@@ -14,11 +14,11 @@ use tonic::body::Body;
 
 /// The services of a node. Their errors are those of gRPC.
 #[tonic::async_trait]
-pub trait Backend: Send + Sync {
+pub trait HttpApiBackend: Send + Sync {
     /// Appends a submission, as `Append` does.
     async fn append(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         submission: v1::AppendSubmission,
         wait_for: v1::WaitFor,
         timeout: Duration,
@@ -27,11 +27,11 @@ pub trait Backend: Send + Sync {
     /// Queries the executor, as `Query` does.
     async fn query(&self, request: v1::QueryRequest, timeout: Duration) -> Result<v1::QueryResponse, Status>;
 
-    /// Makes a call of the service `Consumers`. The share accounts for the memory of the answer. The caller keeps it until a budget of the
+    /// Makes a call of the service `Consumers`. The share accounts for the memory of the response. The caller keeps it until a budget of the
     /// API has taken over.
     async fn consumers(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         request: consumer_call::Request,
         timeout: Duration,
     ) -> Result<(consumer_answer::Response, MemoryBudgetShare), Status>;
@@ -39,7 +39,7 @@ pub trait Backend: Send + Sync {
     /// Erases operations, as `Erase` does.
     async fn erase(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         request: v1::EraseRequest,
         timeout: Duration,
     ) -> Result<v1::EraseResponse, Status>;
@@ -47,7 +47,7 @@ pub trait Backend: Send + Sync {
     /// The progress of an erasure, as `GetErasure` returns it.
     async fn erasure(
         &self,
-        client: Client<'_>,
+        client: HttpCaller<'_>,
         request: v1::GetErasureRequest,
         timeout: Duration,
     ) -> Result<v1::GetErasureResponse, Status>;
@@ -56,12 +56,12 @@ pub trait Backend: Send + Sync {
     fn status(&self, client: Option<&CallerIdentity>) -> serde_json::Value;
 
     /// The node's replicator, from which operations are read.
-    fn replicator(&self) -> Arc<dyn Replicator>;
+    fn replicator(&self) -> Arc<dyn ReplicatorReadBackend>;
 }
 
 /// The client of a request.
 #[derive(Debug, Clone, Copy)]
-pub struct Client<'a> {
+pub struct HttpCaller<'a> {
     /// `None` while every client may do everything.
     pub identity: Option<&'a CallerIdentity>,
     /// Present if the client may submit only some prefixes. The backend applies them.
@@ -76,7 +76,7 @@ pub struct Client<'a> {
 
 /// The node's replicator. A response takes one slot for all its calls, and their bodies keep it.
 #[tonic::async_trait]
-pub trait Replicator: Send + Sync {
+pub trait ReplicatorReadBackend: Send + Sync {
     /// Takes one of the node's slots for watches and reads, for the connection from `address`.
     fn slot(
         &self,
@@ -89,7 +89,7 @@ pub trait Replicator: Send + Sync {
     async fn read(
         &self,
         slot: &Arc<StreamSlot>,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status>;
 
@@ -97,7 +97,7 @@ pub trait Replicator: Send + Sync {
     async fn watch(
         &self,
         slot: &Arc<StreamSlot>,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status>;
 
@@ -105,7 +105,7 @@ pub trait Replicator: Send + Sync {
     async fn list_subjects(
         &self,
         slot: &Arc<StreamSlot>,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         request: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status>;
 }

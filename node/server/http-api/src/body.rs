@@ -13,15 +13,15 @@ use raftlog_net::budget::MemoryBudget;
 use raftlog_proto::reason;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::problem::Problem;
+use crate::problem::HttpProblem;
 
 /// Maximum bytes of all bodies that are still arriving.
 pub(crate) const BUDGET_BYTES: usize = 64 << 20;
 /// A body has to arrive within this time.
-const ARRIVAL_MAX: Duration = Duration::from_secs(30);
-/// While the budget is used up, a body that has taken longer than this gives up its share.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// A body waits this long for its share of the budget. That is longer than [`PATIENCE`], so all slow bodies have given theirs up by then.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// While the budget is used up, a body that has taken longer than this loses its share.
+const EVICT_AFTER: Duration = Duration::from_millis(500);
+/// A body waits this long for its share of the budget. That is longer than [`EVICT_AFTER`], so all slow bodies have lost theirs by then.
 const WAIT_MAX: Duration = Duration::from_millis(600);
 
 /// The whole body, of at most `max` bytes.
@@ -30,15 +30,15 @@ pub(crate) async fn receive(
     body: Body,
     max: usize,
     budget: &Arc<MemoryBudget>,
-) -> Result<Bytes, Problem> {
+) -> Result<Bytes, HttpProblem> {
     check_encoding(headers)?;
     if body.size_hint().lower() > max as u64 {
         return Err(too_long(max));
     }
-    let received = timeout_at(Instant::now() + ARRIVAL_MAX, collect(body, max, budget)).await;
+    let received = timeout_at(Instant::now() + RECEIVE_TIMEOUT, collect(body, max, budget)).await;
     received.unwrap_or_else(|_| {
-        let detail = format!("the body did not arrive within {ARRIVAL_MAX:?}: send it again, faster");
-        Err(Problem::new(
+        let detail = format!("the body did not arrive within {RECEIVE_TIMEOUT:?}: send it again, faster");
+        Err(HttpProblem::new(
             StatusCode::REQUEST_TIMEOUT,
             reason::NOT_APPENDED,
             detail,
@@ -46,10 +46,10 @@ pub(crate) async fn receive(
     })
 }
 
-async fn collect(mut body: Body, max: usize, budget: &Arc<MemoryBudget>) -> Result<Bytes, Problem> {
+async fn collect(mut body: Body, max: usize, budget: &Arc<MemoryBudget>) -> Result<Bytes, HttpProblem> {
     let mut bytes = Vec::new();
     let mut share = budget.share();
-    let mut patient_until = Instant::now() + PATIENCE;
+    let mut patient_until = Instant::now() + EVICT_AFTER;
     loop {
         let frame = tokio::select! {
             biased;
@@ -58,7 +58,7 @@ async fn collect(mut body: Body, max: usize, budget: &Arc<MemoryBudget>) -> Resu
         };
         let Some(frame) = frame else { break };
         let frame =
-            frame.map_err(|_| Problem::invalid("the body is incomplete or malformed: send it again"))?;
+            frame.map_err(|_| HttpProblem::invalid("the body is incomplete or malformed: send it again"))?;
         let Ok(data) = frame.into_data() else { continue };
         if bytes.len() + data.len() > max {
             return Err(too_long(max));
@@ -81,12 +81,12 @@ async fn collect(mut body: Body, max: usize, budget: &Arc<MemoryBudget>) -> Resu
     Ok(bytes.into_boxed_slice().into())
 }
 
-/// Refuses a compressed body, whose bytes would otherwise be taken for the operation.
-fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
+/// Rejects a compressed body, whose bytes would otherwise be taken for the operation.
+fn check_encoding(headers: &HeaderMap) -> Result<(), HttpProblem> {
     for (name, plain) in [(CONTENT_ENCODING, "identity"), (TRANSFER_ENCODING, "chunked")] {
         let mut values = headers.get_all(&name).iter();
         if values.any(|value| !value.as_bytes().eq_ignore_ascii_case(plain.as_bytes())) {
-            return Err(Problem::new(
+            return Err(HttpProblem::new(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 reason::INVALID_REQUEST,
                 format!("this {name} is not supported: send the body without compression"),
@@ -96,14 +96,14 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
-fn too_long(max: usize) -> Problem {
+fn too_long(max: usize) -> HttpProblem {
     let detail = format!("the body is longer than {max} bytes, the maximum for this request");
-    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, reason::INVALID_REQUEST, detail)
+    HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, reason::INVALID_REQUEST, detail)
 }
 
-fn no_capacity() -> Problem {
+fn no_capacity() -> HttpProblem {
     let detail = "too many bytes of requests are still arriving at this node; try again later";
-    Problem::new(StatusCode::TOO_MANY_REQUESTS, reason::BACKPRESSURE, detail)
+    HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, reason::BACKPRESSURE, detail)
 }
 
 #[cfg(test)]
@@ -115,12 +115,12 @@ mod tests {
     use http_body::Frame;
 
     use super::*;
-    use crate::metrics::Metrics;
+    use crate::metrics::HttpApiMetrics;
 
     /// Sends its parts, and then ends or stalls.
-    struct Parts(Vec<&'static str>, Poll<()>);
+    struct MockChunkedBody(Vec<&'static str>, Poll<()>);
 
-    impl http_body::Body for Parts {
+    impl http_body::Body for MockChunkedBody {
         type Data = Bytes;
         type Error = Infallible;
 
@@ -137,17 +137,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stalled_body_ends_after_its_time_or_when_its_share_is_needed() {
-        let budget = Metrics::default().budget(8);
+        let budget = HttpApiMetrics::default().budget(8);
         let send = async |parts, end| {
             let began = Instant::now();
-            let body = Body::new(Parts(parts, end));
+            let body = Body::new(MockChunkedBody(parts, end));
             let received = receive(&HeaderMap::new(), body, 7, &budget).await;
             (
                 received.map_err(|problem| problem.status.as_u16()),
                 began.elapsed(),
             )
         };
-        assert_eq!(send(vec!["123456"], Poll::Pending).await, (Err(408), ARRIVAL_MAX));
+        assert_eq!(
+            send(vec!["123456"], Poll::Pending).await,
+            (Err(408), RECEIVE_TIMEOUT)
+        );
         assert_eq!(send(vec!["1234"; 2], Poll::Pending).await.0, Err(413));
         assert_eq!(
             tokio::join!(
@@ -155,7 +158,7 @@ mod tests {
                 send(vec!["123456"], Poll::Pending),
                 send(vec!["cd", "ab"], Poll::Ready(()))
             ),
-            ((Err(429), PATIENCE), (Ok("abcd".into()), PATIENCE))
+            ((Err(429), EVICT_AFTER), (Ok("abcd".into()), EVICT_AFTER))
         );
     }
 }

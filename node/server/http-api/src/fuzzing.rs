@@ -3,7 +3,7 @@
 use axum::http::{HeaderName, HeaderValue, Request, Uri};
 use bytes::Bytes;
 
-use crate::settings::Settings;
+use crate::settings::HttpApiConfig;
 use crate::{consumers, read, submit};
 
 /// Parses a request: a line with its target, lines of `name:value`, an empty line, and a body. Returns how many parsers have accepted it.
@@ -26,7 +26,7 @@ pub fn request(data: &[u8]) -> usize {
             request.headers_mut().append(name, value);
         }
     }
-    let settings = Settings::default();
+    let settings = HttpApiConfig::default();
     let pages = [
         settings.check_host(&request).is_ok(),
         settings.check_origin(request.headers()).is_ok(),

@@ -1,5 +1,5 @@
-//! Answers requests of HTTP/2, and reads the rest of a request's body before a refusal is sent. A response that precedes the end of the
-//! body is followed by `RST_STREAM(NO_ERROR)`, for which curl 7 drops the response.
+//! Handles HTTP/2 requests, and reads the rest of a request's body before a rejection is sent. A response that precedes the end of the body
+//! is followed by `RST_STREAM(NO_ERROR)`, for which curl 7 drops the response.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::api::{Api, GRPC_TIMEOUT};
+use crate::api::{GRPC_TIMEOUT, HttpApi};
 
-/// A refusal waits at most this long for the end of the body, which is discarded.
+/// A rejection waits at most this long for the end of the body, which is discarded.
 const DISCARD_MAX: Duration = Duration::from_secs(2);
 
 /// A body that can be read to its end after the API has dropped it.
@@ -56,12 +56,12 @@ impl Drop for RecoverableBody {
     }
 }
 
-pub(crate) async fn answer(api: Api, request: Request<Body>) -> Response {
+pub(crate) async fn handle(api: HttpApi, request: Request<Body>) -> Response {
     let (sender, mut receiver) = oneshot::channel();
-    // A request with this header is refused at once. If the refusal waited beyond that timeout, the gRPC server would replace it.
+    // A request with this header is rejected at once. If the rejection waited beyond that timeout, the gRPC server would replace it.
     let unread = (!request.headers().contains_key(&GRPC_TIMEOUT)).then_some(sender);
     let request = request.map(|body| axum::body::Body::new(RecoverableBody { body, unread }));
-    let mut response = api.answer(request).await;
+    let mut response = api.handle(request).await;
     if let Ok(mut body) = receiver.try_recv() {
         let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
         let _ = tokio::time::timeout(DISCARD_MAX, discarding).await;

@@ -20,9 +20,9 @@ const MICROS_MAX: u64 = 253_402_300_799_999_999;
 const NANOS_PER_MICRO: u16 = 1_000;
 
 /// Unix time in microseconds. It appears as RFC 3339 with six decimals, and 0 as null.
-pub(crate) struct Time(pub(crate) u64);
+pub(crate) struct TimestampJson(pub(crate) u64);
 
-impl Serialize for Time {
+impl Serialize for TimestampJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.0 == 0 {
             return serializer.serialize_none();
@@ -34,11 +34,11 @@ impl Serialize for Time {
 
 /// A time that a user has given. It can lie between two microseconds, unlike the time of an operation.
 #[derive(Clone, Copy, Debug)]
-pub struct GivenTime {
+pub struct UserTimestamp {
     unix_nanos: i128,
 }
 
-impl GivenTime {
+impl UserTimestamp {
     /// Parses RFC 3339.
     pub fn parse(text: &str) -> Option<Self> {
         // A `jiff::Timestamp` ends before the last day of the year 9999, which clients send to mean "never".
@@ -64,9 +64,9 @@ impl GivenTime {
     }
 }
 
-struct Base64<'a>(&'a [u8]);
+struct Base64Json<'a>(&'a [u8]);
 
-impl Serialize for Base64<'_> {
+impl Serialize for Base64Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(&Base64Display::new(self.0, &STANDARD))
     }
@@ -80,7 +80,7 @@ pub(crate) fn add_bytes<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     match str::from_utf8(bytes) {
         Ok(valid) => object.serialize_entry(text, valid),
-        Err(_) => object.serialize_entry(base64, &Base64(bytes)),
+        Err(_) => object.serialize_entry(base64, &Base64Json(bytes)),
     }
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn add_operation<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     object.serialize_entry("index", &operation.index)?;
     object.serialize_entry("term", &operation.term)?;
-    object.serialize_entry("time", &Time(operation.time_micros))?;
+    object.serialize_entry("time", &TimestampJson(operation.time_micros))?;
     object.serialize_entry("subject", &operation.subject)?;
     object.serialize_entry("headers", &operation.headers)?;
     object.serialize_entry("submitter", &operation.submitter)?;
@@ -105,10 +105,10 @@ pub(crate) fn add_operation<M: SerializeMap>(
     Ok(())
 }
 
-/// Compact JSON that also escapes the characters that terminals obey, and at which Python's `splitlines` ends a line.
-struct OneLine;
+/// Compact JSON that also escapes the characters that terminals interpret, and at which Python's `splitlines` ends a line.
+struct SingleLineJsonFormatter;
 
-impl Formatter for OneLine {
+impl Formatter for SingleLineJsonFormatter {
     fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, text: &str) -> io::Result<()> {
         writer.write_all(raftlog_text::escape_unicode_controls(text).as_bytes())
     }
@@ -116,7 +116,10 @@ impl Formatter for OneLine {
 
 /// Appends a value, without anything that could end a line.
 pub(crate) fn write(text: &mut Vec<u8>, value: &impl Serialize) {
-    let written = value.serialize(&mut serde_json::Serializer::with_formatter(text, OneLine));
+    let written = value.serialize(&mut serde_json::Serializer::with_formatter(
+        text,
+        SingleLineJsonFormatter,
+    ));
     written.expect("the names of all members are strings");
 }
 
@@ -166,14 +169,14 @@ mod tests {
             ("2026-01-31T12:00:00", None),
             ("2026-01-31", None),
         ] {
-            let start = GivenTime::parse(text).map(GivenTime::start_micros);
+            let start = UserTimestamp::parse(text).map(UserTimestamp::start_micros);
             assert_eq!(start, expected, "{text}");
         }
     }
 
     #[test]
     fn times_have_six_decimals() {
-        let times = [0, 1_700_000_000_000_000, u64::MAX].map(Time);
+        let times = [0, 1_700_000_000_000_000, u64::MAX].map(TimestampJson);
         assert_eq!(
             serde_json::to_string(&times).unwrap(),
             r#"[null,"2023-11-14T22:13:20.000000Z","9999-12-31T23:59:59.999999Z"]"#

@@ -9,30 +9,30 @@ use tonic::body::Body;
 use tonic::codegen::BoxFuture;
 use tower::{Layer, Service};
 
-use crate::api::Api;
+use crate::api::HttpApi;
 use crate::http2;
 
 /// The outermost layer of a gRPC server. Without an API, it passes everything on.
 #[derive(Clone)]
-pub struct ApiLayer(pub Option<Api>);
+pub struct HttpApiLayer(pub Option<HttpApi>);
 
-impl<S> Layer<S> for ApiLayer {
-    type Service = Dispatch<S>;
+impl<S> Layer<S> for HttpApiLayer {
+    type Service = HttpGrpcDispatcher<S>;
 
-    fn layer(&self, grpc: S) -> Dispatch<S> {
+    fn layer(&self, grpc: S) -> HttpGrpcDispatcher<S> {
         let api = self.0.clone();
-        Dispatch { api, grpc }
+        HttpGrpcDispatcher { api, grpc }
     }
 }
 
-/// The API next to gRPC services.
+/// Dispatches each request to the HTTP API or to the gRPC services.
 #[derive(Clone)]
-pub struct Dispatch<S> {
-    api: Option<Api>,
+pub struct HttpGrpcDispatcher<S> {
+    api: Option<HttpApi>,
     grpc: S,
 }
 
-impl<S> Service<Request<Body>> for Dispatch<S>
+impl<S> Service<Request<Body>> for HttpGrpcDispatcher<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
 {
@@ -45,14 +45,14 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        // The API also refuses the gRPC calls of web pages that are not listed.
+        // The API also rejects the gRPC calls of web pages that are not listed.
         let is_for =
-            |api: &&Api| !is_grpc(&request) || api.settings().check_origin(request.headers()).is_err();
+            |api: &&HttpApi| !is_grpc(&request) || api.settings().check_origin(request.headers()).is_err();
         let Some(api) = self.api.as_ref().filter(is_for).cloned() else {
             return Either::Left(self.grpc.call(request));
         };
         Either::Right(Box::pin(async move {
-            Ok(http2::answer(api, request).await.map(Body::new))
+            Ok(http2::handle(api, request).await.map(Body::new))
         }))
     }
 }

@@ -1,9 +1,9 @@
-//! The HTTP API on the client port of a node: docs/reference/http-api.md. It translates requests into calls of a [`Backend`], which are
-//! those of the gRPC services, and decides nothing about the log.
+//! The HTTP API on the client port of a node: docs/reference/http-api.md. It translates requests into calls of an [`HttpApiBackend`], which
+//! are those of the gRPC services, and decides nothing about the log.
 //!
 //! - `port` serves the connections of HTTP/1, and `layer` takes requests from the gRPC server, which has those of HTTP/2.
 //!   `http2` guards their bodies.
-//! - `api` has the steps of every request, and the routes. `pages` keeps other web pages out, by the `settings`.
+//! - `api` has the steps of every request, and the routes. `cors` rejects web pages that the `settings` do not list.
 //! - `submit`, `read`, `query` and `consumers` are the requests. They share `parameters`, `body`, `strict`, `events`, `json` and
 //!   `problem`, and their `shared` state has the budgets that bound the memory of slow clients.
 
@@ -11,6 +11,7 @@ mod api;
 mod backend;
 mod body;
 mod consumers;
+mod cors;
 mod erasures;
 mod events;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -19,7 +20,6 @@ mod http2;
 mod json;
 mod layer;
 mod metrics;
-mod pages;
 mod parameters;
 mod port;
 mod problem;
@@ -30,11 +30,11 @@ mod shared;
 mod strict;
 mod submit;
 
-pub use api::Api;
-pub use backend::{Backend, Client, Replicator};
+pub use api::HttpApi;
+pub use backend::{HttpApiBackend, HttpCaller, ReplicatorReadBackend};
 pub use consumers::{ConsumerJson, QueueJson, SubjectProgressJson};
-pub use json::GivenTime;
-pub use layer::{ApiLayer, Dispatch};
-pub use metrics::Metrics;
-pub use settings::{HostName, Settings, WebOrigin};
+pub use json::UserTimestamp;
+pub use layer::{HttpApiLayer, HttpGrpcDispatcher};
+pub use metrics::HttpApiMetrics;
+pub use settings::{HostName, HttpApiConfig, WebOrigin};
 pub use submit::cloud_event_operation;

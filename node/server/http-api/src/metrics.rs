@@ -1,4 +1,4 @@
-//! The metrics of the API. Submissions, queries, watchers and refusals by access rules are counted with those of gRPC.
+//! The metrics of the API. Submissions, queries, watchers and rejections by access rules are counted with those of gRPC.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use raftlog_net::budget::MemoryBudget;
 
 /// Label `code`: the HTTP status.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct Answered {
+pub(crate) struct HttpStatusLabel {
     pub(crate) code: u16,
 }
 
 raftlog_metrics::declare! {
     /// The metrics of the API.
-    pub struct Metrics {
+    pub struct HttpApiMetrics {
         /// Requests to the HTTP API, by status; an event stream that cannot begin counts with the status of its problem
-        pub(crate) requests: Family<Answered, Counter> = "raftlog_node_http_requests",
+        pub(crate) requests: Family<HttpStatusLabel, Counter> = "raftlog_node_http_requests",
         /// Responses of the HTTP API that follow the log
         pub(crate) following: Gauge = "raftlog_node_http_event_streams",
         /// Bytes of the HTTP API's budgets that are in use, for requests that are still arriving and operations that are not written yet
@@ -28,7 +28,7 @@ raftlog_metrics::declare! {
     }
 }
 
-impl Metrics {
+impl HttpApiMetrics {
     /// A budget of `max` bytes that these metrics show.
     pub(crate) fn budget(&self, max: usize) -> Arc<MemoryBudget> {
         MemoryBudget::new(max, &self.buffered, &self.evicted)

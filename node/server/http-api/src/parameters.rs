@@ -1,4 +1,4 @@
-//! The parameters of a request. Whatever is not understood is refused, because a typo could append without a condition.
+//! The parameters of a request. Whatever is not understood is rejected, because a typo could append without a condition.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use axum::http::Uri;
 use percent_encoding::percent_decode;
 
-use crate::problem::{Problem, quoted};
+use crate::problem::{HttpProblem, quoted};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// A shorter timeout is raised to this, which leaves a forwarding node time for the leader's answer.
+/// A shorter timeout is raised to this, which leaves a forwarding node time for the leader's response.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_DIGITS_MAX: usize = 6;
 
 /// The decoded parameters, in their order.
-pub(crate) struct Parameters<'a>(Vec<(&'static str, Cow<'a, str>)>);
+pub(crate) struct QueryParameters<'a>(Vec<(&'static str, Cow<'a, str>)>);
 
-impl<'a> Parameters<'a> {
-    /// Refuses other names than the `known`.
-    pub(crate) fn of(uri: &'a Uri, known: &[&'static str]) -> Result<Self, Problem> {
+impl<'a> QueryParameters<'a> {
+    /// Rejects other names than the `known`.
+    pub(crate) fn of(uri: &'a Uri, known: &[&'static str]) -> Result<Self, HttpProblem> {
         let pairs = uri.query().unwrap_or_default().split('&');
         let pairs = pairs.filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -29,12 +29,13 @@ impl<'a> Parameters<'a> {
                 } else {
                     known.join(", ")
                 };
-                return Err(Problem::invalid(format!(
+                return Err(HttpProblem::invalid(format!(
                     "the parameter '{}' is unknown; this request takes {known}",
                     quoted(name)
                 )));
             };
-            let value = form_decoded(value).ok_or_else(|| wrong(name, "UTF-8 in percent-encoding"))?;
+            let value =
+                form_decoded(value).ok_or_else(|| invalid_parameter(name, "UTF-8 in percent-encoding"))?;
             Ok((name, value))
         });
         pairs.collect::<Result<_, _>>().map(Self)
@@ -46,40 +47,40 @@ impl<'a> Parameters<'a> {
         named.map(|(_, value)| &**value)
     }
 
-    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, Problem> {
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, HttpProblem> {
         let mut named = self.0.iter().filter(|(given, _)| *given == name);
         match (named.next(), named.next()) {
             (first, None) => Ok(first.map(|(_, value)| &**value)),
-            _ => Err(wrong(name, "given once")),
+            _ => Err(invalid_parameter(name, "given once")),
         }
     }
 
     /// A number that is at least `min`.
-    pub(crate) fn number(&self, name: &str, min: u64) -> Result<Option<u64>, Problem> {
+    pub(crate) fn number(&self, name: &str, min: u64) -> Result<Option<u64>, HttpProblem> {
         let parse = |text| {
             let valid = number(text).filter(|number| *number >= min);
-            valid.ok_or_else(|| wrong(name, &format!("a whole number from {min} on")))
+            valid.ok_or_else(|| invalid_parameter(name, &format!("a whole number from {min} on")))
         };
         self.text(name)?.map(parse).transpose()
     }
 
     /// As [`Self::number`], within the format `int64` that the OpenAPI document declares.
-    pub(crate) fn int64(&self, name: &str, min: u64) -> Result<Option<u64>, Problem> {
+    pub(crate) fn int64(&self, name: &str, min: u64) -> Result<Option<u64>, HttpProblem> {
         match self.number(name, min)? {
-            Some(number) if i64::try_from(number).is_err() => Err(wrong(name, "below 2^63")),
+            Some(number) if i64::try_from(number).is_err() => Err(invalid_parameter(name, "below 2^63")),
             number => Ok(number),
         }
     }
 
-    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, HttpProblem> {
         match self.text(name)? {
             Some("true") => Ok(true),
             Some("false") | None => Ok(false),
-            Some(_) => Err(wrong(name, "true or false")),
+            Some(_) => Err(invalid_parameter(name, "true or false")),
         }
     }
 
-    pub(crate) fn timeout(&self) -> Result<Duration, Problem> {
+    pub(crate) fn timeout(&self) -> Result<Duration, HttpProblem> {
         let Some(text) = self.text("timeout")? else {
             return Ok(TIMEOUT_DEFAULT);
         };
@@ -89,13 +90,14 @@ impl<'a> Parameters<'a> {
             let is_valid = digits.len() <= TIMEOUT_DIGITS_MAX && !digits.starts_with('0');
             Some(number(digits).filter(|_| is_valid)? * millis)
         });
-        let millis = millis.ok_or_else(|| wrong("timeout", "a duration such as 500ms, 10s or 2m"))?;
+        let millis =
+            millis.ok_or_else(|| invalid_parameter("timeout", "a duration such as 500ms, 10s or 2m"))?;
         Ok(Duration::from_millis(millis).max(TIMEOUT_MIN))
     }
 }
 
-pub(crate) fn wrong(name: &str, expected: &str) -> Problem {
-    Problem::invalid(format!("the parameter {name} has to be {expected}"))
+pub(crate) fn invalid_parameter(name: &str, expected: &str) -> HttpProblem {
+    HttpProblem::invalid(format!("the parameter {name} has to be {expected}"))
 }
 
 /// A number that has only decimal digits.
@@ -125,9 +127,9 @@ pub(crate) fn percent_decoded(bytes: &[u8]) -> Option<Cow<'_, str>> {
 mod tests {
     use super::*;
 
-    fn parse<T>(query: &str, get: fn(&Parameters<'_>) -> Result<T, Problem>) -> Option<T> {
+    fn parse<T>(query: &str, get: fn(&QueryParameters<'_>) -> Result<T, HttpProblem>) -> Option<T> {
         let uri = format!("/?{query}").parse().unwrap();
-        get(&Parameters::of(&uri, &["a", "timeout"]).ok()?).ok()
+        get(&QueryParameters::of(&uri, &["a", "timeout"]).ok()?).ok()
     }
 
     #[test]

@@ -18,19 +18,19 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected as _;
 
-use crate::api::Api;
+use crate::api::HttpApi;
 
 /// Maximum size of a request line with its headers, and so of each of the two buffers of a connection.
 const HEADER_BYTES_MAX: usize = 32 << 10;
 /// Maximum time for which a closing connection discards what still arrives. Closing it with unread bytes would reset it, and a client that
-/// is still sending would lose its refusal.
+/// is still sending would lose its rejection.
 const LINGER_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of bytes that a closing connection discards.
 const LINGER_BYTES_MAX: u64 = 64 << 20;
 
-impl Api {
+impl HttpApi {
     /// Serves the connections of HTTP/1 until `drain` is cancelled, and then until their requests have ended. It sends all other
-    /// connections to `http2`, for a server with the [`ApiLayer`](crate::ApiLayer).
+    /// connections to `http2`, for a server with the [`HttpApiLayer`](crate::HttpApiLayer).
     pub async fn serve(
         self,
         listener: BoundedListener,
@@ -70,8 +70,8 @@ impl Api {
             move |mut request: Request<Incoming>| {
                 lacks_chunks.store(request.version() == Version::HTTP_10, Ordering::Relaxed);
                 request.extensions_mut().insert(caller.clone());
-                let answer = self.clone().answer(request.map(Body::new));
-                async { Ok::<_, Infallible>(answer.await) }
+                let response = self.clone().handle(request.map(Body::new));
+                async { Ok::<_, Infallible>(response.await) }
             }
         });
         let served = {

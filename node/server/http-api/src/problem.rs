@@ -17,7 +17,7 @@ const QUOTED_MAX: usize = 160;
 
 /// Why a request has failed.
 #[derive(Debug, Clone)]
-pub(crate) struct Problem {
+pub(crate) struct HttpProblem {
     /// The status, unless the request is a submission with an unknown outcome.
     pub(crate) status: StatusCode,
     reason: String,
@@ -27,9 +27,9 @@ pub(crate) struct Problem {
     is_uncertain: bool,
 }
 
-/// The kind of request that a problem answers.
+/// The kind of request that has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum HttpRequestKind {
     Submission,
     EventStream {
         /// The ID after which it is to resume.
@@ -38,8 +38,8 @@ pub(crate) enum Asked {
     Other,
 }
 
-impl Problem {
-    /// A refusal by the API itself, before anything was appended.
+impl HttpProblem {
+    /// A rejection by the API itself, before anything was appended.
     pub(crate) fn new(status: StatusCode, reason: &str, detail: impl Into<String>) -> Self {
         Self {
             status,
@@ -96,8 +96,8 @@ impl Problem {
 
     /// The status of the problem for this kind of request. An event stream reports a temporary problem as an event with the status 200
     /// instead.
-    pub(crate) fn status_for(&self, asked: &Asked) -> StatusCode {
-        if *asked == Asked::Submission && self.is_uncertain {
+    pub(crate) fn status_for(&self, asked: &HttpRequestKind) -> StatusCode {
+        if *asked == HttpRequestKind::Submission && self.is_uncertain {
             StatusCode::GATEWAY_TIMEOUT
         } else {
             self.status
@@ -108,7 +108,7 @@ impl Problem {
         [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&self.status)
     }
 
-    fn document(&self, asked: &Asked) -> Value {
+    fn document(&self, asked: &HttpRequestKind) -> Value {
         let status = self.status_for(asked);
         let metadata = self.metadata.iter().map(|(name, value)| {
             let index = value.parse::<u64>().ok().filter(|_| name.ends_with("index"));
@@ -120,7 +120,7 @@ impl Problem {
         document["status"] = json!(status.as_u16());
         document["reason"] = json!(self.reason);
         document["detail"] = json!(self.detail);
-        if *asked == Asked::Submission {
+        if *asked == HttpRequestKind::Submission {
             document["appended"] = json!(if self.is_uncertain { "unknown" } else { "no" });
             if self.is_uncertain {
                 document["detail"] = json!(format!("{} (over HTTP: the same Idempotency-Key)", self.detail));
@@ -129,8 +129,8 @@ impl Problem {
         document
     }
 
-    /// The end of an event stream. A browser reconnects after it, and gives up if it then gets another status than 200. Both events
-    /// have a name, so that no client takes them for an operation.
+    /// The end of an event stream. A browser reconnects after it, and stops if it then gets another status than 200. Both events have a
+    /// name, so that no client takes them for an operation.
     pub(crate) fn last_event(&self) -> Vec<u8> {
         if self.is_temporary() {
             let comment =
@@ -138,13 +138,13 @@ impl Problem {
             return format!(": {comment}\nevent: reconnect\ndata:\nretry: 1000\n\n").into_bytes();
         }
         let mut event = b"event: problem\ndata: ".to_vec();
-        json::write_line(&mut event, &self.document(&Asked::Other));
+        json::write_line(&mut event, &self.document(&HttpRequestKind::Other));
         event.push(b'\n');
         event
     }
 
-    pub(crate) fn response(&self, asked: &Asked) -> Response {
-        if let Asked::EventStream { last_id } = asked
+    pub(crate) fn response(&self, asked: &HttpRequestKind) -> Response {
+        if let HttpRequestKind::EventStream { last_id } = asked
             && self.is_temporary()
         {
             let position = last_id.as_deref().map(events::position_event).unwrap_or_default();
@@ -170,7 +170,7 @@ impl Problem {
     }
 }
 
-impl From<Status> for Problem {
+impl From<Status> for HttpProblem {
     fn from(status: Status) -> Self {
         let detail = status.message().to_owned();
         if let Some(info) = status.get_details_error_info() {
@@ -185,8 +185,9 @@ impl From<Status> for Problem {
     }
 }
 
-/// This response only carries the problem through the router. `Api::answer`, which knows the kind of request, replaces it by the real one.
-impl IntoResponse for Problem {
+/// This response only carries the problem through the router. `HttpApi::handle`, which knows the kind of request, replaces it by the real
+/// one.
+impl IntoResponse for HttpProblem {
     fn into_response(self) -> Response {
         let mut response = self.status.into_response();
         response.extensions_mut().insert(self);
@@ -212,15 +213,15 @@ pub(crate) fn quoted(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn problem(reason: &str, metadata: &[(&str, &str)]) -> Problem {
+    fn problem(reason: &str, metadata: &[(&str, &str)]) -> HttpProblem {
         let metadata = metadata.iter().map(|&(name, value)| (name.into(), value.into()));
-        Problem::of_service(reason.into(), "two\nlines".into(), metadata.collect())
+        HttpProblem::of_service(reason.into(), "two\nlines".into(), metadata.collect())
     }
 
     #[test]
     fn submission_is_said_not_to_be_appended_only_if_its_reason_guarantees_that() {
         for reason in reason::NOTHING_APPENDED {
-            let document = problem(reason, &[]).document(&Asked::Submission);
+            let document = problem(reason, &[]).document(&HttpRequestKind::Submission);
             assert_eq!(document["appended"], "no", "{reason}");
             assert_ne!(document["status"], 504, "{reason}");
         }
@@ -232,8 +233,14 @@ mod tests {
         ];
         let uncertain = uncertain.map(|reason| problem(reason, &[]));
         for problem in uncertain.iter().chain([&Status::internal("no reason").into()]) {
-            assert_eq!(problem.document(&Asked::Submission)["appended"], "unknown");
-            for (asked, status, retry_after) in [(Asked::Submission, 504, false), (Asked::Other, 503, true)] {
+            assert_eq!(
+                problem.document(&HttpRequestKind::Submission)["appended"],
+                "unknown"
+            );
+            for (asked, status, retry_after) in [
+                (HttpRequestKind::Submission, 504, false),
+                (HttpRequestKind::Other, 503, true),
+            ] {
                 let response = problem.response(&asked);
                 assert_eq!(response.status(), status, "{problem:?}");
                 assert_eq!(response.headers().contains_key(RETRY_AFTER), retry_after);
@@ -249,7 +256,7 @@ mod tests {
             (reason::NO_REPLICATOR, 503),
             (reason::TOO_MANY_CONSUMERS, 409),
         ] {
-            let response = problem(reason, &[]).of_change().response(&Asked::Other);
+            let response = problem(reason, &[]).of_change().response(&HttpRequestKind::Other);
             assert_eq!(response.status(), status, "{reason}");
             assert_eq!(response.headers().contains_key(RETRY_AFTER), status == 503);
         }
@@ -258,7 +265,7 @@ mod tests {
     #[test]
     fn indexes_are_numbers_and_tell_dropped_operations_from_future_operations() {
         let failed = problem(reason::CONDITION_FAILED, &[("subject", "42"), ("index", "7")]);
-        let document = failed.document(&Asked::Submission);
+        let document = failed.document(&HttpRequestKind::Submission);
         assert_eq!(
             (&document["subject"], &document["index"]),
             (&json!("42"), &json!(7))
@@ -275,7 +282,7 @@ mod tests {
             temporary.last_event(),
             b": NO_LEADER: two lines\nevent: reconnect\ndata:\nretry: 1000\n\n"
         );
-        let events = Asked::EventStream { last_id: None };
+        let events = HttpRequestKind::EventStream { last_id: None };
         assert_eq!(temporary.response(&events).status(), 200);
         let permanent = problem(reason::FORBIDDEN, &[]);
         assert!(permanent.last_event().starts_with(b"event: problem\ndata: {"));

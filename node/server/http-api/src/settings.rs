@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 /// The web pages and host names that a node accepts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct HttpApiConfig {
     /// Pages of these origins may use the API.
     pub cors_origins: Vec<WebOrigin>,
     /// Names of the node, in addition to those that no public DNS server controls.

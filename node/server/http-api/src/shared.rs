@@ -8,10 +8,10 @@ use raftlog_access::{AccessGuard, AccessPermit};
 use raftlog_net::budget::MemoryBudget;
 use raftlog_net::listener::CallerConnection;
 
-use crate::backend::{Backend, Replicator};
+use crate::backend::{HttpApiBackend, ReplicatorReadBackend};
 use crate::body;
-use crate::metrics::Metrics;
-use crate::problem::Problem;
+use crate::metrics::HttpApiMetrics;
+use crate::problem::HttpProblem;
 
 /// The budget for messages of the replicator that are short, so that responses at the end of the log do not wait for those that catch up.
 pub(crate) const SHORT_BUDGET_BYTES: usize = 16 << 20;
@@ -24,29 +24,29 @@ const LONG_BUDGET_BYTES: usize = 48 << 20;
 const CONSUMERS_BODIES_BYTES: usize = body::BUDGET_BYTES / 4;
 
 /// The services and budgets of the API.
-pub(crate) struct Shared {
-    pub(crate) replicator: Arc<dyn Replicator>,
-    pub(crate) backend: Box<dyn Backend>,
+pub(crate) struct HttpApiState {
+    pub(crate) replicator: Arc<dyn ReplicatorReadBackend>,
+    pub(crate) backend: Box<dyn HttpApiBackend>,
     guard: AccessGuard,
     /// The budget for the bodies of requests that are still arriving.
-    pub(crate) arriving: Arc<MemoryBudget>,
-    pub(crate) budgets: Budgets,
-    /// Requests about consumers have their own budgets, so that slow workers hold up no writer.
-    pub(crate) consumers_arriving: Arc<MemoryBudget>,
-    pub(crate) consumers_budgets: Budgets,
-    pub(crate) metrics: Metrics,
+    pub(crate) body_budget: Arc<MemoryBudget>,
+    pub(crate) budgets: ResponseMemoryBudgets,
+    /// Requests about consumers have their own budgets, so that slow workers block no writer.
+    pub(crate) consumers_body_budget: Arc<MemoryBudget>,
+    pub(crate) consumers_budgets: ResponseMemoryBudgets,
+    pub(crate) metrics: HttpApiMetrics,
 }
 
 /// The budgets for operations and results on their way to clients. Clones share them.
 #[derive(Debug, Clone)]
-pub(crate) struct Budgets {
+pub(crate) struct ResponseMemoryBudgets {
     pub(crate) short: Arc<MemoryBudget>,
     pub(crate) short_pages: Arc<MemoryBudget>,
     pub(crate) long: Arc<MemoryBudget>,
 }
 
-impl Budgets {
-    pub(crate) fn new(metrics: &Metrics) -> Self {
+impl ResponseMemoryBudgets {
+    pub(crate) fn new(metrics: &HttpApiMetrics) -> Self {
         Self {
             short: metrics.budget(SHORT_BUDGET_BYTES),
             short_pages: metrics.budget(SHORT_PAGES_BUDGET_BYTES),
@@ -55,22 +55,22 @@ impl Budgets {
     }
 }
 
-impl Shared {
-    pub(crate) fn new(backend: Box<dyn Backend>, guard: AccessGuard, metrics: Metrics) -> Self {
+impl HttpApiState {
+    pub(crate) fn new(backend: Box<dyn HttpApiBackend>, guard: AccessGuard, metrics: HttpApiMetrics) -> Self {
         Self {
             replicator: backend.replicator(),
             backend,
             guard,
-            arriving: metrics.budget(body::BUDGET_BYTES),
-            budgets: Budgets::new(&metrics),
-            consumers_arriving: metrics.budget(CONSUMERS_BODIES_BYTES),
-            consumers_budgets: Budgets::new(&metrics),
+            body_budget: metrics.budget(body::BUDGET_BYTES),
+            budgets: ResponseMemoryBudgets::new(&metrics),
+            consumers_body_budget: metrics.budget(CONSUMERS_BODIES_BYTES),
+            consumers_budgets: ResponseMemoryBudgets::new(&metrics),
             metrics,
         }
     }
 
     /// Checks that the client may call the gRPC method `rpc`.
-    pub(crate) async fn admit(&self, rpc: &str, request: &Parts) -> Result<AccessPermit, Problem> {
+    pub(crate) async fn admit(&self, rpc: &str, request: &Parts) -> Result<AccessPermit, HttpProblem> {
         Ok(self.guard.admit(rpc, request).await?)
     }
 }

@@ -1,4 +1,4 @@
-//! Bodies in JSON, which are understood completely or refused. Lists end at their limits, so that a short document cannot become a large
+//! Bodies in JSON, which are understood completely or rejected. Lists end at their limits, so that a short document cannot become a large
 //! value. An optional field is an `Option`, because many clients write a field that is not set as null.
 
 use std::collections::BTreeMap;
@@ -10,17 +10,17 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use crate::problem::{Problem, quoted};
+use crate::problem::{HttpProblem, quoted};
 
 /// The object in a body. It takes the body, so that its memory is free while the request waits. `expected` describes a valid body.
-pub(crate) fn parse<T: DeserializeOwned>(mut body: Bytes, expected: &str) -> Result<T, Problem> {
+pub(crate) fn parse<T: DeserializeOwned>(mut body: Bytes, expected: &str) -> Result<T, HttpProblem> {
     const BOM: &[u8] = "\u{feff}".as_bytes();
     if body.starts_with(BOM) {
         body = body.slice(BOM.len()..);
     }
     match serde_json::from_slice(&body) {
-        Ok(Object(value)) => Ok(value),
-        Err(error) => Err(Problem::invalid(format!(
+        Ok(StrictJsonObject(value)) => Ok(value),
+        Err(error) => Err(HttpProblem::invalid(format!(
             "the body is not {expected}: {}",
             quoted(&error.to_string())
         ))),
@@ -28,12 +28,12 @@ pub(crate) fn parse<T: DeserializeOwned>(mut body: Bytes, expected: &str) -> Res
 }
 
 /// A struct that must be given as a JSON object. Serde alone would also accept an array of its fields.
-pub(crate) struct Object<T>(pub(crate) T);
+pub(crate) struct StrictJsonObject<T>(pub(crate) T);
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for StrictJsonObject<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Fields<T>(PhantomData<T>);
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Fields<T> {
+        struct StrictObjectVisitor<T>(PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for StrictObjectVisitor<T> {
             type Value = T;
 
             fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -44,26 +44,28 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
                 T::deserialize(MapAccessDeserializer::new(fields))
             }
         }
-        deserializer.deserialize_map(Fields(PhantomData)).map(Self)
+        deserializer
+            .deserialize_map(StrictObjectVisitor(PhantomData))
+            .map(Self)
     }
 }
 
 /// An array of at most `MAX` values.
-pub(crate) struct List<T, const MAX: usize>(pub(crate) Vec<T>);
+pub(crate) struct BoundedJsonArray<T, const MAX: usize>(pub(crate) Vec<T>);
 
-impl<T, const MAX: usize> Default for List<T, MAX> {
+impl<T, const MAX: usize> Default for BoundedJsonArray<T, MAX> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for List<T, MAX> {
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for BoundedJsonArray<T, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_seq(Self::default())
     }
 }
 
-impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for BoundedJsonArray<T, MAX> {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -82,21 +84,21 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
 }
 
 /// An object of at most `MAX` members with any names, each of which occurs once.
-pub(crate) struct Members<T, const MAX: usize>(pub(crate) BTreeMap<String, T>);
+pub(crate) struct BoundedJsonMap<T, const MAX: usize>(pub(crate) BTreeMap<String, T>);
 
-impl<T, const MAX: usize> Default for Members<T, MAX> {
+impl<T, const MAX: usize> Default for BoundedJsonMap<T, MAX> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for Members<T, MAX> {
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for BoundedJsonMap<T, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Self::default())
     }
 }
 
-impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for Members<T, MAX> {
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for BoundedJsonMap<T, MAX> {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use raftlog_access::{AccessGuard, AccessGuardLayer};
-use raftlog_http_api::{Api, ApiLayer};
+use raftlog_http_api::{HttpApi, HttpApiLayer};
 use raftlog_net::listener::{self, BoundedListener};
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER};
@@ -54,7 +54,7 @@ pub(crate) struct NodeGrpcServices {
 /// the calls that other nodes forward. The port for clients also serves `api`.
 pub(crate) async fn serve(
     services: NodeGrpcServices,
-    api: Option<Api>,
+    api: Option<HttpApi>,
     clients: BoundedListener,
     peers: Option<BoundedListener>,
     drain: CancellationToken,
@@ -156,9 +156,9 @@ struct GrpcPortServer {
 }
 
 impl GrpcPortServer {
-    async fn run(&self, router: Routes, api: Option<Api>, listener: BoundedListener) {
+    async fn run(&self, router: Routes, api: Option<HttpApi>, listener: BoundedListener) {
         let service = ServiceBuilder::new()
-            .layer(ApiLayer(api.clone()))
+            .layer(HttpApiLayer(api.clone()))
             .layer(OnlyGrpcLayer)
             .layer(AccessGuardLayer(self.guard.clone()))
             .layer(self.fast_path.clone())

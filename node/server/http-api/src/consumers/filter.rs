@@ -3,8 +3,8 @@
 use raftlog_proto::{FILTERS_MAX, v1};
 use serde::{Deserialize, Deserializer};
 
-use crate::problem::Problem;
-use crate::strict::List;
+use crate::problem::HttpProblem;
+use crate::strict::BoundedJsonArray;
 
 /// The field `subjects` or `prefixes`.
 #[derive(Default)]
@@ -26,8 +26,8 @@ impl FilterList {
 
 impl<'de> Deserialize<'de> for FilterList {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let list = Option::<List<String, FILTERS_MAX>>::deserialize(deserializer)?;
-        Ok(list.map_or(Self::Null, |List(texts)| Self::Given(texts)))
+        let list = Option::<BoundedJsonArray<String, FILTERS_MAX>>::deserialize(deserializer)?;
+        Ok(list.map_or(Self::Null, |BoundedJsonArray(texts)| Self::Given(texts)))
     }
 }
 
@@ -35,7 +35,10 @@ impl<'de> Deserialize<'de> for FilterList {
 ///
 /// A client that writes unset fields as null does so for both lists. A single null without any subject or prefix is more likely a
 /// variable that lacks its value.
-pub(super) fn of(subjects: FilterList, prefixes: FilterList) -> Result<Option<v1::ConsumerFilter>, Problem> {
+pub(super) fn of(
+    subjects: FilterList,
+    prefixes: FilterList,
+) -> Result<Option<v1::ConsumerFilter>, HttpProblem> {
     use FilterList::{Absent, Null};
 
     let has_null = match (&subjects, &prefixes) {
@@ -48,7 +51,7 @@ pub(super) fn of(subjects: FilterList, prefixes: FilterList) -> Result<Option<v1
         prefixes: prefixes.into_texts(),
     };
     if has_null && filter.subjects.is_empty() && filter.prefixes.is_empty() {
-        return Err(Problem::invalid(
+        return Err(HttpProblem::invalid(
             "one of subjects and prefixes is null, and the other names nothing: give a list, or [] for all subjects, or leave both out",
         ));
     }

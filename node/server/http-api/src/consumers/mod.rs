@@ -1,8 +1,9 @@
-//! The requests below `/v1/consumers`. Each is one call of the service `Consumers`: `requests` reads it, and `answers` writes its response.
+//! The requests below `/v1/consumers`. Each is one call of the service `Consumers`: `requests` reads it, and `responses` writes its
+//! response.
 
-mod answers;
 mod filter;
 mod requests;
+mod responses;
 mod values;
 
 use std::borrow::Cow;
@@ -18,22 +19,22 @@ use bytes::Bytes;
 use raftlog_proto::v1::consumer_call::Request as Call;
 use raftlog_proto::{MESSAGE_BYTES_MAX, v1};
 
-use crate::backend::Client;
-use crate::parameters::{Parameters, percent_decoded, wrong};
-use crate::problem::Problem;
-use crate::shared::{Shared, address};
+use crate::backend::HttpCaller;
+use crate::parameters::{QueryParameters, invalid_parameter, percent_decoded};
+use crate::problem::HttpProblem;
+use crate::shared::{HttpApiState, address};
 use crate::{body, read};
-pub use answers::{ConsumerJson, QueueJson, SubjectProgressJson};
+pub use responses::{ConsumerJson, QueueJson, SubjectProgressJson};
 
 /// Maximum size of a body that has no tokens, errors or subjects to retry.
 const SHORT_BYTES_MAX: usize = 256 << 10;
 /// A pull has no parameter `timeout`. This is more than its longest wait.
 const PULL_TIMEOUT: Duration = Duration::from_secs(70);
 /// The path of a single consumer.
-const ONE: &str = "/v1/consumers/{name}";
+const CONSUMER_PATH: &str = "/v1/consumers/{name}";
 
 /// A kind of request.
-pub(crate) struct Route {
+pub(crate) struct ConsumerRoute {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
     pub(crate) parameters: &'static [&'static str],
@@ -42,11 +43,11 @@ pub(crate) struct Route {
     /// Maximum size of its body; `None` if it takes none.
     body_max: Option<usize>,
     /// Makes the call from the name of the consumer, the parameters and the body.
-    call: fn(String, &Parameters<'_>, Bytes) -> Result<Call, Problem>,
+    call: fn(String, &QueryParameters<'_>, Bytes) -> Result<Call, HttpProblem>,
 }
 
-pub(crate) static ROUTES: [Route; 13] = [
-    Route {
+pub(crate) static ROUTES: [ConsumerRoute; 13] = [
+    ConsumerRoute {
         method: Method::GET,
         path: "/v1/consumers",
         parameters: &["timeout", "subject"],
@@ -54,31 +55,31 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: None,
         call: requests::list,
     },
-    Route {
+    ConsumerRoute {
         method: Method::PUT,
-        path: ONE,
+        path: CONSUMER_PATH,
         parameters: &["update", "timeout"],
         rpc: "/raftlog.v1.Consumers/DeclareConsumer",
         body_max: Some(SHORT_BYTES_MAX),
         call: requests::declare,
     },
-    Route {
+    ConsumerRoute {
         method: Method::GET,
-        path: ONE,
+        path: CONSUMER_PATH,
         parameters: &["timeout"],
         rpc: "/raftlog.v1.Consumers/GetConsumer",
         body_max: None,
         call: |name, _, _| Ok(Call::Get(v1::GetConsumerRequest { name })),
     },
-    Route {
+    ConsumerRoute {
         method: Method::DELETE,
-        path: ONE,
+        path: CONSUMER_PATH,
         parameters: &["timeout"],
         rpc: "/raftlog.v1.Consumers/DeleteConsumer",
         body_max: None,
         call: |name, _, _| Ok(Call::Delete(v1::DeleteConsumerRequest { name })),
     },
-    Route {
+    ConsumerRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/pull",
         parameters: &["leases", "max", "wait"],
@@ -86,7 +87,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: Some(SHORT_BYTES_MAX),
         call: requests::pull,
     },
-    Route {
+    ConsumerRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/ack",
         parameters: &["timeout"],
@@ -94,7 +95,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: Some(MESSAGE_BYTES_MAX),
         call: requests::acknowledge,
     },
-    Route {
+    ConsumerRoute {
         method: Method::GET,
         path: "/v1/consumers/{name}/queues",
         parameters: &["state", "failing", "after", "limit", "timeout"],
@@ -102,7 +103,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: None,
         call: requests::queues,
     },
-    Route {
+    ConsumerRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/retry",
         parameters: &["timeout"],
@@ -110,7 +111,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: Some(MESSAGE_BYTES_MAX),
         call: requests::retry,
     },
-    Route {
+    ConsumerRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/drop",
         parameters: &["timeout"],
@@ -118,7 +119,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: Some(SHORT_BYTES_MAX),
         call: requests::drop_operations,
     },
-    Route {
+    ConsumerRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/reset",
         parameters: &["timeout"],
@@ -126,7 +127,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: Some(SHORT_BYTES_MAX),
         call: requests::reset,
     },
-    Route {
+    ConsumerRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/pause",
         parameters: &["timeout"],
@@ -134,7 +135,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: Some(SHORT_BYTES_MAX),
         call: requests::pause,
     },
-    Route {
+    ConsumerRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/resume",
         parameters: &["timeout"],
@@ -142,7 +143,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         body_max: Some(SHORT_BYTES_MAX),
         call: requests::resume,
     },
-    Route {
+    ConsumerRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/redeliver",
         parameters: &["timeout"],
@@ -152,32 +153,34 @@ pub(crate) static ROUTES: [Route; 13] = [
     },
 ];
 
-pub(crate) fn router() -> Router<Arc<Shared>> {
+pub(crate) fn router() -> Router<Arc<HttpApiState>> {
     ROUTES.iter().fold(Router::new(), |router, route| {
         let method = MethodFilter::try_from(route.method.clone()).expect("the methods are common");
         router.route(
             route.path,
-            on(method, move |shared, request| answer(shared, route, request)),
+            on(method, move |shared, request| {
+                handle_request(shared, route, request)
+            }),
         )
     })
 }
 
-async fn answer(
-    State(shared): State<Arc<Shared>>,
-    route: &Route,
+async fn handle_request(
+    State(shared): State<Arc<HttpApiState>>,
+    route: &ConsumerRoute,
     request: Request,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let (request, body) = request.into_parts();
     let pass = shared.admit(route.rpc, &request).await?;
     let name = name(&request.uri)?;
-    let parameters = Parameters::of(&request.uri, route.parameters)?;
+    let parameters = QueryParameters::of(&request.uri, route.parameters)?;
     let is_pull = route.rpc.ends_with("/Pull");
     let timeout = if is_pull {
         PULL_TIMEOUT
     } else {
         parameters.timeout()?
     };
-    let client = Client {
+    let client = HttpCaller {
         identity: pass.identity(),
         limits: pass.limits(),
         address: address(&request),
@@ -186,33 +189,34 @@ async fn answer(
     };
     let calling = async {
         let body = match route.body_max {
-            Some(max) => body::receive(&request.headers, body, max, &shared.consumers_arriving).await?,
+            Some(max) => body::receive(&request.headers, body, max, &shared.consumers_body_budget).await?,
             None => Bytes::new(),
         };
         let call = (route.call)(name, &parameters, body)?;
         let call = requests::with_worker(call, &request.headers)?;
-        Ok::<_, Problem>(shared.backend.consumers(client, call, timeout).await?)
+        Ok::<_, HttpProblem>(shared.backend.consumers(client, call, timeout).await?)
     };
-    let answer = pass
+    let response = pass
         .while_valid(calling)
         .await
         .unwrap_or_else(|status| Err(status.into()));
     let is_change = route.method != Method::GET && !is_pull;
-    let (answer, _share) = answer.map_err(|problem| if is_change { problem.of_change() } else { problem })?;
-    Ok(read::held(
+    let (response, _share) =
+        response.map_err(|problem| if is_change { problem.of_change() } else { problem })?;
+    Ok(read::buffered_response(
         &shared.consumers_budgets,
         pass.fairness_key(&request),
-        answer.encoded_len(),
-        || answers::response(&answer),
+        response.encoded_len(),
+        || responses::response(&response),
     )
     .await)
 }
 
 /// The name of the consumer in a path; empty for the list. The service checks it.
-fn name(uri: &Uri) -> Result<String, Problem> {
+fn name(uri: &Uri) -> Result<String, HttpProblem> {
     let name = percent_decoded(uri.path().split('/').nth(3).unwrap_or_default().as_bytes());
     name.map(Cow::into_owned)
-        .ok_or_else(|| wrong("NAME", "UTF-8 in percent-encoding"))
+        .ok_or_else(|| invalid_parameter("NAME", "UTF-8 in percent-encoding"))
 }
 
 /// Whether the request is valid for a route with a body. The other routes parse it too.
@@ -220,7 +224,7 @@ fn name(uri: &Uri) -> Result<String, Problem> {
 pub(crate) fn fuzz(request: &axum::http::request::Parts, body: &Bytes) -> bool {
     let accepting = ROUTES.iter().filter(|route| {
         let parse = |parameters| (route.call)(name(&request.uri)?, &parameters, body.clone());
-        Parameters::of(&request.uri, route.parameters)
+        QueryParameters::of(&request.uri, route.parameters)
             .and_then(parse)
             .and_then(|call| requests::with_worker(call, &request.headers))
             .is_ok()

@@ -7,48 +7,48 @@ use raftlog_proto::v1::consumer_call::Request as Call;
 use serde::Deserialize;
 
 use super::filter::{self, FilterList};
-use super::values::{DURATION, Millis, Start};
-use crate::parameters::{Parameters, wrong};
-use crate::problem::Problem;
-use crate::strict::{self, List, Object};
+use super::values::{ConsumerStartJson, DURATION, DurationJson};
+use crate::parameters::{QueryParameters, invalid_parameter};
+use crate::problem::HttpProblem;
+use crate::strict::{self, BoundedJsonArray, StrictJsonObject};
 
 const WORKER_HEADER: &str = "raftlog-worker";
 const ACKS_MAX: usize = 4_096;
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
-/// Maximum size of the answer to a pull, so that it has at most 4 MiB in JSON. There a byte takes up to six, and 64 bytes are left as a
+/// Maximum size of the response to a pull, so that it has at most 4 MiB in JSON. There a byte takes up to six, and 64 bytes are left as a
 /// margin.
 const PULLED_BYTES_MAX: u32 = (4 << 20) / 6 - 64;
 
-type Parsed = Result<Call, Problem>;
+type ParsedConsumerCall = Result<Call, HttpProblem>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Settings {
+struct DeclareConsumerBody {
     name: Option<String>,
     #[serde(default)]
     subjects: FilterList,
     #[serde(default)]
     prefixes: FilterList,
     order: Option<String>,
-    start: Option<Start>,
-    lease_timeout: Option<Millis>,
-    backoff_min: Option<Millis>,
-    backoff_max: Option<Millis>,
+    start: Option<ConsumerStartJson>,
+    lease_timeout: Option<DurationJson>,
+    backoff_min: Option<DurationJson>,
+    backoff_max: Option<DurationJson>,
     max_attempts: Option<u32>,
-    attempt_timeout: Option<Millis>,
-    delay: Option<Millis>,
+    attempt_timeout: Option<DurationJson>,
+    delay: Option<DurationJson>,
     owner: Option<String>,
     update: Option<bool>,
 }
 
-pub(super) fn declare(name: String, parameters: &Parameters<'_>, body: Bytes) -> Parsed {
-    let given: Settings = strict::parse(
+pub(super) fn declare(name: String, parameters: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+    let given: DeclareConsumerBody = strict::parse(
         body,
         r#"settings such as {"prefixes": ["orders/"], "start": "first"}"#,
     )?;
     if given.name.is_some_and(|given| given != name) {
-        return Err(Problem::invalid(
+        return Err(HttpProblem::invalid(
             "the name in the body differs from that in the path: remove it from the body",
         ));
     }
@@ -56,12 +56,12 @@ pub(super) fn declare(name: String, parameters: &Parameters<'_>, body: Bytes) ->
         None => v1::ConsumerOrder::Unspecified,
         Some("subject") => v1::ConsumerOrder::Subject,
         Some("log") => v1::ConsumerOrder::Log,
-        Some(_) => return Err(Problem::invalid("order is subject or log")),
+        Some(_) => return Err(HttpProblem::invalid("order is subject or log")),
     };
     let settings = v1::ConsumerSettings {
         filter: filter::of(given.subjects, given.prefixes)?,
         order: order.into(),
-        start: given.start.map(Start::to_wire),
+        start: given.start.map(ConsumerStartJson::to_wire),
         lease_timeout_milliseconds: given.lease_timeout.map(|it| it.0),
         backoff_min_milliseconds: given.backoff_min.map(|it| it.0),
         backoff_max_milliseconds: given.backoff_max.map(|it| it.0),
@@ -78,21 +78,21 @@ pub(super) fn declare(name: String, parameters: &Parameters<'_>, body: Bytes) ->
     }))
 }
 
-pub(super) fn pull(name: String, parameters: &Parameters<'_>, body: Bytes) -> Parsed {
+pub(super) fn pull(name: String, parameters: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     #[derive(Default, Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Pull {
+    struct PullRequestBody {
         #[serde(default)]
         subjects: FilterList,
         #[serde(default)]
         prefixes: FilterList,
         number: Option<u64>,
         last_answered: Option<u64>,
-        delay: Option<Millis>,
+        delay: Option<DurationJson>,
     }
 
-    let given: Pull = if body.is_empty() {
-        Pull::default()
+    let given: PullRequestBody = if body.is_empty() {
+        PullRequestBody::default()
     } else {
         strict::parse(
             body,
@@ -100,7 +100,7 @@ pub(super) fn pull(name: String, parameters: &Parameters<'_>, body: Bytes) -> Pa
         )?
     };
     let wait = parameters.text("wait")?;
-    let wait = wait.map(|text| Millis::parse(text).ok_or_else(|| wrong("wait", DURATION)));
+    let wait = wait.map(|text| DurationJson::parse(text).ok_or_else(|| invalid_parameter("wait", DURATION)));
     Ok(Call::Pull(v1::PullRequest {
         name,
         leases: count(parameters, "leases")?,
@@ -116,7 +116,7 @@ pub(super) fn pull(name: String, parameters: &Parameters<'_>, body: Bytes) -> Pa
 }
 
 /// Adds the name of the worker to a declaration or a pull. Other calls ignore the header, so a worker may send it with every request.
-pub(super) fn with_worker(mut call: Call, headers: &HeaderMap) -> Parsed {
+pub(super) fn with_worker(mut call: Call, headers: &HeaderMap) -> ParsedConsumerCall {
     match &mut call {
         Call::Declare(request) => request.worker = worker(headers)?,
         Call::Pull(request) => request.worker = worker(headers)?,
@@ -126,7 +126,7 @@ pub(super) fn with_worker(mut call: Call, headers: &HeaderMap) -> Parsed {
 }
 
 /// The name of the worker; empty if it gives none.
-fn worker(headers: &HeaderMap) -> Result<String, Problem> {
+fn worker(headers: &HeaderMap) -> Result<String, HttpProblem> {
     let mut values = headers.get_all(WORKER_HEADER).iter();
     let name = match (values.next(), values.next()) {
         (None, _) => Some(""),
@@ -134,37 +134,39 @@ fn worker(headers: &HeaderMap) -> Result<String, Problem> {
         (Some(_), Some(_)) => None,
     };
     name.map(str::to_owned).ok_or_else(|| {
-        Problem::invalid(
+        HttpProblem::invalid(
             "the header Raftlog-Worker has to be given once, with up to 64 printable ASCII characters",
         )
     })
 }
 
 /// The value of a parameter that is at least 1. Without the parameter it is 0, for which the service uses its default.
-fn count(parameters: &Parameters<'_>, name: &str) -> Result<u32, Problem> {
+fn count(parameters: &QueryParameters<'_>, name: &str) -> Result<u32, HttpProblem> {
     let count = parameters.number(name, 1)?.unwrap_or(0);
     Ok(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Ack {
+struct AckJson {
     token: String,
     action: Option<String>,
     done_through: Option<u64>,
-    delay: Option<Millis>,
+    delay: Option<DurationJson>,
     error: Option<String>,
 }
 
-pub(super) fn acknowledge(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+pub(super) fn acknowledge(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Acks {
-        acks: List<Object<Ack>, ACKS_MAX>,
+    struct AckRequestBody {
+        acks: BoundedJsonArray<StrictJsonObject<AckJson>, ACKS_MAX>,
     }
 
-    let Acks { acks: List(acks) } = strict::parse(body, r#"a list such as {"acks": [{"token": "..."}]}"#)?;
-    let acks = acks.into_iter().map(|Object(ack)| {
+    let AckRequestBody {
+        acks: BoundedJsonArray(acks),
+    } = strict::parse(body, r#"a list such as {"acks": [{"token": "..."}]}"#)?;
+    let acks = acks.into_iter().map(|StrictJsonObject(ack)| {
         let action = match ack.action.as_deref() {
             // An `ack` would also count the operations after `done_through` as done.
             None if ack.done_through.is_some() => v1::LeaseAction::Release,
@@ -173,7 +175,11 @@ pub(super) fn acknowledge(name: String, _: &Parameters<'_>, body: Bytes) -> Pars
             Some("park") => v1::LeaseAction::Park,
             Some("release") => v1::LeaseAction::Release,
             Some("extend") => v1::LeaseAction::Extend,
-            Some(_) => return Err(Problem::invalid("action is ack, nack, park, release or extend")),
+            Some(_) => {
+                return Err(HttpProblem::invalid(
+                    "action is ack, nack, park, release or extend",
+                ));
+            }
         };
         Ok(v1::Acknowledgement {
             token: ack.token,
@@ -187,14 +193,14 @@ pub(super) fn acknowledge(name: String, _: &Parameters<'_>, body: Bytes) -> Pars
     Ok(Call::Acknowledge(v1::AcknowledgeRequest { name, acks }))
 }
 
-pub(super) fn queues(name: String, parameters: &Parameters<'_>, _: Bytes) -> Parsed {
+pub(super) fn queues(name: String, parameters: &QueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
     let state = match parameters.text("state")? {
         None => v1::QueueState::Unspecified,
         Some("ready") => v1::QueueState::Ready,
         Some("leased") => v1::QueueState::Leased,
         Some("waiting") => v1::QueueState::Waiting,
         Some("parked") => v1::QueueState::Parked,
-        Some(_) => return Err(wrong("state", "ready, leased, waiting or parked")),
+        Some(_) => return Err(invalid_parameter("state", "ready, leased, waiting or parked")),
     };
     Ok(Call::Queues(v1::ListQueuesRequest {
         name,
@@ -205,16 +211,17 @@ pub(super) fn queues(name: String, parameters: &Parameters<'_>, _: Bytes) -> Par
     }))
 }
 
-pub(super) fn retry(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+pub(super) fn retry(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Retry {
-        subjects: Option<List<String, SELECTED_MAX>>,
+    struct RetryRequestBody {
+        subjects: Option<BoundedJsonArray<String, SELECTED_MAX>>,
         all: Option<bool>,
         force: Option<bool>,
     }
 
-    let Retry { subjects, all, force } = strict::parse(body, r#"{"subjects": [...]} or {"all": true}"#)?;
+    let RetryRequestBody { subjects, all, force } =
+        strict::parse(body, r#"{"subjects": [...]} or {"all": true}"#)?;
     Ok(Call::Retry(v1::RetryQueuesRequest {
         name,
         subjects: subjects.unwrap_or_default().0,
@@ -223,16 +230,16 @@ pub(super) fn retry(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
     }))
 }
 
-pub(super) fn drop_operations(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+pub(super) fn drop_operations(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Dropped {
-        indexes: List<u64, SELECTED_MAX>,
+    struct DropRequestBody {
+        indexes: BoundedJsonArray<u64, SELECTED_MAX>,
         force: Option<bool>,
     }
 
-    let Dropped {
-        indexes: List(indexes),
+    let DropRequestBody {
+        indexes: BoundedJsonArray(indexes),
         force,
     } = strict::parse(body, r#"a list such as {"indexes": [7]}"#)?;
     Ok(Call::Drop(v1::DropOperationsRequest {
@@ -242,14 +249,14 @@ pub(super) fn drop_operations(name: String, _: &Parameters<'_>, body: Bytes) -> 
     }))
 }
 
-pub(super) fn reset(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+pub(super) fn reset(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Reset {
-        start: Start,
+    struct ResetRequestBody {
+        start: ConsumerStartJson,
     }
 
-    let Reset { start } = strict::parse(
+    let ResetRequestBody { start } = strict::parse(
         body,
         r#"a start such as {"start": "first"} or {"start": {"index": 7}}"#,
     )?;
@@ -257,40 +264,40 @@ pub(super) fn reset(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
     Ok(Call::Reset(v1::ResetConsumerRequest { name, start }))
 }
 
-pub(super) fn list(_: String, parameters: &Parameters<'_>, _: Bytes) -> Parsed {
+pub(super) fn list(_: String, parameters: &QueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
     let subject = parameters.text("subject")?.map(str::to_owned);
     Ok(Call::List(v1::ListConsumersRequest { subject }))
 }
 
-pub(super) fn pause(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+pub(super) fn pause(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     check_empty(body)?;
     Ok(Call::Pause(v1::PauseConsumerRequest { name }))
 }
 
-pub(super) fn resume(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+pub(super) fn resume(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     check_empty(body)?;
     Ok(Call::Resume(v1::ResumeConsumerRequest { name }))
 }
 
-/// Refuses fields, so that a client that names a subject or an end does not pause everything for good.
-fn check_empty(body: Bytes) -> Result<(), Problem> {
+/// Rejects any field in the body, so that a client that names a subject or an end does not pause everything indefinitely.
+fn check_empty(body: Bytes) -> Result<(), HttpProblem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Empty {}
+    struct EmptyRequestBody {}
     if !body.is_empty() {
-        let Empty {} = strict::parse(body, "empty or {}")?;
+        let EmptyRequestBody {} = strict::parse(body, "empty or {}")?;
     }
     Ok(())
 }
 
-pub(super) fn redeliver(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+pub(super) fn redeliver(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Redelivery {
+    struct RedeliverRequestBody {
         subject: String,
         from: u64,
     }
-    let Redelivery { subject, from } = strict::parse(
+    let RedeliverRequestBody { subject, from } = strict::parse(
         body,
         r#"a subject and an index such as {"subject": "orders/42", "from": 7}"#,
     )?;

@@ -1,4 +1,4 @@
-//! Durations and starts, which look the same in requests and in responses.
+//! Durations and start positions, which look the same in requests and in responses.
 
 use std::fmt;
 
@@ -7,23 +7,23 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::json::{GivenTime, Time};
+use crate::json::{TimestampJson, UserTimestamp};
 use crate::parameters::number;
 
 /// The required form of a duration, for messages.
 pub(super) const DURATION: &str = "a duration such as 500ms, 30s, 5m or 1h";
 /// The units with their milliseconds, the longest first.
 const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-/// Only requests have days, because released clients expect `24h` in answers.
+/// Only requests have days, because released clients expect `24h` in responses.
 const DAYS: (&str, u64) = ("d", 86_400_000);
 /// The longest delay has this many digits in milliseconds. As many days still fit into a `u64`.
 const DIGITS_MAX: usize = 11;
 
 /// A duration in milliseconds. It appears as a whole number of the longest unit that allows one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Millis(pub(super) u64);
+pub(super) struct DurationJson(pub(super) u64);
 
-impl Millis {
+impl DurationJson {
     pub(super) fn parse(text: &str) -> Option<Self> {
         UNITS.into_iter().chain([DAYS]).find_map(|(unit, millis)| {
             let digits = text.strip_suffix(unit)?;
@@ -33,7 +33,7 @@ impl Millis {
     }
 }
 
-impl Serialize for Millis {
+impl Serialize for DurationJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let whole = UNITS
             .into_iter()
@@ -43,7 +43,7 @@ impl Serialize for Millis {
     }
 }
 
-impl<'de> Deserialize<'de> for Millis {
+impl<'de> Deserialize<'de> for DurationJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::parse(&String::deserialize(deserializer)?)
             .ok_or_else(|| Error::custom(format!("expected {DURATION}")))
@@ -53,20 +53,20 @@ impl<'de> Deserialize<'de> for Millis {
 /// `"first"`, `"new"`, `{"index": N}` or `{"time": T}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Start {
+pub(super) enum ConsumerStartJson {
     First,
     New,
     Index(u64),
-    Time(Micros),
+    Time(StartTimeJson),
 }
 
-impl Start {
+impl ConsumerStartJson {
     pub(super) fn of(start: ConsumerStart) -> Option<Self> {
         Some(match start.at? {
             At::First(_) => Self::First,
             At::New(_) => Self::New,
             At::Index(index) => Self::Index(index),
-            At::TimeMicros(micros) => Self::Time(Micros(micros)),
+            At::TimeMicros(micros) => Self::Time(StartTimeJson(micros)),
         })
     }
 
@@ -75,47 +75,48 @@ impl Start {
             Self::First => At::First(true),
             Self::New => At::New(true),
             Self::Index(index) => At::Index(index),
-            Self::Time(Micros(micros)) => At::TimeMicros(micros),
+            Self::Time(StartTimeJson(micros)) => At::TimeMicros(micros),
         };
         ConsumerStart { at: Some(at) }
     }
 }
 
-impl<'de> Deserialize<'de> for Start {
+impl<'de> Deserialize<'de> for ConsumerStartJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(StartVisitor)
+        deserializer.deserialize_any(ConsumerStartVisitor)
     }
 }
 
-struct StartVisitor;
+struct ConsumerStartVisitor;
 
-impl<'de> Visitor<'de> for StartVisitor {
-    type Value = Start;
+impl<'de> Visitor<'de> for ConsumerStartVisitor {
+    type Value = ConsumerStartJson;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(r#""first", "new", {"index": N} or {"time": T}"#)
     }
 
-    fn visit_str<E: Error>(self, name: &str) -> Result<Start, E> {
+    fn visit_str<E: Error>(self, name: &str) -> Result<ConsumerStartJson, E> {
         match name {
-            "first" => Ok(Start::First),
-            "new" => Ok(Start::New),
+            "first" => Ok(ConsumerStartJson::First),
+            "new" => Ok(ConsumerStartJson::New),
             _ => Err(E::invalid_value(Unexpected::Str(name), &self)),
         }
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Start, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<ConsumerStartJson, A::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Fields {
+        struct ConsumerStartFields {
             index: Option<u64>,
-            time: Option<Micros>,
+            time: Option<StartTimeJson>,
         }
 
-        let Fields { index, time } = Fields::deserialize(MapAccessDeserializer::new(fields))?;
+        let ConsumerStartFields { index, time } =
+            ConsumerStartFields::deserialize(MapAccessDeserializer::new(fields))?;
         match (index, time) {
-            (Some(index), None) => Ok(Start::Index(index)),
-            (None, Some(time)) => Ok(Start::Time(time)),
+            (Some(index), None) => Ok(ConsumerStartJson::Index(index)),
+            (None, Some(time)) => Ok(ConsumerStartJson::Time(time)),
             _ => Err(Error::custom("start needs either index or time")),
         }
     }
@@ -123,21 +124,21 @@ impl<'de> Visitor<'de> for StartVisitor {
 
 /// Unix time in microseconds, as RFC 3339. A time before 1970 counts as its beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Micros(u64);
+pub(super) struct StartTimeJson(u64);
 
-impl Serialize for Micros {
+impl Serialize for StartTimeJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             0 => serializer.serialize_str("1970-01-01T00:00:00.000000Z"),
-            micros => Time(micros).serialize(serializer),
+            micros => TimestampJson(micros).serialize(serializer),
         }
     }
 }
 
-impl<'de> Deserialize<'de> for Micros {
+impl<'de> Deserialize<'de> for StartTimeJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let time =
-            GivenTime::parse(&String::deserialize(deserializer)?).map(|time| Self(time.start_micros()));
+            UserTimestamp::parse(&String::deserialize(deserializer)?).map(|time| Self(time.start_micros()));
         time.ok_or_else(|| Error::custom("expected a time of RFC 3339, such as 2026-01-31T12:00:00Z"))
     }
 }
@@ -157,7 +158,7 @@ mod tests {
             ("60s", "1m"),
             ("120m", "2h"),
         ] {
-            assert_eq!(json!(Millis::parse(given)), shown);
+            assert_eq!(json!(DurationJson::parse(given)), shown);
         }
         for text in [
             "",
@@ -172,16 +173,16 @@ mod tests {
             " 1s",
             "100000000000h",
         ] {
-            assert_eq!(Millis::parse(text), None, "{text}");
+            assert_eq!(DurationJson::parse(text), None, "{text}");
         }
     }
 
     #[test]
     fn the_longest_delay_can_be_given_in_every_unit() {
         for text in ["400d", "9600h", "34560000000ms"] {
-            assert_eq!(json!(Millis::parse(text)), json!("9600h"), "{text}");
+            assert_eq!(json!(DurationJson::parse(text)), json!("9600h"), "{text}");
         }
-        assert!(Millis::parse("99999999999d").is_some());
+        assert!(DurationJson::parse("99999999999d").is_some());
     }
 
     #[test]
@@ -199,7 +200,9 @@ mod tests {
             (time("1900-01-01T00:00:00Z"), time("1970-01-01T00:00:00.000000Z")),
         ] {
             assert_eq!(
-                json!(Start::of(from_value::<Start>(given).unwrap().to_wire())),
+                json!(ConsumerStartJson::of(
+                    from_value::<ConsumerStartJson>(given).unwrap().to_wire()
+                )),
                 shown
             );
         }
@@ -214,7 +217,7 @@ mod tests {
             both,
             Value::Null,
         ] {
-            assert!(from_value::<Start>(given.clone()).is_err(), "{given}");
+            assert!(from_value::<ConsumerStartJson>(given.clone()).is_err(), "{given}");
         }
     }
 }

@@ -10,7 +10,7 @@ use super::id;
 use crate::{events, json};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Format {
+pub(super) enum ReadResponseFormat {
     /// A line of JSON for each operation.
     Lines,
     /// Server-sent events.
@@ -21,7 +21,7 @@ pub(super) enum Format {
     Data,
 }
 
-impl Format {
+impl ReadResponseFormat {
     pub(super) fn content_type(self) -> &'static str {
         match self {
             Self::Lines => "application/x-ndjson; charset=utf-8",
@@ -33,13 +33,13 @@ impl Format {
 }
 
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct HttpEncodedBatch {
     text: Vec<u8>,
     /// The index of each operation, and where it begins in the text.
     starts: Vec<(u64, usize)>,
     /// The last operation is not the last of its submission.
     pub(super) submission_continues: bool,
-    /// The last operation is a stub.
+    /// The last operation is a tombstone.
     pub(super) is_erased: bool,
     /// The call has sent all its matching operations up to and including this index. With a filter, it may be above the last operation.
     pub(super) searched_through: u64,
@@ -50,14 +50,14 @@ pub(super) struct Batch {
     pub(super) last_erasure: u64,
     /// The replicator may lack an erasure from before the call.
     pub(super) awaits_leader: bool,
-    /// The resume token of a message of a watch. A message of a read has the token from `Upstream::with_token`, or an empty one.
+    /// The resume token of a message of a watch. A message of a read has the token from `UpstreamReader::with_token`, or an empty one.
     pub(super) token: String,
     pub(super) share: MemoryBudgetShare,
 }
 
-pub(super) struct Line<'a>(pub(super) &'a LoggedOperation);
+pub(super) struct LoggedOperationJson<'a>(pub(super) &'a LoggedOperation);
 
-impl Serialize for Line<'_> {
+impl Serialize for LoggedOperationJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_map(None)?;
         json::add_operation(&mut object, self.0)?;
@@ -65,7 +65,7 @@ impl Serialize for Line<'_> {
     }
 }
 
-impl TailBatch for Batch {
+impl TailBatch for HttpEncodedBatch {
     fn last_erasure(&self) -> u64 {
         self.last_erasure
     }
@@ -79,28 +79,32 @@ impl TailBatch for Batch {
     }
 }
 
-impl Batch {
+impl HttpEncodedBatch {
     /// Encodes a message. `share` must cover the result, and shrinks to its size.
-    pub(super) fn encode(message: WatchResponse, format: Format, mut share: MemoryBudgetShare) -> Self {
+    pub(super) fn encode(
+        message: WatchResponse,
+        format: ReadResponseFormat,
+        mut share: MemoryBudgetShare,
+    ) -> Self {
         let mut text = Vec::new();
         let mut starts = Vec::with_capacity(message.operations.len());
         for operation in &message.operations {
             starts.push((operation.index, text.len()));
             match format {
-                Format::Lines => json::write_line(&mut text, &Line(operation)),
-                Format::Events => {
+                ReadResponseFormat::Lines => json::write_line(&mut text, &LoggedOperationJson(operation)),
+                ReadResponseFormat::Events => {
                     let id = id::of_operation(&message.resume_token, operation);
                     for part in ["id: ", &id, "\ndata: "] {
                         text.extend_from_slice(part.as_bytes());
                     }
-                    json::write_line(&mut text, &Line(operation));
+                    json::write_line(&mut text, &LoggedOperationJson(operation));
                     text.push(b'\n');
                 }
-                Format::Page => {
+                ReadResponseFormat::Page => {
                     text.push(b',');
-                    json::write(&mut text, &Line(operation));
+                    json::write(&mut text, &LoggedOperationJson(operation));
                 }
-                Format::Data => text.extend_from_slice(&operation.data),
+                ReadResponseFormat::Data => text.extend_from_slice(&operation.data),
             }
         }
         text.shrink_to_fit();
@@ -165,7 +169,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Metrics;
+    use crate::metrics::HttpApiMetrics;
 
     #[test]
     fn part_has_whole_operations_within_its_bounds() {
@@ -178,7 +182,11 @@ mod tests {
             operations: [2, 4, 6].map(operation).into(),
             ..Default::default()
         };
-        let batch = Batch::encode(message, Format::Data, Metrics::default().budget(0).share());
+        let batch = HttpEncodedBatch::encode(
+            message,
+            ReadResponseFormat::Data,
+            HttpApiMetrics::default().budget(0).share(),
+        );
         for (after, to, limit, expected) in [
             (0, u64::MAX, u64::MAX, "246"),
             (2, 9, 9, "46"),

@@ -1,6 +1,6 @@
 //! Lets responses that follow the end of the log share one watch at the replicator, and one encoding of its messages.
 //!
-//! The responses with the same [`View`] are the members of a *group*. Each begins with a watch of its own. When a group has several
+//! The responses with the same [`FilteredLogView`] are the members of a *group*. Each begins with a watch of its own. When a group has several
 //! members, the first that nears the end of the log turns its watch into the group's *feed*. The feed puts its batches into a *tail*, a
 //! cache of the latest batches, and never waits for a member.
 //!
@@ -14,9 +14,9 @@ use raftlog_net::streams::{LogTailCache, PacedBodyWriter, TailCachePool};
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::batch::Batch;
-use super::selection::View;
-use super::upstream::{Calls, Upstream, broken};
+use super::batch::HttpEncodedBatch;
+use super::selection::FilteredLogView;
+use super::upstream::{UpstreamReadCalls, UpstreamReader, broken};
 use crate::shared::SHORT_BUDGET_BYTES;
 
 /// Maximum size of the tails of all groups. It leaves half of the budget for short messages to other responses, and the longest batch still
@@ -24,48 +24,48 @@ use crate::shared::SHORT_BUDGET_BYTES;
 const TAILS_BYTES: usize = SHORT_BUDGET_BYTES / 2;
 
 /// The groups that have members.
-pub(crate) struct Groups {
-    by_view: Mutex<HashMap<Arc<View>, Weak<Group>>>,
-    tails: Arc<TailCachePool<Batch>>,
+pub(crate) struct WatchGroupRegistry {
+    by_view: Mutex<HashMap<Arc<FilteredLogView>, Weak<WatchGroup>>>,
+    tails: Arc<TailCachePool<HttpEncodedBatch>>,
 }
 
 /// The responses with one view. Each holds one reference.
-pub(super) struct Group {
-    pub(super) view: Arc<View>,
-    feed: Mutex<Weak<Feed>>,
-    of: Arc<Groups>,
+pub(super) struct WatchGroup {
+    pub(super) view: Arc<FilteredLogView>,
+    feed: Mutex<Weak<SharedWatchFeed>>,
+    registry: Arc<WatchGroupRegistry>,
 }
 
 /// A shared watch. It ends when this is dropped.
-struct Feed {
-    tail: Arc<LogTailCache<Batch>>,
-    head: watch::Receiver<Arc<Head>>,
+struct SharedWatchFeed {
+    tail: Arc<LogTailCache<HttpEncodedBatch>>,
+    head: watch::Receiver<Arc<WatchFeedHead>>,
 }
 
 /// The state of a feed after its latest message.
 #[derive(Default)]
-struct Head {
+struct WatchFeedHead {
     /// The tail has got all batches up to this index.
     through: u64,
     /// The resume token of the last message.
     token: String,
     /// The last message, if it had no operations.
-    keep_alive: Option<Arc<Batch>>,
+    keep_alive: Option<Arc<HttpEncodedBatch>>,
     failure: Option<Status>,
 }
 
 /// A member that takes its batches from the feed.
-pub(super) struct Subscription {
-    feed: Arc<Feed>,
-    head: watch::Receiver<Arc<Head>>,
-    view: Arc<View>,
+pub(super) struct WatchFeedSubscription {
+    feed: Arc<SharedWatchFeed>,
+    head: watch::Receiver<Arc<WatchFeedHead>>,
+    view: Arc<FilteredLogView>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Groups {
+impl WatchGroupRegistry {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             by_view: Mutex::default(),
@@ -73,24 +73,24 @@ impl Groups {
         })
     }
 
-    pub(super) fn join(self: &Arc<Self>, view: View) -> Arc<Group> {
+    pub(super) fn join(self: &Arc<Self>, view: FilteredLogView) -> Arc<WatchGroup> {
         let mut groups = lock(&self.by_view);
         if let Some(group) = groups.get(&view).and_then(Weak::upgrade) {
             return group;
         }
-        let group = Arc::new(Group {
+        let group = Arc::new(WatchGroup {
             view: Arc::new(view),
             feed: Mutex::default(),
-            of: Arc::clone(self),
+            registry: Arc::clone(self),
         });
         groups.insert(Arc::clone(&group.view), Arc::downgrade(&group));
         group
     }
 }
 
-impl Drop for Group {
+impl Drop for WatchGroup {
     fn drop(&mut self) {
-        let mut groups = lock(&self.of.by_view);
+        let mut groups = lock(&self.registry.by_view);
         // A new group may have taken the entry.
         if groups
             .get(&self.view)
@@ -101,15 +101,15 @@ impl Drop for Group {
     }
 }
 
-impl Group {
+impl WatchGroup {
     /// Subscribes a member whose `own` watch has just sent `last`, and takes that watch. Returns `None` and leaves the watch if the member
     /// is alone, or further behind than the tail. Reading its history through the tail would push out the latest batches of all groups.
     pub(super) fn subscribe(
         self: &Arc<Self>,
-        own: &mut Option<Upstream>,
-        last: &Batch,
-        calls: &Calls,
-    ) -> Option<Subscription> {
+        own: &mut Option<UpstreamReader>,
+        last: &HttpEncodedBatch,
+        calls: &UpstreamReadCalls,
+    ) -> Option<WatchFeedSubscription> {
         let mut shared = lock(&self.feed);
         let running = shared
             .upgrade()
@@ -123,17 +123,17 @@ impl Group {
             None => Arc::strong_count(self) > 1,
         })?;
         let feed = running.unwrap_or_else(|| {
-            let (sender, head) = watch::channel(Arc::new(Head {
+            let (sender, head) = watch::channel(Arc::new(WatchFeedHead {
                 through: last.searched_through,
                 token: last.token.clone(),
-                ..Head::default()
+                ..WatchFeedHead::default()
             }));
-            let tail = self.of.tails.open();
+            let tail = self.registry.tails.open();
             calls.slot.spawn(fill(own, Arc::clone(&tail), sender));
-            Arc::new(Feed { tail, head })
+            Arc::new(SharedWatchFeed { tail, head })
         });
         *shared = Arc::downgrade(&feed);
-        Some(Subscription {
+        Some(WatchFeedSubscription {
             head: feed.head.clone(),
             feed,
             view: Arc::clone(&self.view),
@@ -141,21 +141,21 @@ impl Group {
     }
 }
 
-impl Feed {
+impl SharedWatchFeed {
     fn has_all_after(&self, index: u64) -> bool {
         index >= self.head.borrow().through || self.tail.find(index).is_some()
     }
 }
 
-impl Subscription {
-    /// A batch that covers the index `after + 1`, or a keep-alive message. The outlet is flushed only before a wait, so batches that are
+impl WatchFeedSubscription {
+    /// A batch that covers the index `after + 1`, or a keep-alive message. The writer is flushed only before a wait, so batches that are
     /// available at once share a piece of the response.
     pub(super) async fn next(
         &mut self,
         after: u64,
-        calls: &Calls,
-        outlet: &mut PacedBodyWriter,
-    ) -> Result<Arc<Batch>, Status> {
+        calls: &UpstreamReadCalls,
+        writer: &mut PacedBodyWriter,
+    ) -> Result<Arc<HttpEncodedBatch>, Status> {
         let mut has_waited = false;
         loop {
             let head = Arc::clone(&self.head.borrow_and_update());
@@ -167,7 +167,7 @@ impl Subscription {
                 let through = head.through;
                 let token = head.token.clone();
                 drop(head);
-                outlet.ready().await;
+                writer.ready().await;
                 let read = || async {
                     let last_erasure = self.feed.tail.last_erasure();
                     let upstream = calls
@@ -187,7 +187,7 @@ impl Subscription {
             if let Some(batch) = head.keep_alive.as_ref().filter(|_| has_waited) {
                 return Ok(Arc::clone(batch));
             }
-            outlet.flush();
+            writer.flush();
             self.head.changed().await.map_err(|_| broken())?;
             has_waited = true;
         }
@@ -195,7 +195,11 @@ impl Subscription {
 }
 
 /// Adds the messages of the watch to the tail until it fails, or nobody subscribes.
-async fn fill(mut upstream: Upstream, tail: Arc<LogTailCache<Batch>>, head: watch::Sender<Arc<Head>>) {
+async fn fill(
+    mut upstream: UpstreamReader,
+    tail: Arc<LogTailCache<HttpEncodedBatch>>,
+    head: watch::Sender<Arc<WatchFeedHead>>,
+) {
     let filling = async {
         loop {
             let batch = Arc::new(upstream.expect_next().await?);
@@ -204,7 +208,7 @@ async fn fill(mut upstream: Upstream, tail: Arc<LogTailCache<Batch>>, head: watc
             if batch.searched_through > after {
                 tail.push(after, Arc::clone(&batch));
             }
-            head.send_replace(Arc::new(Head {
+            head.send_replace(Arc::new(WatchFeedHead {
                 through: batch.searched_through.max(after),
                 token: batch.token.clone(),
                 keep_alive: batch.last_index().is_none().then_some(batch),
@@ -218,7 +222,7 @@ async fn fill(mut upstream: Upstream, tail: Arc<LogTailCache<Batch>>, head: watc
     };
     // Members that are late still get what the feed has seen.
     let last = Arc::clone(&head.borrow());
-    head.send_replace(Arc::new(Head {
+    head.send_replace(Arc::new(WatchFeedHead {
         through: last.through,
         token: last.token.clone(),
         keep_alive: None,

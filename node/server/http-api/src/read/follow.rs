@@ -7,20 +7,20 @@ use raftlog_net::streams::PacedBodyWriter;
 use raftlog_proto::v1;
 use tonic::Status;
 
-use super::batch::{Batch, Format};
-use super::feed::{Group, Groups, Subscription};
-use super::id::{self, Position};
-use super::outlet::{Stop, write_held};
-use super::selection::Selection;
-use super::upstream::{Calls, Upstream, broken};
+use super::batch::{HttpEncodedBatch, ReadResponseFormat};
+use super::feed::{WatchFeedSubscription, WatchGroup, WatchGroupRegistry};
+use super::id::{self, SseResumePosition};
+use super::selection::HttpReadSelection;
+use super::upstream::{UpstreamReadCalls, UpstreamReader, broken};
+use super::writer::{ResponseStopReason, write_budgeted};
 use crate::events::position_event;
 
 /// A response subscribes to the feed when it is at most this many operations behind the commit index.
 const NEAR_OPERATIONS: u64 = 1_024;
 
-pub(super) struct Follower {
-    calls: Calls,
-    group: Arc<Group>,
+pub(super) struct HttpWatchTask {
+    calls: UpstreamReadCalls,
+    group: Arc<WatchGroup>,
     /// The client has, or does not want, the operations up to this index.
     after: u64,
     /// The last index that the client wants, inclusive. It is `u64::MAX` if the client gives none.
@@ -30,26 +30,26 @@ pub(super) struct Follower {
     /// The ID after which an event stream has resumed, until its first batch.
     resumed: Option<String>,
     /// The watch with which the response began, until it has the subscription instead.
-    own: Option<Upstream>,
-    subscription: Option<Subscription>,
+    own_watch: Option<UpstreamReader>,
+    subscription: Option<WatchFeedSubscription>,
     /// The metric of responses that follow the log. It counts this response until it is dropped.
     following: Gauge,
 }
 
 /// `None` if the client already has all that it asks for.
 pub(super) async fn start(
-    mut selection: Selection,
-    calls: Calls,
-    groups: &Arc<Groups>,
+    mut selection: HttpReadSelection,
+    calls: UpstreamReadCalls,
+    groups: &Arc<WatchGroupRegistry>,
     following: &Gauge,
-) -> Result<Option<Follower>, Status> {
-    let resumed = selection.resumed.as_ref().map(Position::id);
+) -> Result<Option<HttpWatchTask>, Status> {
+    let resumed = selection.resumed.as_ref().map(SseResumePosition::id);
     let position = match (selection.resumed.take(), selection.last) {
         (Some(position), _) => position,
         (None, Some(_)) if selection.to.is_none_or(|to| selection.from <= to) => {
-            Position::after(before_last(&selection, &calls).await?)
+            SseResumePosition::after(before_last(&selection, &calls).await?)
         }
-        (None, _) => Position::after(selection.from - 1),
+        (None, _) => SseResumePosition::after(selection.from - 1),
     };
     let after = position.after;
     let format = selection.view.format;
@@ -58,21 +58,21 @@ pub(super) async fn start(
     }
     let own = calls.watch(&selection.watch(position), format).await?;
     following.inc();
-    Ok(Some(Follower {
+    Ok(Some(HttpWatchTask {
         calls,
         group: groups.join(selection.view),
         after,
         to: selection.to.unwrap_or(u64::MAX),
         limit: selection.limit.unwrap_or(u64::MAX),
         resumed,
-        own: Some(own),
+        own_watch: Some(own),
         subscription: None,
         following: following.clone(),
     }))
 }
 
 /// The index after which the last operations of a selection begin.
-async fn before_last(selection: &Selection, calls: &Calls) -> Result<u64, Status> {
+async fn before_last(selection: &HttpReadSelection, calls: &UpstreamReadCalls) -> Result<u64, Status> {
     let read = selection.read();
     if read.last == 0 {
         // A watch with a filter sends a message even if it has nothing to search, and that says where the log ends.
@@ -84,10 +84,10 @@ async fn before_last(selection: &Selection, calls: &Calls) -> Result<u64, Status
             subjects: vec!["$end".to_owned()],
             ..Default::default()
         };
-        let mut upstream = calls.watch(&end, Format::Data).await?;
+        let mut upstream = calls.watch(&end, ReadResponseFormat::Data).await?;
         return Ok(upstream.expect_next().await?.commit_index.max(selection.from - 1));
     }
-    let mut upstream = calls.read(&read, Format::Data).await?;
+    let mut upstream = calls.read(&read, ReadResponseFormat::Data).await?;
     let mut after = selection.from - 1;
     while let Some(batch) = upstream.next().await? {
         match batch.first_index() {
@@ -98,55 +98,56 @@ async fn before_last(selection: &Selection, calls: &Calls) -> Result<u64, Status
     Ok(after)
 }
 
-impl Follower {
-    pub(super) async fn run(mut self, outlet: &mut PacedBodyWriter) -> Result<(), Stop> {
+impl HttpWatchTask {
+    pub(super) async fn run(mut self, writer: &mut PacedBodyWriter) -> Result<(), ResponseStopReason> {
         loop {
-            let batch = self.next(outlet).await;
+            let batch = self.next(writer).await;
             // Some clients forget their last ID at an event without an ID. So a stream that begins with an error repeats the ID first.
             if let (Err(_), Some(id)) = (&batch, self.resumed.take()) {
-                outlet.write(position_event(&id).as_bytes()).await;
+                writer.write(position_event(&id).as_bytes()).await;
             }
             let batch = batch?;
             let (text, count) = batch.part(self.after, self.to, self.limit);
             self.after = self.after.max(batch.searched_through);
             self.limit -= count;
             let is_done = self.limit == 0 || self.after >= self.to;
-            let is_idle =
-                batch.last_index().is_none() && self.group.view.format == Format::Events && !is_done;
+            let is_idle = batch.last_index().is_none()
+                && self.group.view.format == ReadResponseFormat::Events
+                && !is_done;
             // A batch that was read to catch up carries the feed's token, which may be ahead of this client. Then no position is sent, and
             // the client keeps its last ID.
             let is_idle = is_idle && !id::is_ahead(&batch.token, self.after);
             let idle = is_idle.then(|| position_event(&id::of_idle(&batch.token, self.after)));
-            write_held(outlet, idle.as_ref().map_or(text, String::as_bytes), &batch.share).await?;
+            write_budgeted(writer, idle.as_ref().map_or(text, String::as_bytes), &batch.share).await?;
             if is_done {
                 // A browser reconnects with the last ID, and only gets its 204 if that has reached `to`.
                 let lacks_id = self.limit > 0 && batch.part(self.to - 1, self.to, 1).1 == 0;
-                if lacks_id && self.group.view.format == Format::Events {
+                if lacks_id && self.group.view.format == ReadResponseFormat::Events {
                     let last = position_event(&id::of_idle(&batch.token, self.to));
-                    write_held(outlet, last.as_bytes(), &batch.share).await?;
+                    write_budgeted(writer, last.as_bytes(), &batch.share).await?;
                 }
                 return Ok(());
             }
             // If the client has resumed beyond the end of this log, its position is not checked yet. Only its own watch can do that.
             // The feed would not wait for a leader either.
             let is_checked = batch.searched_through == self.after && !batch.awaits_leader;
-            if self.own.is_some()
+            if self.own_watch.is_some()
                 && is_checked
                 && batch.commit_index.saturating_sub(self.after) <= NEAR_OPERATIONS
             {
                 // The group either takes the watch and returns a subscription, or leaves the watch for another try after the next batch.
-                self.subscription = self.group.subscribe(&mut self.own, &batch, &self.calls);
+                self.subscription = self.group.subscribe(&mut self.own_watch, &batch, &self.calls);
             }
         }
     }
 
-    async fn next(&mut self, outlet: &mut PacedBodyWriter) -> Result<Arc<Batch>, Status> {
+    async fn next(&mut self, writer: &mut PacedBodyWriter) -> Result<Arc<HttpEncodedBatch>, Status> {
         if let Some(subscription) = &mut self.subscription {
-            return subscription.next(self.after, &self.calls, outlet).await;
+            return subscription.next(self.after, &self.calls, writer).await;
         }
         // A client that does not read holds no message.
-        outlet.ready().await;
-        self.own
+        writer.ready().await;
+        self.own_watch
             .as_mut()
             .ok_or_else(broken)?
             .expect_next()
@@ -155,7 +156,7 @@ impl Follower {
     }
 }
 
-impl Drop for Follower {
+impl Drop for HttpWatchTask {
     fn drop(&mut self) {
         self.following.dec();
     }

@@ -18,14 +18,14 @@ const TOKEN_BYTES: usize = INDEX_AT + 2 * DIGITS;
 
 /// The position in the log after which a response continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct SseResumePosition {
     /// The client wants no operation up to this index.
     pub(super) after: u64,
     /// The resume token of that operation, or empty.
     pub(super) token: String,
 }
 
-impl Position {
+impl SseResumePosition {
     pub(super) fn after(after: u64) -> Self {
         let token = String::new();
         Self { after, token }
@@ -108,7 +108,7 @@ mod tests {
             (of_idle(TOKEN, 20), 20),
             (of_idle("", 0), 0),
         ] {
-            assert_eq!(Position::parse(&id).unwrap().after, after, "{id}");
+            assert_eq!(SseResumePosition::parse(&id).unwrap().after, after, "{id}");
         }
         for id in [
             "",
@@ -118,7 +118,7 @@ mod tests {
             &TOKEN.replace("ff", "\n\n"),
             &format!("1.{}", "é".repeat(24)),
         ] {
-            assert_eq!(Position::parse(id), None, "{id}");
+            assert_eq!(SseResumePosition::parse(id), None, "{id}");
         }
     }
 }

@@ -1,17 +1,16 @@
 //! `GET /v1/operations`, `GET /v1/operations/INDEX` and `GET /v1/subjects`.
 //!
 //! A response is a task that takes messages from the replicator (`upstream`), encodes each as a `batch`, and writes it to the client
-//! (`outlet`). `selection` is what the client asks for, also by `accept`. `page` bounds a read. `follow` goes on at the end of the log, where
-//! responses with the same filter share the batches of a `feed`. `id` has the positions from which event streams resume. `held` sends
-//! results like operations.
+//! (`writer`). `selection` is what the client requests, also by `accept`. `page` bounds a read. `follow` continues at the end of the log,
+//! where responses with the same filter share the batches of a `feed`. `id` has the positions from which event streams resume. `buffered`
+//! sends results like operations.
 
 mod accept;
 mod batch;
+mod buffered;
 mod feed;
 mod follow;
-mod held;
 mod id;
-mod outlet;
 mod page;
 mod selection;
 mod since;
@@ -19,6 +18,7 @@ pub(crate) mod subjects;
 #[cfg(test)]
 mod tests;
 mod upstream;
+mod writer;
 
 use std::sync::Arc;
 
@@ -33,17 +33,17 @@ use raftlog_proto::{reason, v1};
 use tonic::Status;
 
 use crate::json;
-use crate::parameters::{self, Parameters};
-use crate::problem::Problem;
-use crate::shared::{Shared, address};
-use batch::{Batch, Format};
-pub(crate) use feed::Groups;
-pub(crate) use held::held;
-use outlet::{Stop, respond, write_held};
-use page::Page;
-use selection::Selection;
-pub(crate) use selection::asked;
-use upstream::{Calls, Upstream};
+use crate::parameters::{self, QueryParameters};
+use crate::problem::HttpProblem;
+use crate::shared::{HttpApiState, address};
+use batch::{HttpEncodedBatch, ReadResponseFormat};
+pub(crate) use buffered::buffered_response;
+pub(crate) use feed::WatchGroupRegistry;
+use page::ReadPageWriter;
+use selection::HttpReadSelection;
+pub(crate) use selection::request_kind;
+use upstream::{UpstreamReadCalls, UpstreamReader};
+use writer::{ResponseStopReason, respond, write_budgeted};
 
 const READ: &str = "/raftlog.v1.OperationLog/Read";
 const WATCH: &str = "/raftlog.v1.OperationLog/Watch";
@@ -54,11 +54,11 @@ pub(crate) const PARAMETERS: &[&str] = &[
 pub(crate) const SINGLE_PARAMETERS: &[&str] = &["stale"];
 
 pub(crate) async fn operations(
-    State(shared): State<Arc<Shared>>,
-    groups: Arc<Groups>,
+    State(shared): State<Arc<HttpApiState>>,
+    groups: Arc<WatchGroupRegistry>,
     request: Parts,
-) -> Result<Response, Problem> {
-    let selection = Selection::of(&request);
+) -> Result<Response, HttpProblem> {
+    let selection = HttpReadSelection::of(&request);
     let follows = selection.as_ref().is_ok_and(|selection| selection.follows);
     let pass = shared.admit(if follows { WATCH } else { READ }, &request).await?;
     let mut selection = selection?;
@@ -76,14 +76,14 @@ pub(crate) async fn operations(
         let slot = Arc::clone(&calls.slot);
         return Ok(
             match follow::start(selection, calls, &groups, &shared.metrics.following).await? {
-                Some(follower) => respond(format, &slot, pass, |outlet| Box::pin(follower.run(outlet))),
+                Some(follower) => respond(format, &slot, pass, |writer| Box::pin(follower.run(writer))),
                 // This keeps a browser from reconnecting.
                 None => StatusCode::NO_CONTENT.into_response(),
             },
         );
     }
 
-    let page = (format == Format::Page).then(|| Page::of(&mut selection));
+    let page = (format == ReadResponseFormat::Page).then(|| ReadPageWriter::of(&mut selection));
     let mut read = selection.read();
     if let Some(to) = selection.to.filter(|to| *to < selection.from) {
         return Ok(nothing_through(to, format));
@@ -91,9 +91,9 @@ pub(crate) async fn operations(
     let mut upstream = calls.read(&read, format).await?;
     let mut first = upstream.next().await?;
     if page.is_some() || selection.limit.is_some() {
-        return Ok(respond(format, &calls.slot, pass, move |outlet| match page {
-            Some(page) => Box::pin(page.send(first, upstream, outlet)),
-            None => Box::pin(send(first, upstream, 0, outlet)),
+        return Ok(respond(format, &calls.slot, pass, move |writer| match page {
+            Some(page) => Box::pin(page.send(first, upstream, writer)),
+            None => Box::pin(send(first, upstream, 0, writer)),
         }));
     }
     // The header precedes the operations, but only the last message says where a read has ended.
@@ -113,25 +113,25 @@ pub(crate) async fn operations(
         }
     };
     let due = if first.is_some() { through } else { 0 };
-    let mut response = respond(format, &calls.slot, pass, move |outlet| {
-        Box::pin(send(first, upstream, due, outlet))
+    let mut response = respond(format, &calls.slot, pass, move |writer| {
+        Box::pin(send(first, upstream, due, writer))
     });
     response.headers_mut().insert(SEARCHED_THROUGH, through.into());
     Ok(response)
 }
 
 pub(crate) async fn operation(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<HttpApiState>>,
     request: Parts,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let pass = shared.admit(READ, &request).await?;
     let index = request.uri.path().rsplit('/').next().and_then(parameters::number);
     let index = index.filter(|index| *index > 0);
-    let index = index.ok_or_else(|| parameters::wrong("INDEX", "a whole number from 1 on"))?;
+    let index = index.ok_or_else(|| parameters::invalid_parameter("INDEX", "a whole number from 1 on"))?;
     let mut read = v1::ReadRequest {
         from_index: index,
         to_index: index,
-        allow_stale: Parameters::of(&request.uri, SINGLE_PARAMETERS)?.flag("stale")?,
+        allow_stale: QueryParameters::of(&request.uri, SINGLE_PARAMETERS)?.flag("stale")?,
         ..Default::default()
     };
     let calls = calls(
@@ -141,20 +141,24 @@ pub(crate) async fn operation(
         pass.reader(),
         |reader| reader.check_read(&mut read),
     )?;
-    let mut upstream = calls.read(&read, Format::Data).await?;
+    let mut upstream = calls.read(&read, ReadResponseFormat::Data).await?;
     let Some(batch) = upstream
         .next()
         .await?
         .filter(|batch| batch.last_index().is_some())
     else {
         let detail = format!("index {index} is not committed yet: follow the log, or read later");
-        return Err(Problem::new(StatusCode::NOT_FOUND, reason::OUT_OF_RANGE, detail));
+        return Err(HttpProblem::new(
+            StatusCode::NOT_FOUND,
+            reason::OUT_OF_RANGE,
+            detail,
+        ));
     };
     let length = batch.text().len();
     let continues = batch.submission_continues;
     let is_erased = batch.is_erased;
-    let mut response = respond(Format::Data, &calls.slot, pass, move |outlet| {
-        Box::pin(send(Some(batch), upstream, index, outlet))
+    let mut response = respond(ReadResponseFormat::Data, &calls.slot, pass, move |writer| {
+        Box::pin(send(Some(batch), upstream, index, writer))
     });
     let headers = response.headers_mut();
     headers.insert(CONTENT_LENGTH, length.into());
@@ -168,8 +172,8 @@ pub(crate) async fn operation(
 }
 
 /// The empty response to a read whose `since` lies after the operation at its index `to`.
-fn nothing_through(to: u64, format: Format) -> Response {
-    if format == Format::Page {
+fn nothing_through(to: u64, format: ReadResponseFormat) -> Response {
+    if format == ReadResponseFormat::Page {
         let page = serde_json::json!({"operations": [], "next": null, "searched_through": to});
         return json::response(StatusCode::OK, &page);
     }
@@ -178,16 +182,16 @@ fn nothing_through(to: u64, format: Format) -> Response {
     response
 }
 
-/// Checks what the client asks for, and takes the slot of its response.
+/// Authorizes the client's request, and takes the slot of its response.
 fn calls(
-    shared: &Shared,
+    shared: &HttpApiState,
     kind: StreamSlotKind,
     request: &Parts,
     reader: ReadAuthorizer,
     check: impl FnOnce(&ReadAuthorizer) -> Result<ReadVisibility, Status>,
-) -> Result<Calls, Problem> {
-    Ok(Calls {
-        sight: check(&reader)?,
+) -> Result<UpstreamReadCalls, HttpProblem> {
+    Ok(UpstreamReadCalls {
+        visibility: check(&reader)?,
         slot: shared
             .replicator
             .slot(kind, address(request), reader.fairness_key(address(request)))?,
@@ -199,21 +203,21 @@ fn calls(
 
 /// Sends all messages of a read. The response is aborted unless they have searched through the index `due`, so 0 demands nothing.
 async fn send(
-    mut next: Option<Batch>,
-    mut upstream: Upstream,
+    mut next: Option<HttpEncodedBatch>,
+    mut upstream: UpstreamReader,
     due: u64,
-    outlet: &mut PacedBodyWriter,
-) -> Result<(), Stop> {
+    writer: &mut PacedBodyWriter,
+) -> Result<(), ResponseStopReason> {
     let mut searched_through = 0;
     while let Some(batch) = next {
-        write_held(outlet, batch.text(), &batch.share).await?;
+        write_budgeted(writer, batch.text(), &batch.share).await?;
         searched_through = batch.searched_through;
         drop(batch);
-        outlet.ready().await;
+        writer.ready().await;
         next = upstream.next().await?;
     }
     if searched_through < due {
-        Err(Stop::Abort)
+        Err(ResponseStopReason::Abort)
     } else {
         Ok(())
     }
@@ -222,5 +226,5 @@ async fn send(
 /// Whether the request is a valid selection.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn fuzz(request: &Parts) -> bool {
-    Selection::of(request).is_ok() | subjects::list_request(request).is_ok()
+    HttpReadSelection::of(request).is_ok() | subjects::list_request(request).is_ok()
 }

@@ -3,17 +3,17 @@
 
 use raftlog_net::streams::PacedBodyWriter;
 
-use super::batch::Batch;
-use super::outlet::{Stop, write_held};
-use super::selection::Selection;
-use super::upstream::Upstream;
+use super::batch::HttpEncodedBatch;
+use super::selection::HttpReadSelection;
+use super::upstream::UpstreamReader;
+use super::writer::{ResponseStopReason, write_budgeted};
 
 const OPERATIONS_MAX: u64 = 1_000;
 /// Maximum bytes of JSON of the operations, unless the first alone has more.
 const BYTES_MAX: usize = 4 << 20;
 
 /// A page that is being filled.
-pub(super) struct Page {
+pub(super) struct ReadPageWriter {
     /// The number of operations that the page may still take.
     remaining: u64,
     bytes: usize,
@@ -22,10 +22,10 @@ pub(super) struct Page {
     next: Option<u64>,
 }
 
-impl Page {
+impl ReadPageWriter {
     /// An empty page for the selection. This sets the selection's limit to one operation more than the page takes, which shows whether
     /// another page follows.
-    pub(super) fn of(selection: &mut Selection) -> Self {
+    pub(super) fn of(selection: &mut HttpReadSelection) -> Self {
         let remaining = selection.limit.unwrap_or(u64::MAX).min(OPERATIONS_MAX);
         selection.limit = selection.last.is_none().then_some(remaining + 1);
         Self {
@@ -38,29 +38,29 @@ impl Page {
 
     pub(super) async fn send(
         mut self,
-        mut received: Option<Batch>,
-        mut upstream: Upstream,
-        outlet: &mut PacedBodyWriter,
-    ) -> Result<(), Stop> {
-        outlet.write(br#"{"operations":["#).await;
+        mut received: Option<HttpEncodedBatch>,
+        mut upstream: UpstreamReader,
+        writer: &mut PacedBodyWriter,
+    ) -> Result<(), ResponseStopReason> {
+        writer.write(br#"{"operations":["#).await;
         while let Some(batch) = received {
-            write_held(outlet, self.take(&batch), &batch.share).await?;
+            write_budgeted(writer, self.take(&batch), &batch.share).await?;
             if self.next.is_some() {
                 break;
             }
             drop(batch);
-            outlet.ready().await;
+            writer.ready().await;
             received = upstream.next().await?;
         }
         let next = serde_json::Value::from(self.next);
         let through = self.searched_through;
         let end = format!("],\"next\":{next},\"searched_through\":{through}}}\n");
-        outlet.write(end.as_bytes()).await;
+        writer.write(end.as_bytes()).await;
         Ok(())
     }
 
     /// The text of the operations that fit.
-    fn take<'a>(&mut self, batch: &'a Batch) -> &'a [u8] {
+    fn take<'a>(&mut self, batch: &'a HttpEncodedBatch) -> &'a [u8] {
         let before = self.bytes;
         self.searched_through = self.searched_through.max(batch.searched_through);
         for (index, length) in batch.lengths() {

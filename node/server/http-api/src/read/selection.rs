@@ -6,20 +6,20 @@ use raftlog_access::{ReadAuthorizer, ReadVisibility};
 use raftlog_proto::{FILTERS_MAX, v1};
 use tonic::Status;
 
-use super::batch::Format;
-use super::id::Position;
+use super::batch::ReadResponseFormat;
+use super::id::SseResumePosition;
 use super::{PARAMETERS, accept};
-use crate::json::GivenTime;
-use crate::parameters::{Parameters, wrong};
-use crate::problem::{Asked, Problem};
+use crate::json::UserTimestamp;
+use crate::parameters::{QueryParameters, invalid_parameter};
+use crate::problem::{HttpProblem, HttpRequestKind};
 
 /// The parameters that polyfills of `EventSource` add to the URL of an event stream: the last ID under one of two names, and the size of
 /// their buffer, which is ignored.
 const POLYFILL_PARAMETERS: [&str; 3] = ["evs_last_event_id", "lastEventId", "evs_buffer_size_limit"];
 
 #[derive(Debug)]
-pub(super) struct Selection {
-    pub(super) view: View,
+pub(super) struct HttpReadSelection {
+    pub(super) view: FilteredLogView,
     /// The first index that the client wants. It is at least 1.
     pub(super) from: u64,
     /// Unix time in microseconds, until it is [turned into an index](super::since).
@@ -32,44 +32,44 @@ pub(super) struct Selection {
     pub(super) follows: bool,
     stale: bool,
     /// The position in the last ID of an event stream that resumes.
-    pub(super) resumed: Option<Position>,
+    pub(super) resumed: Option<SseResumePosition>,
 }
 
 /// Responses with the same view have the same bytes for the same part of the log.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct View {
+pub(super) struct FilteredLogView {
     subjects: Vec<String>,
     prefixes: Vec<String>,
-    pub(super) format: Format,
-    /// The IDs of events depend on the client's sight, so a limited client never shares a feed with an unlimited one.
-    sight: ReadVisibility,
+    pub(super) format: ReadResponseFormat,
+    /// The IDs of events depend on the visibility, so a limited client never shares a feed with an unlimited one.
+    visibility: ReadVisibility,
 }
 
-impl Selection {
-    pub(super) fn of(request: &Parts) -> Result<Self, Problem> {
+impl HttpReadSelection {
+    pub(super) fn of(request: &Parts) -> Result<Self, HttpProblem> {
         let (parameters, format) = parameters_and_format(&request.uri, &request.headers)?;
-        let follows = parameters.flag("follow")? || format == Format::Events;
-        if follows && format == Format::Page {
-            return Err(Problem::invalid("give page or follow, not both"));
+        let follows = parameters.flag("follow")? || format == ReadResponseFormat::Events;
+        if follows && format == ReadResponseFormat::Page {
+            return Err(HttpProblem::invalid("give page or follow, not both"));
         }
         let [subjects, prefixes] = ["subject", "prefix"].map(|name| parameters.all(name).map(str::to_owned));
-        let view = View {
+        let view = FilteredLogView {
             subjects: subjects.collect(),
             prefixes: prefixes.collect(),
             format,
-            sight: ReadVisibility::Limited,
+            visibility: ReadVisibility::Limited,
         };
         if view.subjects.iter().chain(&view.prefixes).any(String::is_empty) {
-            return Err(Problem::invalid(
+            return Err(HttpProblem::invalid(
                 "a subject or prefix is empty: leave it out to read all operations",
             ));
         }
         if view.subjects.len() + view.prefixes.len() > FILTERS_MAX {
-            return Err(Problem::invalid(format!(
+            return Err(HttpProblem::invalid(format!(
                 "give at most {FILTERS_MAX} subjects and prefixes"
             )));
         }
-        let resumed = (format == Format::Events).then(|| resumed(&parameters, &request.headers));
+        let resumed = (format == ReadResponseFormat::Events).then(|| resumed(&parameters, &request.headers));
         let last_min = u64::from(!follows);
         let selection = Self {
             view,
@@ -83,30 +83,30 @@ impl Selection {
             resumed: resumed.transpose()?.flatten(),
         };
         if selection.limit.is_some() && selection.last.is_some() {
-            return Err(Problem::invalid("give limit or last, not both"));
+            return Err(HttpProblem::invalid("give limit or last, not both"));
         }
         if selection.to.is_some_and(|to| to < selection.from) {
-            return Err(wrong("to", "at least from"));
+            return Err(invalid_parameter("to", "at least from"));
         }
         Ok(selection)
     }
 
-    /// Checks that the client may read these operations, and records its sight in the view. If a client that is limited to prefixes reads
-    /// one index without a filter, its prefixes become the filter of the view.
+    /// Checks that the client may read these operations, and records its visibility in the view. If a client that is limited to prefixes
+    /// reads one index without a filter, its prefixes become the filter of the view.
     pub(super) fn check(&mut self, reader: &ReadAuthorizer) -> Result<ReadVisibility, Status> {
-        self.view.sight = if self.follows {
+        self.view.visibility = if self.follows {
             reader.check(&self.view.subjects, &self.view.prefixes)?
         } else {
             let mut read = self.read();
-            let sight = reader.check_read(&mut read)?;
+            let visibility = reader.check_read(&mut read)?;
             self.view.prefixes = read.subject_prefixes;
-            sight
+            visibility
         };
-        Ok(self.view.sight)
+        Ok(self.view.visibility)
     }
 
     /// The request for the operations after a position.
-    pub(super) fn watch(&self, position: Position) -> v1::WatchRequest {
+    pub(super) fn watch(&self, position: SseResumePosition) -> v1::WatchRequest {
         v1::WatchRequest {
             from_index: if position.token.is_empty() {
                 position.after.saturating_add(1)
@@ -134,33 +134,39 @@ impl Selection {
 }
 
 /// The parameter `since` in microseconds. It is `None` if it is missing, and also for a time up to 1970, which precedes all operations.
-fn since(parameters: &Parameters<'_>) -> Result<Option<u64>, Problem> {
+fn since(parameters: &QueryParameters<'_>) -> Result<Option<u64>, HttpProblem> {
     let expected = "a time of RFC 3339, such as 2026-01-31T12:00:00Z, with %2B for +";
     let parse = |text| {
-        GivenTime::parse(text)
-            .map(GivenTime::start_micros)
-            .ok_or_else(|| wrong("since", expected))
+        UserTimestamp::parse(text)
+            .map(UserTimestamp::start_micros)
+            .ok_or_else(|| invalid_parameter("since", expected))
     };
     let since = parameters.text("since")?.map(parse).transpose()?;
     Ok(since.filter(|micros| *micros > 0))
 }
 
-fn parameters_and_format<'a>(uri: &'a Uri, headers: &HeaderMap) -> Result<(Parameters<'a>, Format), Problem> {
+fn parameters_and_format<'a>(
+    uri: &'a Uri,
+    headers: &HeaderMap,
+) -> Result<(QueryParameters<'a>, ReadResponseFormat), HttpProblem> {
     let (parameters, format) = if accept::prefers_events(headers) {
         let known = [PARAMETERS, &POLYFILL_PARAMETERS].concat();
-        (Parameters::of(uri, &known)?, Format::Events)
+        (QueryParameters::of(uri, &known)?, ReadResponseFormat::Events)
     } else {
-        (Parameters::of(uri, PARAMETERS)?, Format::Lines)
+        (QueryParameters::of(uri, PARAMETERS)?, ReadResponseFormat::Lines)
     };
     if !parameters.flag("page")? {
         return Ok((parameters, format));
     }
-    // A page cannot resume, so the parameters of polyfills are refused instead of ignored.
-    Ok((Parameters::of(uri, PARAMETERS)?, Format::Page))
+    // A page cannot resume, so the parameters of polyfills are rejected instead of ignored.
+    Ok((QueryParameters::of(uri, PARAMETERS)?, ReadResponseFormat::Page))
 }
 
 /// Where an event stream resumes. The header comes first: a client that reconnects sets it, and keeps the URL with which it began.
-fn resumed(parameters: &Parameters<'_>, headers: &HeaderMap) -> Result<Option<Position>, Problem> {
+fn resumed(
+    parameters: &QueryParameters<'_>,
+    headers: &HeaderMap,
+) -> Result<Option<SseResumePosition>, HttpProblem> {
     let [first, second, _] = POLYFILL_PARAMETERS;
     let header = headers
         .get("last-event-id")
@@ -176,25 +182,25 @@ fn resumed(parameters: &Parameters<'_>, headers: &HeaderMap) -> Result<Option<Po
     else {
         return Ok(None);
     };
-    let invalid = || Problem::invalid(format!("{name} has to be the id of an event, or an index"));
-    Position::parse(id).map(Some).ok_or_else(invalid)
+    let invalid = || HttpProblem::invalid(format!("{name} has to be the id of an event, or an index"));
+    SseResumePosition::parse(id).map(Some).ok_or_else(invalid)
 }
 
-/// The kind of a request to read, for its problems.
-pub(crate) fn asked(uri: &Uri, headers: &HeaderMap) -> Asked {
+/// The kind of a read request, which determines how its errors are reported.
+pub(crate) fn request_kind(uri: &Uri, headers: &HeaderMap) -> HttpRequestKind {
     match parameters_and_format(uri, headers) {
-        Ok((parameters, Format::Events)) => Asked::EventStream {
+        Ok((parameters, ReadResponseFormat::Events)) => HttpRequestKind::EventStream {
             last_id: resumed(&parameters, headers)
                 .ok()
                 .flatten()
                 .as_ref()
-                .map(Position::id),
+                .map(SseResumePosition::id),
         },
-        _ => Asked::Other,
+        _ => HttpRequestKind::Other,
     }
 }
 
-impl View {
+impl FilteredLogView {
     /// The request for the operations above `after` and up to and including `through`, which the replicator is known to have. If `through`
     /// is 0, the request has no upper bound.
     pub(super) fn read(&self, after: u64, through: u64) -> v1::ReadRequest {

@@ -3,12 +3,15 @@
 use raftlog_proto::v1;
 use tonic::Status;
 
-use super::batch::Format;
-use super::selection::Selection;
-use super::upstream::Calls;
+use super::batch::ReadResponseFormat;
+use super::selection::HttpReadSelection;
+use super::upstream::UpstreamReadCalls;
 
 /// Moves `from` to the first operation since the time of the selection. It may end up one beyond `to`.
-pub(super) async fn resolve(selection: &mut Selection, calls: &Calls) -> Result<(), Status> {
+pub(super) async fn resolve(
+    selection: &mut HttpReadSelection,
+    calls: &UpstreamReadCalls,
+) -> Result<(), Status> {
     // An event stream that resumes keeps the URL with which it began.
     let Some(since_micros) = selection.since.take().filter(|_| selection.resumed.is_none()) else {
         return Ok(());
@@ -25,7 +28,11 @@ pub(super) async fn resolve(selection: &mut Selection, calls: &Calls) -> Result<
             subject_prefixes: read.subject_prefixes,
             ..Default::default()
         };
-        calls.watch(&watch, Format::Data).await?.next().await?
+        calls
+            .watch(&watch, ReadResponseFormat::Data)
+            .await?
+            .next()
+            .await?
     } else {
         // The first message tells the index, so one operation is enough. A read with `last` takes no limit.
         let limit = u64::from(read.last == 0);
@@ -34,7 +41,7 @@ pub(super) async fn resolve(selection: &mut Selection, calls: &Calls) -> Result<
             limit,
             ..read
         };
-        calls.read(&read, Format::Data).await?.next().await?
+        calls.read(&read, ReadResponseFormat::Data).await?.next().await?
     };
     let index = first.map(|batch| batch.since_index).filter(|index| *index > 0);
     let too_old = "this node's replicator is too old to read from a time: upgrade it, or ask another node";

@@ -9,13 +9,13 @@ use raftlog_net::streams::StreamSlotKind;
 use raftlog_proto::{SUBJECTS_PAGE_BYTES_MAX, v1};
 use serde::Serialize;
 
-use super::batch::{Format, Line};
+use super::batch::{LoggedOperationJson, ReadResponseFormat};
 use super::calls;
-use super::outlet::{respond, write_held};
-use crate::json::{self, Time};
-use crate::parameters::Parameters;
-use crate::problem::Problem;
-use crate::shared::Shared;
+use super::writer::{respond, write_budgeted};
+use crate::json::{self, TimestampJson};
+use crate::parameters::QueryParameters;
+use crate::problem::HttpProblem;
+use crate::shared::HttpApiState;
 
 const RPC: &str = "/raftlog.v1.OperationLog/ListSubjects";
 pub(crate) const PARAMETERS: &[&str] = &["prefix", "after", "limit", "from", "to", "data"];
@@ -23,15 +23,18 @@ pub(crate) const PARAMETERS: &[&str] = &["prefix", "after", "limit", "from", "to
 const END_BYTES_MAX: usize = 1 << 10;
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct ListedSubjectJson<'a> {
     subject: &'a str,
     index: u64,
-    time: Time,
+    time: TimestampJson,
     #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<Line<'a>>,
+    operation: Option<LoggedOperationJson<'a>>,
 }
 
-pub(crate) async fn list(State(shared): State<Arc<Shared>>, request: Parts) -> Result<Response, Problem> {
+pub(crate) async fn list(
+    State(shared): State<Arc<HttpApiState>>,
+    request: Parts,
+) -> Result<Response, HttpProblem> {
     let pass = shared.admit(RPC, &request).await?;
     let list = list_request(&request)?;
     let calls = calls(
@@ -44,13 +47,16 @@ pub(crate) async fn list(State(shared): State<Arc<Shared>>, request: Parts) -> R
     let (page, mut share) = calls.list_subjects(&list).await?;
     let text = encode(&page);
     share.shrink_to(text.len());
-    Ok(respond(Format::Page, &calls.slot, pass, move |outlet| {
-        Box::pin(async move { write_held(outlet, &text, &share).await })
-    }))
+    Ok(respond(
+        ReadResponseFormat::Page,
+        &calls.slot,
+        pass,
+        move |writer| Box::pin(async move { write_budgeted(writer, &text, &share).await }),
+    ))
 }
 
-pub(super) fn list_request(request: &Parts) -> Result<v1::ListSubjectsRequest, Problem> {
-    let parameters = Parameters::of(&request.uri, PARAMETERS)?;
+pub(super) fn list_request(request: &Parts) -> Result<v1::ListSubjectsRequest, HttpProblem> {
+    let parameters = QueryParameters::of(&request.uri, PARAMETERS)?;
     Ok(v1::ListSubjectsRequest {
         prefix: parameters.text("prefix")?.unwrap_or_default().to_owned(),
         after: parameters.text("after")?.unwrap_or_default().to_owned(),
@@ -69,11 +75,11 @@ fn encode(page: &v1::ListSubjectsResponse) -> Vec<u8> {
     for listed in &page.subjects {
         let before = text.len();
         text.extend(last.map(|_| b','));
-        let entry = Listed {
+        let entry = ListedSubjectJson {
             subject: &listed.subject,
             index: listed.index,
-            time: Time(listed.time_micros),
-            operation: listed.operation.as_ref().map(Line),
+            time: TimestampJson(listed.time_micros),
+            operation: listed.operation.as_ref().map(LoggedOperationJson),
         };
         json::write(&mut text, &entry);
         if last.is_some() && text.len() + END_BYTES_MAX > SUBJECTS_PAGE_BYTES_MAX {

@@ -20,14 +20,14 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::upstream::Calls;
-use super::{Groups, Selection, follow};
-use crate::backend::Replicator;
-use crate::metrics::Metrics;
-use crate::shared::Budgets;
+use super::upstream::UpstreamReadCalls;
+use super::{HttpReadSelection, WatchGroupRegistry, follow};
+use crate::backend::ReplicatorReadBackend;
+use crate::metrics::HttpApiMetrics;
+use crate::shared::ResponseMemoryBudgets;
 
 /// Sends each operation in a message of its own, and counts its calls.
-struct Mock {
+struct MockReadBackend {
     data_bytes: usize,
     commit: watch::Sender<u64>,
     /// Watches break off.
@@ -35,8 +35,8 @@ struct Mock {
     watches: AtomicUsize,
     reads: AtomicUsize,
     slots: Arc<StreamLimiter>,
-    budgets: Budgets,
-    groups: Arc<Groups>,
+    budgets: ResponseMemoryBudgets,
+    groups: Arc<WatchGroupRegistry>,
 }
 
 fn operation(index: u64, data_bytes: usize) -> v1::LoggedOperation {
@@ -52,14 +52,14 @@ fn token(index: u64) -> String {
     format!("1.{:016x}{index:016x}{index:016x}", 0xc1)
 }
 
-async fn send(outlet: &mut PacedBodyWriter, message: &impl Message) {
-    outlet.write(&prefix(message.encoded_len())).await;
-    outlet.write(&message.encode_to_vec()).await;
-    outlet.ready().await;
+async fn send(writer: &mut PacedBodyWriter, message: &impl Message) {
+    writer.write(&prefix(message.encoded_len())).await;
+    writer.write(&message.encode_to_vec()).await;
+    writer.ready().await;
 }
 
 #[tonic::async_trait]
-impl Replicator for Mock {
+impl ReplicatorReadBackend for MockReadBackend {
     fn slot(
         &self,
         kind: StreamSlotKind,
@@ -82,8 +82,8 @@ impl Replicator for Mock {
             searched_through: Some(request.from_index),
             since_index: 0,
         };
-        let (mut outlet, body) = PacedBodyWriter::open(None);
-        tokio::spawn(async move { send(&mut outlet, &first).await });
+        let (mut writer, body) = PacedBodyWriter::open(None);
+        tokio::spawn(async move { send(&mut writer, &first).await });
         Ok(Body::new(body))
     }
 
@@ -106,8 +106,8 @@ impl Replicator for Mock {
         let from = request.from_index;
         let data_bytes = self.data_bytes;
         let mut commits = self.commit.subscribe();
-        let (mut outlet, body) = PacedBodyWriter::open(None);
-        let closed = outlet.closed();
+        let (mut writer, body) = PacedBodyWriter::open(None);
+        let closed = writer.closed();
         let mut fails = self.fails.subscribe();
         let sending = async move {
             // The first message is a keep-alive message.
@@ -122,7 +122,7 @@ impl Replicator for Mock {
                     last_erasure: 0,
                     awaits_leader: false,
                 };
-                send(&mut outlet, &message).await;
+                send(&mut writer, &message).await;
             }
         };
         tokio::spawn(async move {
@@ -136,7 +136,7 @@ impl Replicator for Mock {
     }
 }
 
-impl Mock {
+impl MockReadBackend {
     fn new(data_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             data_bytes,
@@ -145,13 +145,13 @@ impl Mock {
             watches: AtomicUsize::new(0),
             reads: AtomicUsize::new(0),
             slots: StreamLimiter::new(4_096, 2, &Gauge::default(), &Counter::default()),
-            budgets: Budgets::new(&Metrics::default()),
-            groups: Groups::new(),
+            budgets: ResponseMemoryBudgets::new(&HttpApiMetrics::default()),
+            groups: WatchGroupRegistry::new(),
         })
     }
 
     /// Opens streams, and reads their first operation. In an empty log, they have subscribed then.
-    async fn streams(self: &Arc<Self>, count: usize) -> Vec<Stream> {
+    async fn streams(self: &Arc<Self>, count: usize) -> Vec<TestEventStream> {
         let request = Request::get("/").header("accept", "text/event-stream");
         let (request, ()) = request.body(()).unwrap().into_parts();
         let mut streams = Vec::new();
@@ -159,23 +159,23 @@ impl Mock {
             let slot = self
                 .slot(StreamSlotKind::Following, None, ClientFairnessKey::default())
                 .unwrap();
-            let calls = Calls {
+            let calls = UpstreamReadCalls {
                 replicator: Arc::clone(self) as _,
                 slot: Arc::clone(&slot),
                 budgets: self.budgets.clone(),
                 reader: ReadAuthorizer::default(),
-                sight: ReadVisibility::Full,
+                visibility: ReadVisibility::Full,
             };
-            let selection = Selection::of(&request).unwrap();
+            let selection = HttpReadSelection::of(&request).unwrap();
             let following = Gauge::default();
             let follower = follow::start(selection, calls, &self.groups, &following).await;
             let follower = follower.unwrap().unwrap();
-            let (mut outlet, body) = PacedBodyWriter::open(None);
+            let (mut writer, body) = PacedBodyWriter::open(None);
             slot.spawn(async move {
-                drop(follower.run(&mut outlet).await);
-                outlet.ready().await;
+                drop(follower.run(&mut writer).await);
+                writer.ready().await;
             });
-            streams.push(Stream(body, String::new()));
+            streams.push(TestEventStream(body, String::new()));
         }
         self.commit.send_modify(|commit| *commit = (*commit).max(1));
         for stream in &mut streams {
@@ -190,9 +190,9 @@ impl Mock {
 }
 
 /// A response, and its text that is not taken yet.
-struct Stream(PacedBody, String);
+struct TestEventStream(PacedBody, String);
 
-impl Stream {
+impl TestEventStream {
     /// Takes the next event with an operation, and checks its ID.
     async fn expect(&mut self, index: u64) {
         loop {
@@ -214,7 +214,7 @@ impl Stream {
 
 #[tokio::test(start_paused = true)]
 async fn streams_of_a_large_group_do_not_pause() {
-    let mock = Mock::new(1);
+    let mock = MockReadBackend::new(1);
     let mut streams = mock.streams(200).await;
     let began = Instant::now();
     for index in 2..5 {
@@ -228,7 +228,7 @@ async fn streams_of_a_large_group_do_not_pause() {
 
 #[tokio::test(start_paused = true)]
 async fn late_streams_catch_up_from_the_tail_without_a_call() {
-    let mock = Mock::new(100);
+    let mock = MockReadBackend::new(100);
     let mut streams = mock.streams(3).await;
     mock.commit.send_replace(1_000);
     sleep(Duration::from_mins(1)).await;
@@ -243,7 +243,7 @@ async fn late_streams_catch_up_from_the_tail_without_a_call() {
 #[tokio::test(start_paused = true)]
 async fn streams_behind_the_tail_share_their_reads_and_open_no_watch() {
     const LAST: u64 = 150;
-    let mock = Mock::new(64 << 10);
+    let mock = MockReadBackend::new(64 << 10);
     let mut streams = mock.streams(3).await;
     mock.commit.send_replace(LAST);
     sleep(Duration::from_mins(1)).await;
@@ -260,7 +260,7 @@ async fn streams_behind_the_tail_share_their_reads_and_open_no_watch() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_begins_behind_the_tail_keeps_its_watch_until_it_is_there() {
-    let mock = Mock::new(64 << 10);
+    let mock = MockReadBackend::new(64 << 10);
     let _early = mock.streams(2).await;
     mock.commit.send_replace(150);
     sleep(Duration::from_mins(1)).await;
@@ -274,7 +274,7 @@ async fn a_stream_that_begins_behind_the_tail_keeps_its_watch_until_it_is_there(
 
 #[tokio::test(start_paused = true)]
 async fn a_late_stream_gets_what_a_failed_feed_has_seen() {
-    let mock = Mock::new(64 << 10);
+    let mock = MockReadBackend::new(64 << 10);
     let mut streams = mock.streams(2).await;
     mock.commit.send_replace(150);
     sleep(Duration::from_secs(1)).await;

@@ -18,31 +18,31 @@ use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::batch::{Batch, Format};
-use super::outlet::PATIENCE;
-use crate::backend::Replicator;
-use crate::shared::Budgets;
+use super::batch::{HttpEncodedBatch, ReadResponseFormat};
+use super::writer::EVICT_AFTER;
+use crate::backend::ReplicatorReadBackend;
+use crate::shared::ResponseMemoryBudgets;
 
-/// Messages up to this length are in the budget [`Budgets::short`].
+/// Messages up to this length are in the budget [`ResponseMemoryBudgets::short`].
 const SHORT_BYTES_MAX: usize = 8 << 10;
 /// Until it is encoded, a message counts this many times its length: in JSON, a byte takes up to six.
-pub(super) const GROWTH: usize = 8;
-/// A page of subjects is requested at most this often, and then refused.
+pub(super) const ENCODING_GROWTH_FACTOR: usize = 8;
+/// A page of subjects is requested at most this often, and then rejected.
 const PAGE_ATTEMPTS_MAX: usize = 5;
 /// Memory is reserved for this many times the length of a page, because the page can grow until it is requested again.
 const PAGE_HEADROOM: usize = 2;
 
-/// Makes the calls of one response.
-pub(super) struct Calls {
-    pub(super) replicator: Arc<dyn Replicator>,
+/// Makes the calls to the replicator for one response.
+pub(super) struct UpstreamReadCalls {
+    pub(super) replicator: Arc<dyn ReplicatorReadBackend>,
     pub(super) slot: Arc<StreamSlot>,
-    pub(super) budgets: Budgets,
+    pub(super) budgets: ResponseMemoryBudgets,
     pub(super) reader: ReadAuthorizer,
-    /// The outcome of the reader's check.
-    pub(super) sight: ReadVisibility,
+    /// The result of authorizing the read.
+    pub(super) visibility: ReadVisibility,
 }
 
-pub(super) struct Upstream {
+pub(super) struct UpstreamReader {
     body: Body,
     /// Bytes of the body that are not taken yet.
     rest: Bytes,
@@ -50,21 +50,31 @@ pub(super) struct Upstream {
     has_ended: bool,
     /// `None` for a watch. The messages of a read have no resume token, and get this instead.
     token: Option<String>,
-    format: Format,
-    budgets: Budgets,
+    format: ReadResponseFormat,
+    budgets: ResponseMemoryBudgets,
     client: ClientFairnessKey,
 }
 
-impl Calls {
-    pub(super) async fn read(&self, request: &v1::ReadRequest, format: Format) -> Result<Upstream, Status> {
-        let body = self.replicator.read(&self.slot, self.sight, request).await;
-        let body = body.map_err(|failure| self.reader.explain(self.sight, failure))?;
+impl UpstreamReadCalls {
+    pub(super) async fn read(
+        &self,
+        request: &v1::ReadRequest,
+        format: ReadResponseFormat,
+    ) -> Result<UpstreamReader, Status> {
+        let body = self.replicator.read(&self.slot, self.visibility, request).await;
+        let body = body.map_err(|failure| self.reader.explain(self.visibility, failure))?;
         Ok(self.upstream(body, format).with_token(String::new()))
     }
 
-    pub(super) async fn watch(&self, request: &v1::WatchRequest, format: Format) -> Result<Upstream, Status> {
+    pub(super) async fn watch(
+        &self,
+        request: &v1::WatchRequest,
+        format: ReadResponseFormat,
+    ) -> Result<UpstreamReader, Status> {
         Ok(self.upstream(
-            self.replicator.watch(&self.slot, self.sight, request).await?,
+            self.replicator
+                .watch(&self.slot, self.visibility, request)
+                .await?,
             format,
         ))
     }
@@ -72,7 +82,7 @@ impl Calls {
     /// A page of subjects, and a share that also allows its encoding.
     ///
     /// The replicator aborts a page that is not read while others wait for its memory. So a page that has to wait for the budget of this
-    /// node is given up, and requested again once memory is reserved for it.
+    /// node is abandoned, and requested again once memory is reserved for it.
     pub(super) async fn list_subjects(
         &self,
         request: &v1::ListSubjectsRequest,
@@ -107,18 +117,18 @@ impl Calls {
     }
 
     /// Requests a page of subjects, and reads only its length.
-    async fn open_page(&self, request: &v1::ListSubjectsRequest) -> Result<(Upstream, usize), Status> {
+    async fn open_page(&self, request: &v1::ListSubjectsRequest) -> Result<(UpstreamReader, usize), Status> {
         let body = self
             .replicator
-            .list_subjects(&self.slot, self.sight, request)
+            .list_subjects(&self.slot, self.visibility, request)
             .await?;
-        let mut upstream = self.upstream(body, Format::Page);
+        let mut upstream = self.upstream(body, ReadResponseFormat::Page);
         let length = upstream.next_length().await?.ok_or_else(broken)?;
         Ok((upstream, length))
     }
 
-    fn upstream(&self, body: Body, format: Format) -> Upstream {
-        Upstream {
+    fn upstream(&self, body: Body, format: ReadResponseFormat) -> UpstreamReader {
+        UpstreamReader {
             body,
             rest: Bytes::new(),
             has_ended: false,
@@ -130,7 +140,7 @@ impl Calls {
     }
 }
 
-impl Upstream {
+impl UpstreamReader {
     /// Gives the messages of a read the token of a watch, from which the IDs of their events take the cluster.
     pub(super) fn with_token(mut self, token: String) -> Self {
         self.token = Some(token);
@@ -179,7 +189,7 @@ impl Upstream {
     }
 
     /// The next message, or `None` after the last. The call cannot go on if this is cancelled.
-    pub(super) async fn next(&mut self) -> Result<Option<Batch>, Status> {
+    pub(super) async fn next(&mut self) -> Result<Option<HttpEncodedBatch>, Status> {
         let Some(length) = self.next_length().await? else {
             return Ok(None);
         };
@@ -200,7 +210,7 @@ impl Upstream {
         };
         // A replicator that does not say how far it has searched ignores filters.
         let message = message.ok().filter(|message| message.searched_through.is_some());
-        Ok(Some(Batch::encode(
+        Ok(Some(HttpEncodedBatch::encode(
             message.ok_or_else(broken)?,
             self.format,
             share,
@@ -208,11 +218,11 @@ impl Upstream {
     }
 
     /// The next message of a call that has to have one, as a watch does.
-    pub(super) async fn expect_next(&mut self) -> Result<Batch, Status> {
+    pub(super) async fn expect_next(&mut self) -> Result<HttpEncodedBatch, Status> {
         self.next().await?.ok_or_else(broken)
     }
 
-    /// A copy: the body yields more bytes only when the previous are dropped.
+    /// Copies the next `length` bytes, because the body yields more only when the previous bytes are dropped.
     async fn take(&mut self, length: usize) -> Result<Vec<u8>, Status> {
         let mut bytes = Vec::with_capacity(length);
         while bytes.len() < length {
@@ -229,7 +239,7 @@ impl Upstream {
 
 /// The memory for a message of this length and its encoding.
 fn memory_for(length: usize) -> usize {
-    size_of::<Batch>() + GROWTH * length
+    size_of::<HttpEncodedBatch>() + ENCODING_GROWTH_FACTOR * length
 }
 
 /// Waits for the replicator. If that takes long, and others wait for the reserved memory, they get it.
@@ -239,14 +249,14 @@ async fn while_reserved<T>(reserved: &mut Option<MemoryBudgetShare>, call: impl 
         tokio::select! {
             biased;
             outcome = &mut call => return outcome,
-            () = share.evicted(Instant::now() + PATIENCE) => {}
+            () = share.evicted(Instant::now() + EVICT_AFTER) => {}
         }
         *reserved = None;
     }
     call.await
 }
 
-fn budget_of_operations(budgets: &Budgets, length: usize) -> &Arc<MemoryBudget> {
+fn budget_of_operations(budgets: &ResponseMemoryBudgets, length: usize) -> &Arc<MemoryBudget> {
     if length <= SHORT_BYTES_MAX {
         &budgets.short
     } else {
@@ -254,7 +264,7 @@ fn budget_of_operations(budgets: &Budgets, length: usize) -> &Arc<MemoryBudget> 
     }
 }
 
-fn budget_of_page(budgets: &Budgets, length: usize) -> &Arc<MemoryBudget> {
+fn budget_of_page(budgets: &ResponseMemoryBudgets, length: usize) -> &Arc<MemoryBudget> {
     if length > SHORT_BYTES_MAX && length <= SHORT_SUBJECTS_PAGE_BYTES_MAX {
         &budgets.short_pages
     } else {
@@ -282,19 +292,19 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::metrics::Metrics;
+    use crate::metrics::HttpApiMetrics;
 
     const PAGE_BYTES: usize = 1 << 20;
 
     /// A replicator whose memory others wait for: it aborts a page that is not read in time. Each page is longer than the one before.
-    struct Impatient {
+    struct MockEvictingReplicator {
         calls: AtomicUsize,
         /// The time that each call after the first waits for the replicator's memory.
         delay: Duration,
     }
 
     #[tonic::async_trait]
-    impl Replicator for Impatient {
+    impl ReplicatorReadBackend for MockEvictingReplicator {
         fn slot(
             &self,
             kind: StreamSlotKind,
@@ -338,10 +348,10 @@ mod tests {
                 ..Default::default()
             };
             let bytes = [&prefix(page.encoded_len())[..], &page.encode_to_vec()].concat();
-            let (mut outlet, body) = PacedBodyWriter::open(None);
+            let (mut writer, body) = PacedBodyWriter::open(None);
             tokio::spawn(async move {
-                if timeout(PATIENCE, outlet.write(&bytes)).await.is_ok() {
-                    outlet.complete_with(&Status::ok(""));
+                if timeout(EVICT_AFTER, writer.write(&bytes)).await.is_ok() {
+                    writer.complete_with(&Status::ok(""));
                 }
             });
             Ok(Body::new(body))
@@ -349,19 +359,19 @@ mod tests {
     }
 
     /// The calls of one client, and a share of another that has all memory for long responses.
-    async fn calls_without_memory(delay: Duration) -> (Calls, MemoryBudgetShare) {
-        let replicator = Arc::new(Impatient {
+    async fn calls_without_memory(delay: Duration) -> (UpstreamReadCalls, MemoryBudgetShare) {
+        let replicator = Arc::new(MockEvictingReplicator {
             calls: AtomicUsize::new(0),
             delay,
         });
-        let calls = Calls {
+        let calls = UpstreamReadCalls {
             slot: replicator
                 .slot(StreamSlotKind::Finite, None, ClientFairnessKey(1))
                 .unwrap(),
             replicator,
-            budgets: Budgets::new(&Metrics::default()),
+            budgets: ResponseMemoryBudgets::new(&HttpApiMetrics::default()),
             reader: ReadAuthorizer::default(),
-            sight: ReadVisibility::Full,
+            visibility: ReadVisibility::Full,
         };
         let mut everything = calls.budgets.long.share_for(ClientFairnessKey(2));
         everything.grow(usize::MAX).await;
@@ -373,7 +383,7 @@ mod tests {
         let (calls, everything) = calls_without_memory(Duration::ZERO).await;
         let request = v1::ListSubjectsRequest::default();
         let (listed, ()) = tokio::join!(calls.list_subjects(&request), async {
-            sleep(2 * PATIENCE).await;
+            sleep(2 * EVICT_AFTER).await;
             drop(everything);
         });
         let (page, share) = listed.unwrap();
@@ -383,10 +393,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn page_that_waits_for_the_replicator_holds_up_no_other_client() {
-        let (calls, everything) = calls_without_memory(10 * PATIENCE).await;
+        let (calls, everything) = calls_without_memory(10 * EVICT_AFTER).await;
         let request = v1::ListSubjectsRequest::default();
         let (listed, waited) = tokio::join!(calls.list_subjects(&request), async {
-            sleep(PATIENCE).await;
+            sleep(EVICT_AFTER).await;
             drop(everything);
             let began = Instant::now();
             calls
@@ -397,18 +407,18 @@ mod tests {
                 .await;
             began.elapsed()
         });
-        assert_eq!(waited, PATIENCE);
+        assert_eq!(waited, EVICT_AFTER);
         assert_eq!(listed.unwrap().0.next.len(), PAGE_BYTES + 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn page_that_always_loses_its_memory_is_refused() {
-        let (calls, mut everything) = calls_without_memory(10 * PATIENCE).await;
+        let (calls, mut everything) = calls_without_memory(10 * EVICT_AFTER).await;
         let request = v1::ListSubjectsRequest::default();
         let other_client = async {
             loop {
                 while calls.budgets.long.waiting() == 0 {
-                    sleep(PATIENCE).await;
+                    sleep(EVICT_AFTER).await;
                 }
                 everything.shrink_to(0);
                 everything.grow(usize::MAX).await;

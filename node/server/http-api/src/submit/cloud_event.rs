@@ -14,15 +14,15 @@ use ring::digest::{Context, SHA256};
 use serde_json::value::RawValue;
 
 use crate::parameters::percent_decoded;
-use crate::problem::{Problem, quoted};
-use crate::strict::{self, Members};
+use crate::problem::{HttpProblem, quoted};
+use crate::strict::{self, BoundedJsonMap};
 
 /// The media types of structured mode and of batches begin with this.
 const EVENT_TYPES: &str = "application/cloudevents";
 const STRUCTURED: &str = "application/cloudevents+json";
 const DATA_TYPE: &str = "datacontenttype";
 /// The attributes of the specification, which are strings in JSON.
-const TEXTS: [&str; 8] = [
+const STRING_ATTRIBUTES: [&str; 8] = [
     "specversion",
     "id",
     "source",
@@ -43,10 +43,10 @@ const LITERAL_NULL: &str = "literal-null";
 /// Maximum number of members of a structured event. It is more than the subject, the headers and the data of an operation can take.
 const MEMBERS_MAX: usize = 64;
 
-type Attributes = BTreeMap<String, String>;
+type CloudEventAttributes = BTreeMap<String, String>;
 
 /// The operation for an event, and its idempotency key.
-pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperation, String), Problem> {
+pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperation, String), HttpProblem> {
     let content_type = super::headers::content_type(headers)?;
     let (mut attributes, data) = match media_type(content_type) {
         media_type if media_type == STRUCTURED => structured(body)?,
@@ -54,7 +54,7 @@ pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperatio
             let detail = format!(
                 "this Content-Type is not supported: send one event, in binary mode or as {STRUCTURED}"
             );
-            return Err(Problem::new(
+            return Err(HttpProblem::new(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 reason::INVALID_REQUEST,
                 detail,
@@ -99,28 +99,28 @@ pub(super) fn expects_reply(headers: &HeaderMap) -> bool {
     preferences.any(|preference| preference.trim().eq_ignore_ascii_case("reply"))
 }
 
-fn is_dead_letter(attributes: &Attributes) -> bool {
+fn is_dead_letter(attributes: &CloudEventAttributes) -> bool {
     attributes.keys().any(|name| name.starts_with(DEAD_LETTER_PREFIX))
 }
 
 /// Checks the attributes, and returns the event's idempotency key. It is a cryptographic hash of source and ID, so that no sender can take
 /// the key of another source. One event can have many dead letters, so the key of a dead letter covers all that a repeat has to match.
-fn key(attributes: &Attributes, data: &[u8]) -> Result<String, Problem> {
+fn key(attributes: &CloudEventAttributes, data: &[u8]) -> Result<String, HttpProblem> {
     let is_name =
         |name: &str| !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
     if let Some(name) = attributes.keys().find(|name| !is_name(name)) {
-        return Err(wrong(name, "a name of a-z and 0-9"));
+        return Err(invalid_attribute(name, "a name of a-z and 0-9"));
     }
     let required = |name: &str| {
         let value = attributes.get(name).filter(|value| !value.is_empty());
         value.ok_or_else(|| {
-            Problem::invalid(format!(
+            HttpProblem::invalid(format!(
                 "the event has no {name}: send the header ce-{name}, or the whole event with the Content-Type {STRUCTURED}"
             ))
         })
     };
     if required("specversion")? != "1.0" {
-        return Err(wrong("specversion", "the value 1.0"));
+        return Err(invalid_attribute("specversion", "the value 1.0"));
     }
     required("type")?;
     let mut parts = vec![required("source")?.as_bytes(), required("id")?.as_bytes()];
@@ -139,8 +139,8 @@ fn key(attributes: &Attributes, data: &[u8]) -> Result<String, Problem> {
     Ok(format!("ce-{}", URL_SAFE_NO_PAD.encode(hash.finish())))
 }
 
-fn wrong(attribute: &str, needed: &str) -> Problem {
-    Problem::invalid(format!(
+fn invalid_attribute(attribute: &str, needed: &str) -> HttpProblem {
+    HttpProblem::invalid(format!(
         "the attribute '{}' of the event needs {needed}",
         quoted(attribute)
     ))
@@ -152,8 +152,8 @@ fn media_type(content_type: &str) -> String {
     name.trim().to_ascii_lowercase()
 }
 
-fn binary(headers: &HeaderMap, content_type: &str) -> Result<Attributes, Problem> {
-    let mut attributes = Attributes::new();
+fn binary(headers: &HeaderMap, content_type: &str) -> Result<CloudEventAttributes, HttpProblem> {
+    let mut attributes = CloudEventAttributes::new();
     for (name, value) in headers {
         let Some(name) = name.as_str().strip_prefix("ce-") else {
             continue;
@@ -162,7 +162,7 @@ fn binary(headers: &HeaderMap, content_type: &str) -> Result<Attributes, Problem
             .insert(name.to_owned(), header_text(value.as_bytes()))
             .is_some()
         {
-            return Err(wrong(name, "a single header"));
+            return Err(invalid_attribute(name, "a single header"));
         }
     }
     if !content_type.is_empty() {
@@ -194,20 +194,21 @@ fn quoted_content(value: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-fn structured(body: Bytes) -> Result<(Attributes, Bytes), Problem> {
+fn structured(body: Bytes) -> Result<(CloudEventAttributes, Bytes), HttpProblem> {
     // The values stay text, so that the data keep their bytes.
-    let Members::<Box<RawValue>, MEMBERS_MAX>(mut members) = strict::parse(body, "a CloudEvent in JSON")?;
+    let BoundedJsonMap::<Box<RawValue>, MEMBERS_MAX>(mut members) =
+        strict::parse(body, "a CloudEvent in JSON")?;
     members.retain(|_, value| value.get() != "null");
     let text = |value: &RawValue| serde_json::from_str::<String>(value.get()).ok();
     let given = ["data", "data_base64"].map(|name| members.remove(name));
-    let mut attributes = Attributes::new();
+    let mut attributes = CloudEventAttributes::new();
     for (name, value) in members {
         let json = value.get();
-        let is_plain =
-            (json.parse::<i64>().is_ok() || json.parse::<bool>().is_ok()) && !TEXTS.contains(&name.as_str());
+        let is_plain = (json.parse::<i64>().is_ok() || json.parse::<bool>().is_ok())
+            && !STRING_ATTRIBUTES.contains(&name.as_str());
         let value = text(&value).or_else(|| is_plain.then(|| json.to_owned()));
         let value = value.ok_or_else(|| {
-            wrong(
+            invalid_attribute(
                 &name,
                 "a string; only an extension may be a whole number or a boolean",
             )
@@ -226,9 +227,15 @@ fn structured(body: Bytes) -> Result<(Attributes, Bytes), Problem> {
         }
         [None, Some(encoded)] => {
             let data = text(&encoded).and_then(|encoded| STANDARD.decode(encoded).ok());
-            data.ok_or_else(|| Problem::invalid("the event needs valid Base64 with padding in data_base64"))?
+            data.ok_or_else(|| {
+                HttpProblem::invalid("the event needs valid Base64 with padding in data_base64")
+            })?
         }
-        [Some(_), Some(_)] => return Err(Problem::invalid("the event has data and data_base64: give one")),
+        [Some(_), Some(_)] => {
+            return Err(HttpProblem::invalid(
+                "the event has data and data_base64: give one",
+            ));
+        }
     };
     Ok((attributes, data.into()))
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use raftlog_proto::v1;
 use serde::Deserialize;
 
-use crate::problem::Problem;
-use crate::strict::{self, List, Members, Object};
+use crate::problem::HttpProblem;
+use crate::strict::{self, BoundedJsonArray, BoundedJsonMap, StrictJsonObject};
 
 const OPERATIONS_MAX: usize = 1_024;
 const CONDITIONS_MAX: usize = 64;
@@ -15,36 +15,36 @@ const HEADERS_MAX: usize = 32;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Submission {
-    operations: List<Object<Operation>, OPERATIONS_MAX>,
-    conditions: Option<List<Object<Condition>, CONDITIONS_MAX>>,
+struct SubmissionRequestBody {
+    operations: BoundedJsonArray<StrictJsonObject<NewOperationJson>, OPERATIONS_MAX>,
+    conditions: Option<BoundedJsonArray<StrictJsonObject<AppendConditionJson>, CONDITIONS_MAX>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Operation {
+struct NewOperationJson {
     data: Option<String>,
     data_base64: Option<String>,
     subject: Option<String>,
-    headers: Option<Members<String, HEADERS_MAX>>,
+    headers: Option<BoundedJsonMap<String, HEADERS_MAX>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Condition {
+struct AppendConditionJson {
     subject: String,
     unchanged_since: u64,
 }
 
 /// Takes the document, so that its memory is free while the submission waits.
-pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::Condition>), Problem> {
+pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::Condition>), HttpProblem> {
     let example = r#"a submission such as {"operations": [{"data": "hello"}]}"#;
-    let submission: Submission = strict::parse(document, example)?;
-    let List(operations) = submission.operations;
+    let submission: SubmissionRequestBody = strict::parse(document, example)?;
+    let BoundedJsonArray(operations) = submission.operations;
     let operations = operations
         .into_iter()
         .zip(1..)
-        .map(|(Object(operation), number)| {
+        .map(|(StrictJsonObject(operation), number)| {
             let data = match (operation.data, operation.data_base64) {
                 (Some(text), None) => Ok(text.into_bytes()),
                 (None, Some(encoded)) => STANDARD
@@ -53,7 +53,7 @@ pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::C
                 _ => Err("either data or data_base64"),
             };
             let data = data.map_err(|what| {
-                Problem::invalid(format!("operation {number} of the submission needs {what}"))
+                HttpProblem::invalid(format!("operation {number} of the submission needs {what}"))
             })?;
             Ok(v1::NewOperation {
                 data: data.into(),
@@ -61,12 +61,17 @@ pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::C
                 headers: operation.headers.unwrap_or_default().0,
             })
         });
-    let List(conditions) = submission.conditions.unwrap_or_default();
-    let conditions = conditions.into_iter().map(|Object(condition)| v1::Condition {
-        subject: condition.subject,
-        unchanged_since: condition.unchanged_since,
-    });
-    Ok((operations.collect::<Result<_, Problem>>()?, conditions.collect()))
+    let BoundedJsonArray(conditions) = submission.conditions.unwrap_or_default();
+    let conditions = conditions
+        .into_iter()
+        .map(|StrictJsonObject(condition)| v1::Condition {
+            subject: condition.subject,
+            unchanged_since: condition.unchanged_since,
+        });
+    Ok((
+        operations.collect::<Result<_, HttpProblem>>()?,
+        conditions.collect(),
+    ))
 }
 
 #[cfg(test)]

@@ -6,19 +6,19 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName};
 
 use crate::parameters::percent_decoded;
-use crate::problem::{Problem, quoted};
+use crate::problem::{HttpProblem, quoted};
 
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The key; empty without the header.
-pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<String, Problem> {
+pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<String, HttpProblem> {
     let mut values = headers.get_all(&IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else {
         return Ok(String::new());
     };
     let key = str::from_utf8(value.as_bytes()).ok().and_then(unquoted);
     key.filter(|key| !key.is_empty() && values.next().is_none()).ok_or_else(|| {
-        Problem::invalid("Idempotency-Key has to be given once, as 1 to 256 bytes of UTF-8 with or without double quotes")
+        HttpProblem::invalid("Idempotency-Key has to be given once, as 1 to 256 bytes of UTF-8 with or without double quotes")
     })
 }
 
@@ -39,20 +39,20 @@ fn unquoted(text: &str) -> Option<String> {
 }
 
 /// The `Content-Type` of the request; empty without the header.
-pub(super) fn content_type(headers: &HeaderMap) -> Result<&str, Problem> {
+pub(super) fn content_type(headers: &HeaderMap) -> Result<&str, HttpProblem> {
     let mut values = headers.get_all(CONTENT_TYPE).iter();
     let text = values
         .next()
         .map_or(Ok(""), |value| str::from_utf8(value.as_bytes()));
     let text = text.ok().filter(|_| values.next().is_none());
-    text.ok_or_else(|| Problem::invalid("Content-Type has to be given once, as UTF-8"))
+    text.ok_or_else(|| HttpProblem::invalid("Content-Type has to be given once, as UTF-8"))
 }
 
 /// Gives the operation the `Content-Type` of the request, unless `Raftlog-Header-Content-Type` has given it another.
 pub(super) fn keep_content_type(
     headers: &HeaderMap,
     of_operation: &mut BTreeMap<String, String>,
-) -> Result<(), Problem> {
+) -> Result<(), HttpProblem> {
     let content_type = content_type(headers)?;
     if !content_type.is_empty() {
         of_operation
@@ -63,7 +63,7 @@ pub(super) fn keep_content_type(
 }
 
 /// The headers of the operation, from `Raftlog-Header-NAME`.
-pub(super) fn of_operation(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Problem> {
+pub(super) fn of_operation(headers: &HeaderMap) -> Result<BTreeMap<String, String>, HttpProblem> {
     let mut found = BTreeMap::new();
     for (name, value) in headers {
         let Some(name) = name.as_str().strip_prefix("raftlog-header-") else {
@@ -71,7 +71,7 @@ pub(super) fn of_operation(headers: &HeaderMap) -> Result<BTreeMap<String, Strin
         };
         let value = percent_decoded(value.as_bytes());
         if value.is_none_or(|value| found.insert(name.to_owned(), value.into_owned()).is_some()) {
-            return Err(Problem::invalid(format!(
+            return Err(HttpProblem::invalid(format!(
                 "Raftlog-Header-{} has to be given once, as UTF-8 in percent-encoding",
                 quoted(name)
             )));

@@ -1,10 +1,10 @@
-//! `POST /v1/operations`, `/v1/submissions` and `/v1/cloudevents`. `headers`, `document` and `cloud_event` read the request, and `answer`
+//! `POST /v1/operations`, `/v1/submissions` and `/v1/cloudevents`. `headers`, `document` and `cloud_event` read the request, and `response`
 //! writes the response.
 
-mod answer;
 mod cloud_event;
 mod document;
 mod headers;
+mod response;
 mod trace_context;
 
 use std::pin::pin;
@@ -15,11 +15,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use raftlog_proto::{MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, reason, v1};
 
-use crate::backend::Client;
+use crate::backend::HttpCaller;
 use crate::body;
-use crate::parameters::{Parameters, wrong};
-use crate::problem::Problem;
-use crate::shared::{Shared, address};
+use crate::parameters::{QueryParameters, invalid_parameter};
+use crate::problem::HttpProblem;
+use crate::shared::{HttpApiState, address};
 pub use cloud_event::cloud_event_operation;
 
 const RPC: &str = "/raftlog.v1.Operations/Append";
@@ -40,7 +40,7 @@ pub(crate) const SUBMISSION_PARAMETERS: &[&str] = &["wait", "timeout", KEEP_TRAC
 
 /// The form of a request's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum SubmitBodyFormat {
     /// The data of one operation.
     Operation,
     /// A submission in JSON.
@@ -50,35 +50,41 @@ enum Form {
 }
 
 pub(crate) async fn operation(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<HttpApiState>>,
     request: Request,
-) -> Result<Response, Problem> {
-    submit(&shared, request, Form::Operation).await
+) -> Result<Response, HttpProblem> {
+    submit(&shared, request, SubmitBodyFormat::Operation).await
 }
 
 pub(crate) async fn submission(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<HttpApiState>>,
     request: Request,
-) -> Result<Response, Problem> {
-    submit(&shared, request, Form::Document).await
+) -> Result<Response, HttpProblem> {
+    submit(&shared, request, SubmitBodyFormat::Document).await
 }
 
 pub(crate) async fn cloud_event(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<HttpApiState>>,
     request: Request,
-) -> Result<Response, Problem> {
-    submit(&shared, request, Form::CloudEvent).await
+) -> Result<Response, HttpProblem> {
+    submit(&shared, request, SubmitBodyFormat::CloudEvent).await
 }
 
-async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Response, Problem> {
+async fn submit(
+    shared: &HttpApiState,
+    request: Request,
+    form: SubmitBodyFormat,
+) -> Result<Response, HttpProblem> {
     let (request, body) = request.into_parts();
     let pass = shared.admit(RPC, &request).await?;
     // A body in JSON may be longer than its operations, because a byte takes up to six there.
     let (known, body_max) = match form {
-        Form::Operation => (OPERATION_PARAMETERS, OPERATION_BYTES_MAX),
-        Form::Document | Form::CloudEvent => (SUBMISSION_PARAMETERS, MESSAGE_BYTES_MAX),
+        SubmitBodyFormat::Operation => (OPERATION_PARAMETERS, OPERATION_BYTES_MAX),
+        SubmitBodyFormat::Document | SubmitBodyFormat::CloudEvent => {
+            (SUBMISSION_PARAMETERS, MESSAGE_BYTES_MAX)
+        }
     };
-    let parameters = Parameters::of(&request.uri, known)?;
+    let parameters = QueryParameters::of(&request.uri, known)?;
     let wait_for = wait_for(&parameters)?;
     let timeout = parameters.timeout()?;
     let keeps_trace_context = parameters.flag(KEEP_TRACE_CONTEXT)?;
@@ -87,7 +93,7 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
     // The key and the headers of an event come from its attributes. The HTTP headers for them are ignored, which a request from `raftctl
     // deliver` has too.
     let (mut idempotency_key, mut headers) = match form {
-        Form::CloudEvent => Default::default(),
+        SubmitBodyFormat::CloudEvent => Default::default(),
         _ => (
             headers::idempotency_key(&request.headers)?,
             headers::of_operation(&request.headers)?,
@@ -96,12 +102,12 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
     if parameters.flag(KEEP_CONTENT_TYPE)? {
         headers::keep_content_type(&request.headers, &mut headers)?;
     }
-    if form == Form::Document && !headers.is_empty() {
-        return Err(Problem::invalid(
+    if form == SubmitBodyFormat::Document && !headers.is_empty() {
+        return Err(HttpProblem::invalid(
             "Raftlog-Header-NAME is for POST /v1/operations: give each operation of a submission its \"headers\"",
         ));
     }
-    let client = Client {
+    let client = HttpCaller {
         identity: pass.identity(),
         limits: pass.limits(),
         address: address(&request),
@@ -109,9 +115,9 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
         route: request.uri.path(),
     };
     let appending = async {
-        let data = body::receive(&request.headers, body, body_max, &shared.arriving).await?;
+        let data = body::receive(&request.headers, body, body_max, &shared.body_budget).await?;
         let (mut operations, conditions) = match form {
-            Form::Operation => {
+            SubmitBodyFormat::Operation => {
                 let subject = subject.to_owned();
                 (
                     vec![v1::NewOperation {
@@ -122,8 +128,8 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
                     Vec::from_iter(condition),
                 )
             }
-            Form::Document => document::parse(data)?,
-            Form::CloudEvent => {
+            SubmitBodyFormat::Document => document::parse(data)?,
+            SubmitBodyFormat::CloudEvent => {
                 let operation;
                 (operation, idempotency_key) = cloud_event::parse(&request.headers, data)?;
                 (vec![operation], Vec::new())
@@ -131,7 +137,7 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
         };
         if keeps_trace_context {
             trace_context::keep(&request.headers, &mut operations);
-        } else if form == Form::CloudEvent {
+        } else if form == SubmitBodyFormat::CloudEvent {
             trace_context::remove(&mut operations);
         }
         check_size(&operations)?;
@@ -146,11 +152,11 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
             .backend
             .append(client, submission, wait_for, timeout)
             .await?;
-        Ok::<_, Problem>((outcome, count))
+        Ok::<_, HttpProblem>((outcome, count))
     };
     let (outcome, count) = pass.while_valid(pin!(appending)).await??;
     let index = outcome.first_index;
-    let response = answer::response(
+    let response = response::response(
         &shared.budgets,
         pass.fairness_key(&request),
         outcome,
@@ -159,23 +165,26 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
         wait_for,
     )
     .await?;
-    if form == Form::CloudEvent && cloud_event::expects_reply(&request.headers) {
+    if form == SubmitBodyFormat::CloudEvent && cloud_event::expects_reply(&request.headers) {
         return Ok((response.status(), [("raftlog-index", index)]).into_response());
     }
     Ok(response)
 }
 
-fn wait_for(parameters: &Parameters<'_>) -> Result<v1::WaitFor, Problem> {
+fn wait_for(parameters: &QueryParameters<'_>) -> Result<v1::WaitFor, HttpProblem> {
     match parameters.text("wait")? {
         None | Some("committed") => Ok(v1::WaitFor::Committed),
         Some("executed") => Ok(v1::WaitFor::Executed),
-        Some(_) => Err(wrong("wait", "committed or executed")),
+        Some(_) => Err(invalid_parameter("wait", "committed or executed")),
     }
 }
 
-fn condition(parameters: &Parameters<'_>, subject: &str) -> Result<Option<v1::Condition>, Problem> {
+fn condition(parameters: &QueryParameters<'_>, subject: &str) -> Result<Option<v1::Condition>, HttpProblem> {
     match parameters.number("unchanged_since", 0)? {
-        Some(_) if subject.is_empty() => Err(wrong("unchanged_since", "given together with subject")),
+        Some(_) if subject.is_empty() => Err(invalid_parameter(
+            "unchanged_since",
+            "given together with subject",
+        )),
         given => Ok(given.map(|unchanged_since| v1::Condition {
             subject: subject.to_owned(),
             unchanged_since,
@@ -183,9 +192,9 @@ fn condition(parameters: &Parameters<'_>, subject: &str) -> Result<Option<v1::Co
     }
 }
 
-/// Refuses a submission that is too long with the status 413. The service checks this too, but its error looks like any other invalid
+/// Rejects a submission that is too long with the status 413. The service checks this too, but its error looks like any other invalid
 /// operation.
-fn check_size(operations: &[v1::NewOperation]) -> Result<(), Problem> {
+fn check_size(operations: &[v1::NewOperation]) -> Result<(), HttpProblem> {
     let size = |operation: &v1::NewOperation| {
         let headers = operation
             .headers
@@ -197,7 +206,7 @@ fn check_size(operations: &[v1::NewOperation]) -> Result<(), Problem> {
     if bytes <= OPERATION_BYTES_MAX {
         return Ok(());
     }
-    Err(Problem::new(
+    Err(HttpProblem::new(
         StatusCode::PAYLOAD_TOO_LARGE,
         reason::INVALID_OPERATION,
         format!(
@@ -209,7 +218,7 @@ fn check_size(operations: &[v1::NewOperation]) -> Result<(), Problem> {
 /// Whether the parameters, the key, the headers, the document and the event are valid.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn fuzz(request: &axum::http::request::Parts, body: bytes::Bytes) -> [bool; 5] {
-    let parameters = Parameters::of(&request.uri, OPERATION_PARAMETERS).and_then(|parameters| {
+    let parameters = QueryParameters::of(&request.uri, OPERATION_PARAMETERS).and_then(|parameters| {
         wait_for(&parameters)?;
         parameters.timeout()?;
         condition(&parameters, parameters.text("subject")?.unwrap_or_default())

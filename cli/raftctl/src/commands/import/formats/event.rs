@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use raftlog_application::attributes::{OperationEnvelope, check_subject};
-use raftlog_http_api::GivenTime;
+use raftlog_http_api::UserTimestamp;
 
 use super::order::StreamPosition;
 use crate::{
@@ -58,7 +58,7 @@ impl ImportSourceEvent {
         let in_utc = format!("{given}Z");
         self.printed.time = [given, in_utc]
             .into_iter()
-            .find(|time| GivenTime::parse(time).is_some());
+            .find(|time| UserTimestamp::parse(time).is_some());
         ensure!(self.printed.time.is_some(), "`{field}` has to be {EXPECTED}");
         Ok(())
     }

@@ -7,13 +7,13 @@ use http_body_util::BodyExt as _;
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::streams::{PIECE_BYTES, PacedBodyWriter};
 
-use super::outlet::write_held;
-use super::upstream::GROWTH;
-use crate::shared::Budgets;
+use super::upstream::ENCODING_GROWTH_FACTOR;
+use super::writer::write_budgeted;
+use crate::shared::ResponseMemoryBudgets;
 
 /// The response that `encode` makes of `bytes` of results, once the budget allows it. It is aborted like a read if its client is too slow.
-pub(crate) async fn held(
-    budgets: &Budgets,
+pub(crate) async fn buffered_response(
+    budgets: &ResponseMemoryBudgets,
     client: ClientFairnessKey,
     bytes: usize,
     encode: impl FnOnce() -> Response,
@@ -22,16 +22,16 @@ pub(crate) async fn held(
         return encode();
     }
     let mut share = budgets.long.share_for(client);
-    share.grow(bytes.saturating_mul(GROWTH)).await;
+    share.grow(bytes.saturating_mul(ENCODING_GROWTH_FACTOR)).await;
     let (mut head, body) = encode().into_parts();
     let text = body.collect().await.expect("the body is in memory").to_bytes();
     share.shrink_to(text.len());
     head.headers.insert(CONTENT_LENGTH, text.len().into());
-    let (mut outlet, piecewise) = PacedBodyWriter::open(None);
+    let (mut writer, piecewise) = PacedBodyWriter::open(None);
     // If the client has gone, writing does not wait.
     tokio::spawn(async move {
-        if write_held(&mut outlet, &text, &share).await.is_ok() {
-            outlet.complete(None);
+        if write_budgeted(&mut writer, &text, &share).await.is_ok() {
+            writer.complete(None);
         }
     });
     Response::from_parts(head, Body::new(piecewise))
@@ -41,15 +41,15 @@ pub(crate) async fn held(
 mod tests {
     use super::*;
     use crate::json;
-    use crate::metrics::Metrics;
+    use crate::metrics::HttpApiMetrics;
 
     #[tokio::test(start_paused = true)]
     async fn long_response_that_is_not_read_gives_up_its_share_and_never_looks_complete() {
-        let metrics = Metrics::default();
-        let budgets = Budgets::new(&metrics);
+        let metrics = HttpApiMetrics::default();
+        let budgets = ResponseMemoryBudgets::new(&metrics);
         let text = vec![7; 100_000];
         let respond = |bytes| {
-            held(&budgets, ClientFairnessKey::default(), bytes, || {
+            buffered_response(&budgets, ClientFairnessKey::default(), bytes, || {
                 json::typed("text/plain", text.clone())
             })
         };

@@ -13,60 +13,63 @@ use raftlog_net::streams::{PacedBodyWriter, StreamSlot};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::batch::Format;
+use super::batch::ReadResponseFormat;
 use crate::json;
-use crate::problem::Problem;
+use crate::problem::HttpProblem;
 
 /// While a budget is used up, a response that takes longer than this for one message is aborted.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const EVICT_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a response ends before it is complete.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(super) enum ResponseStopReason {
     Failed(Status),
     /// The client has gone, or cannot be told why.
     Abort,
 }
 
-impl From<Status> for Stop {
+impl From<Status> for ResponseStopReason {
     fn from(status: Status) -> Self {
         Self::Failed(status)
     }
 }
 
 /// Writes the body of a response.
-pub(super) type Writing<'a> = Pin<Box<dyn Future<Output = Result<(), Stop>> + Send + 'a>>;
+pub(super) type BodyWriteFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<(), ResponseStopReason>> + Send + 'a>>;
 
 /// A response whose body a task writes, until its client has gone or has lost its permission. Only an event stream can say why it fails:
 /// any other response is aborted.
 pub(super) fn respond(
-    format: Format,
+    format: ReadResponseFormat,
     slot: &Arc<StreamSlot>,
     pass: AccessPermit,
-    write: impl FnOnce(&mut PacedBodyWriter) -> Writing<'_> + Send + 'static,
+    write: impl FnOnce(&mut PacedBodyWriter) -> BodyWriteFuture<'_> + Send + 'static,
 ) -> Response {
-    let (mut outlet, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
+    let (mut writer, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
     slot.spawn(async move {
         let mut is_revoked = false;
         let ended = tokio::select! {
             biased;
             status = pass.revoked() => {
                 is_revoked = true;
-                Err(Stop::Failed(status))
+                Err(ResponseStopReason::Failed(status))
             }
-            () = outlet.closed() => return,
-            ended = write(&mut outlet) => ended,
+            () = writer.closed() => return,
+            ended = write(&mut writer) => ended,
         };
         let ending = async {
             match ended {
-                Ok(()) => outlet.complete(None),
-                Err(Stop::Failed(status)) if format == Format::Events && !outlet.is_torn() => {
-                    outlet.write(&Problem::from(status).last_event()).await;
-                    outlet.complete(None);
+                Ok(()) => writer.complete(None),
+                Err(ResponseStopReason::Failed(status))
+                    if format == ReadResponseFormat::Events && !writer.is_torn() =>
+                {
+                    writer.write(&HttpProblem::from(status).last_event()).await;
+                    writer.complete(None);
                 }
                 Err(_) => {}
             }
-            outlet.ready().await;
+            writer.ready().await;
         };
         tokio::select! {
             biased;
@@ -82,14 +85,14 @@ pub(super) fn respond(
 }
 
 /// Writes text that has a share of a budget, unless the client is too slow while others wait for that budget.
-pub(super) async fn write_held(
-    outlet: &mut PacedBodyWriter,
+pub(super) async fn write_budgeted(
+    writer: &mut PacedBodyWriter,
     text: &[u8],
     share: &MemoryBudgetShare,
-) -> Result<(), Stop> {
+) -> Result<(), ResponseStopReason> {
     tokio::select! {
         biased;
-        () = outlet.write(text) => Ok(()),
-        () = async { share.evicted(Instant::now() + PATIENCE).await } => Err(Stop::Abort),
+        () = writer.write(text) => Ok(()),
+        () = async { share.evicted(Instant::now() + EVICT_AFTER).await } => Err(ResponseStopReason::Abort),
     }
 }

@@ -7,8 +7,8 @@ use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::values::{Millis, Start};
-use crate::json::{self, Time};
+use super::values::{ConsumerStartJson, DurationJson};
+use crate::json::{self, TimestampJson};
 
 /// The settings and the status of a consumer in one object, as the HTTP API and `raftctl` show them.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +29,7 @@ struct LeaseJson<'a> {
     token: &'a str,
     subject: &'a str,
     attempt: u32,
-    lease_timeout: Millis,
+    lease_timeout: DurationJson,
     operations: Vec<OperationJson<'a>>,
 }
 
@@ -39,10 +39,10 @@ struct FilterJson<'a> {
     prefixes: &'a [String],
 }
 
-/// The answers that have lists. Unlike `json!`, they keep the order of members, and copy nothing.
+/// The responses that have lists. Unlike `json!`, they keep the order of members, and copy nothing.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum List<'a> {
+enum ConsumerListJson<'a> {
     Consumers {
         consumers: Vec<ConsumerJson<'a>>,
     },
@@ -73,17 +73,17 @@ pub(super) fn response(answer: &ConsumerResponse) -> Response {
         ConsumerResponse::Retry(it) => return json::response(ok, &json!({"queues": it.queues})),
         ConsumerResponse::Drop(it) => return json::response(ok, &json!({"queues": it.queues})),
         ConsumerResponse::Redeliver(it) => return json::response(ok, &json!({"queues": it.queues})),
-        ConsumerResponse::List(it) => List::Consumers {
+        ConsumerResponse::List(it) => ConsumerListJson::Consumers {
             consumers: it.consumers.iter().map(ConsumerJson).collect(),
         },
-        ConsumerResponse::Pull(it) => List::Leases {
+        ConsumerResponse::Pull(it) => ConsumerListJson::Leases {
             leases: it
                 .leases
                 .iter()
-                .map(|lease| LeaseJson::of(lease, Millis(it.lease_timeout_milliseconds)))
+                .map(|lease| LeaseJson::of(lease, DurationJson(it.lease_timeout_milliseconds)))
                 .collect(),
         },
-        ConsumerResponse::Queues(it) => List::Queues {
+        ConsumerResponse::Queues(it) => ConsumerListJson::Queues {
             queues: it.queues.iter().map(QueueJson).collect(),
             more: it.more.then_some(true),
         },
@@ -92,7 +92,7 @@ pub(super) fn response(answer: &ConsumerResponse) -> Response {
 }
 
 impl<'a> LeaseJson<'a> {
-    fn of(lease: &'a v1::Lease, lease_timeout: Millis) -> Self {
+    fn of(lease: &'a v1::Lease, lease_timeout: DurationJson) -> Self {
         Self {
             token: &lease.token,
             subject: &lease.subject,
@@ -140,26 +140,32 @@ impl Serialize for ConsumerJson<'_> {
         object.serialize_entry("subjects", &filter.subjects)?;
         object.serialize_entry("prefixes", &filter.prefixes)?;
         object.serialize_entry("order", order)?;
-        object.serialize_entry("start", &settings.start.and_then(Start::of))?;
-        object.serialize_entry("lease_timeout", &Millis(settings.lease_timeout_milliseconds()))?;
-        object.serialize_entry("backoff_min", &Millis(settings.backoff_min_milliseconds()))?;
-        object.serialize_entry("backoff_max", &Millis(settings.backoff_max_milliseconds()))?;
+        object.serialize_entry("start", &settings.start.and_then(ConsumerStartJson::of))?;
+        object.serialize_entry(
+            "lease_timeout",
+            &DurationJson(settings.lease_timeout_milliseconds()),
+        )?;
+        object.serialize_entry("backoff_min", &DurationJson(settings.backoff_min_milliseconds()))?;
+        object.serialize_entry("backoff_max", &DurationJson(settings.backoff_max_milliseconds()))?;
         object.serialize_entry("max_attempts", &settings.max_attempts())?;
-        object.serialize_entry("attempt_timeout", &attempt_timeout.map(Millis))?;
-        object.serialize_entry("delay", &delay.map(Millis))?;
+        object.serialize_entry("attempt_timeout", &attempt_timeout.map(DurationJson))?;
+        object.serialize_entry("delay", &delay.map(DurationJson))?;
         object.serialize_entry("owner", settings.owner())?;
         object.serialize_entry("position", &status.position)?;
         object.serialize_entry("pending", &status.pending)?;
         object.serialize_entry("pending_unparked", &status.pending_unparked)?;
         let oldest = Some(status.oldest_pending_index).filter(|index| *index > 0);
         object.serialize_entry("oldest_pending_index", &oldest)?;
-        object.serialize_entry("oldest_pending_time", &Time(status.oldest_pending_time_micros))?;
+        object.serialize_entry(
+            "oldest_pending_time",
+            &TimestampJson(status.oldest_pending_time_micros),
+        )?;
         object.serialize_entry("ready", &status.ready)?;
         object.serialize_entry("leased", &status.leased)?;
         object.serialize_entry("waiting", &status.waiting)?;
         object.serialize_entry("parked", &status.parked)?;
         object.serialize_entry("waiting_pulls", &status.waiting_pulls)?;
-        object.serialize_entry("last_pull_time", &Time(status.last_pull_time_micros))?;
+        object.serialize_entry("last_pull_time", &TimestampJson(status.last_pull_time_micros))?;
         object.serialize_entry("stalled", &stalled)?;
         object.serialize_entry("failing", &status.failing)?;
         object.serialize_entry("oldest_failing", &causes.oldest_failing.as_ref().map(QueueJson))?;
@@ -167,10 +173,10 @@ impl Serialize for ConsumerJson<'_> {
         object.serialize_entry("unserved_queues", &status.unserved_queues)?;
         object.serialize_entry("unserved", &unserved)?;
         object.serialize_entry("scheduled", &status.scheduled)?;
-        object.serialize_entry("next_due_time", &Time(status.next_due_time_micros))?;
+        object.serialize_entry("next_due_time", &TimestampJson(status.next_due_time_micros))?;
         object.serialize_entry(
             "requested_delay",
-            &status.requested_delay_milliseconds.map(Millis),
+            &status.requested_delay_milliseconds.map(DurationJson),
         )?;
         object.serialize_entry("paused", &status.paused)?;
         if let Some(queue) = &self.0.queue {
@@ -197,7 +203,7 @@ impl Serialize for QueueJson<'_> {
         object.serialize_entry("attempts", &self.0.attempts)?;
         object.serialize_entry("error", &self.0.error)?;
         object.serialize_entry("worker", &unless_empty(&self.0.worker))?;
-        object.serialize_entry("leased_since", &Time(self.0.leased_since_micros))?;
+        object.serialize_entry("leased_since", &TimestampJson(self.0.leased_since_micros))?;
         object.serialize_entry("waits_for", &unless_empty(&self.0.waits_for))?;
         object.serialize_entry("suspect", &self.0.suspect)?;
         if self.0.out_of_range {
@@ -232,7 +238,7 @@ impl Serialize for SubjectProgressJson<'_> {
         object.serialize_entry("attempts", &self.0.attempts)?;
         object.serialize_entry("error", &self.0.error)?;
         object.serialize_entry("worker", &unless_empty(&self.0.worker))?;
-        object.serialize_entry("due_time", &Time(self.0.due_time_micros))?;
+        object.serialize_entry("due_time", &TimestampJson(self.0.due_time_micros))?;
         object.serialize_entry("out_of_range", &self.0.out_of_range)?;
         object.end()
     }

@@ -7,67 +7,67 @@ use raftlog_proto::v1;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
-use super::Form;
-use crate::json::{self, Time};
-use crate::problem::Problem;
-use crate::read::held;
-use crate::shared::Budgets;
+use super::SubmitBodyFormat;
+use crate::json::{self, TimestampJson};
+use crate::problem::HttpProblem;
+use crate::read::buffered_response;
+use crate::shared::ResponseMemoryBudgets;
 
 const RESULT: [&str; 2] = ["result", "result_base64"];
 
 /// A submission that is committed.
-struct Committed<'a> {
+struct CommittedSubmissionJson<'a> {
     outcome: &'a v1::SubmissionOutcome,
-    form: Form,
+    form: SubmitBodyFormat,
     count: usize,
-    execution: Execution<'a>,
+    execution: SubmissionExecutionStatus<'a>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Execution<'a> {
+enum SubmissionExecutionStatus<'a> {
     NotAwaited,
     Executed,
     NotExecuted { cause: &'a str, detail: &'a str },
 }
 
 /// The result of an operation, as an element of `results`.
-struct Element<'a>(&'a [u8]);
+struct OperationResultJson<'a>(&'a [u8]);
 
 pub(super) async fn response(
-    budgets: &Budgets,
+    budgets: &ResponseMemoryBudgets,
     client: ClientFairnessKey,
     outcome: v1::SubmissionOutcome,
-    form: Form,
+    form: SubmitBodyFormat,
     count: usize,
     wait_for: v1::WaitFor,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     if outcome.first_index == 0 {
-        return Err(Problem::of_service(
+        return Err(HttpProblem::of_service(
             outcome.error_reason,
             outcome.error_message,
             outcome.error_metadata,
         ));
     }
     let execution = match wait_for {
-        v1::WaitFor::Committed => Execution::NotAwaited,
+        v1::WaitFor::Committed => SubmissionExecutionStatus::NotAwaited,
         v1::WaitFor::Executed => execution(&outcome),
     };
     // A committed submission never gets a 5xx status, because clients and proxies would submit it again.
     let status = match execution {
-        Execution::NotExecuted { .. } => StatusCode::ACCEPTED,
+        SubmissionExecutionStatus::NotExecuted { .. } => StatusCode::ACCEPTED,
         _ => StatusCode::OK,
     };
-    let committed = Committed {
+    let committed = CommittedSubmissionJson {
         outcome: &outcome,
         form,
         count,
         execution,
     };
     let bytes = outcome.results.iter().map(|it| it.result.len()).sum();
-    Ok(held(budgets, client, bytes, || json::response(status, &committed)).await)
+    Ok(buffered_response(budgets, client, bytes, || json::response(status, &committed)).await)
 }
 
-fn execution(outcome: &v1::SubmissionOutcome) -> Execution<'_> {
+fn execution(outcome: &v1::SubmissionOutcome) -> SubmissionExecutionStatus<'_> {
     let any = |test: fn(&v1::ExecutionResult) -> bool| outcome.results.iter().any(test);
     let (cause, detail) = if !outcome.error_reason.is_empty() {
         // The service gives no cause if it has merely stopped waiting.
@@ -84,43 +84,48 @@ fn execution(outcome: &v1::SubmissionOutcome) -> Execution<'_> {
             "it is committed, but the leader does not know whether it was executed or given up",
         )
     } else {
-        return Execution::Executed;
+        return SubmissionExecutionStatus::Executed;
     };
-    Execution::NotExecuted { cause, detail }
+    SubmissionExecutionStatus::NotExecuted { cause, detail }
 }
 
-impl Committed<'_> {
+impl CommittedSubmissionJson<'_> {
     fn result(&self, position: usize) -> Option<&[u8]> {
         let result = self.outcome.results.get(position);
         result.filter(|it| it.result_available).map(|it| &it.result[..])
     }
 }
 
-impl Serialize for Committed<'_> {
+impl Serialize for CommittedSubmissionJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_map(None)?;
-        if self.form == Form::Document {
+        if self.form == SubmitBodyFormat::Document {
             object.serialize_entry("first_index", &self.outcome.first_index)?;
             object.serialize_entry("count", &self.count)?;
         } else {
             object.serialize_entry("index", &self.outcome.first_index)?;
         }
-        object.serialize_entry("time", &Time(self.outcome.time_micros))?;
-        if self.execution == Execution::NotAwaited {
+        object.serialize_entry("time", &TimestampJson(self.outcome.time_micros))?;
+        if self.execution == SubmissionExecutionStatus::NotAwaited {
             return object.end();
         }
-        object.serialize_entry("executed", &(self.execution == Execution::Executed))?;
-        if let Execution::NotExecuted { cause, detail } = self.execution {
+        object.serialize_entry(
+            "executed",
+            &(self.execution == SubmissionExecutionStatus::Executed),
+        )?;
+        if let SubmissionExecutionStatus::NotExecuted { cause, detail } = self.execution {
             object.serialize_entry("cause", cause)?;
             object.serialize_entry("detail", detail)?;
         }
         match (self.form, self.result(0)) {
-            (Form::Operation | Form::CloudEvent, Some(result)) => {
+            (SubmitBodyFormat::Operation | SubmitBodyFormat::CloudEvent, Some(result)) => {
                 json::add_bytes(&mut object, RESULT, result)?;
             }
-            (Form::Operation | Form::CloudEvent, None) => object.serialize_entry("result", &())?,
-            (Form::Document, _) => {
-                let results = (0..self.count).map(|position| self.result(position).map(Element));
+            (SubmitBodyFormat::Operation | SubmitBodyFormat::CloudEvent, None) => {
+                object.serialize_entry("result", &())?
+            }
+            (SubmitBodyFormat::Document, _) => {
+                let results = (0..self.count).map(|position| self.result(position).map(OperationResultJson));
                 object.serialize_entry("results", &results.collect::<Vec<_>>())?;
             }
         }
@@ -128,7 +133,7 @@ impl Serialize for Committed<'_> {
     }
 }
 
-impl Serialize for Element<'_> {
+impl Serialize for OperationResultJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_map(None)?;
         json::add_bytes(&mut object, RESULT, self.0)?;
@@ -139,7 +144,7 @@ impl Serialize for Element<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Metrics;
+    use crate::metrics::HttpApiMetrics;
 
     #[tokio::test]
     async fn long_results_count_in_the_budget_until_they_are_sent() {
@@ -153,13 +158,13 @@ mod tests {
                 }],
                 ..Default::default()
             };
-            let metrics = Metrics::default();
-            let budgets = Budgets::new(&metrics);
+            let metrics = HttpApiMetrics::default();
+            let budgets = ResponseMemoryBudgets::new(&metrics);
             let unread = response(
                 &budgets,
                 ClientFairnessKey::default(),
                 outcome,
-                Form::Document,
+                SubmitBodyFormat::Document,
                 1,
                 v1::WaitFor::Executed,
             )
@@ -186,7 +191,7 @@ mod tests {
                 ..Default::default()
             };
             let cause = match execution(&outcome) {
-                Execution::NotExecuted { cause, .. } => Some(cause),
+                SubmissionExecutionStatus::NotExecuted { cause, .. } => Some(cause),
                 _ => None,
             };
             assert_eq!(cause, expected);

@@ -1,4 +1,4 @@
-//! Keeps web pages from reaching the node through the browsers of their visitors, and answers those that are listed (CORS).
+//! Keeps web pages from reaching the node through the browsers of their visitors, except for the listed origins (CORS).
 
 use std::net::Ipv4Addr;
 
@@ -7,16 +7,16 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode
 use axum::response::{IntoResponse as _, Response};
 use raftlog_proto::reason;
 
-use crate::problem::{Problem, quoted};
-use crate::settings::{Settings, is_ipv6, is_name, split_port};
+use crate::problem::{HttpProblem, quoted};
+use crate::settings::{HttpApiConfig, is_ipv6, is_name, split_port};
 
 static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
-/// No public DNS server answers for names with these endings.
-const PRIVATE_ENDINGS: [&str; 3] = [".svc", ".local", ".localhost"];
+/// No public DNS server resolves names with these suffixes.
+const PRIVATE_SUFFIXES: [&str; 3] = [".svc", ".local", ".localhost"];
 
-impl Settings {
-    /// The origin of the page that sends a request, if any. Refuses pages that are not listed.
-    pub(crate) fn check_origin(&self, headers: &HeaderMap) -> Result<Option<HeaderValue>, Problem> {
+impl HttpApiConfig {
+    /// The origin of the page that sends a request, if any. Rejects pages that are not listed.
+    pub(crate) fn check_origin(&self, headers: &HeaderMap) -> Result<Option<HeaderValue>, HttpProblem> {
         let Some(first) = headers.get(header::ORIGIN) else {
             // Browsers send no origin for images, scripts and links.
             return match headers.get(&SEC_FETCH_SITE) {
@@ -40,8 +40,8 @@ impl Settings {
         }
     }
 
-    /// Refuses a request without TLS for a name that the owner of a web page could point at this node (DNS rebinding).
-    pub(crate) fn check_host<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+    /// Rejects a request without TLS for a name that the owner of a web page could point at this node (DNS rebinding).
+    pub(crate) fn check_host<B>(&self, request: &Request<B>) -> Result<(), HttpProblem> {
         let in_uri = request.uri().authority().map(Authority::as_str);
         let in_headers = request.headers().get_all(header::HOST).iter();
         let in_headers = in_headers.map(|value| value.to_str().unwrap_or_default());
@@ -66,16 +66,16 @@ impl Settings {
         }
         !name.contains('.')
             || name.parse::<Ipv4Addr>().is_ok()
-            || PRIVATE_ENDINGS.iter().any(has_ending)
+            || PRIVATE_SUFFIXES.iter().any(has_ending)
             || self.hosts.iter().any(|own| own.0.eq_ignore_ascii_case(name))
     }
 }
 
-fn forbidden(detail: String) -> Problem {
-    Problem::new(StatusCode::FORBIDDEN, reason::FORBIDDEN, detail)
+fn forbidden(detail: String) -> HttpProblem {
+    HttpProblem::new(StatusCode::FORBIDDEN, reason::FORBIDDEN, detail)
 }
 
-/// The answer to a preflight request, by which a listed page asks whether it may send a request. Every header is allowed, because the names
+/// The response to a preflight request, by which a listed page asks whether it may send a request. Every header is allowed, because the names
 /// of `Raftlog-Header-NAME` cannot be listed.
 pub(crate) fn preflight<B>(request: &Request<B>) -> Option<Response> {
     let asked = request.headers();
@@ -98,7 +98,7 @@ pub(crate) fn preflight<B>(request: &Request<B>) -> Option<Response> {
 }
 
 /// Lets a listed page read a response.
-pub(crate) fn share_with(origin: HeaderValue, headers: &mut HeaderMap) {
+pub(crate) fn add_cors_headers(origin: HeaderValue, headers: &mut HeaderMap) {
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     for (name, value) in [
         // For client certificates, and the cookies of a proxy.
@@ -119,13 +119,13 @@ mod tests {
 
     #[test]
     fn only_hosts_that_no_web_site_controls_are_accepted() {
-        let settings = Settings {
+        let settings = HttpApiConfig {
             hosts: vec!["log.example".parse().unwrap()],
-            ..Settings::default()
+            ..HttpApiConfig::default()
         };
         let accepted = "localhost:1 node1 10.0.0.1:80 [::1] [::1]:1 a.b.svc:1 a.svc.cluster.LOCAL. a.localhost Log.Example.:1";
-        let refused = "a.example a.example.:1 log.example.com xlog.example 10.0.0.1.example a.svc.example a.nonlocal a.example:1@b [a.b] :1";
-        for (hosts, expected) in [(accepted, true), (refused, false)] {
+        let rejected = "a.example a.example.:1 log.example.com xlog.example 10.0.0.1.example a.svc.example a.nonlocal a.example:1@b [a.b] :1";
+        for (hosts, expected) in [(accepted, true), (rejected, false)] {
             for host in hosts.split(' ') {
                 let request = Request::get("/").header("host", host).body(()).unwrap();
                 assert_eq!(settings.check_host(&request).is_ok(), expected, "{host}");
