@@ -10,7 +10,7 @@ use std::io::Write as _;
 use anyhow::{anyhow, bail};
 use raftlog_core::NodeCoreStatus;
 use raftlog_net::home::HomeClusterName;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Disk as _, DiskErrorKind, FileDisk, FileName, Op, Outcome};
 
@@ -70,7 +70,7 @@ fn actual_home(advertised: &HomeClusterName, hosts: &str) -> HomeClusterName {
 
 fn reject_outside_home(
     here: &HomeClusterName,
-    listed: &Member,
+    listed: &RaftMember,
     opened: &NodeCoreStatus,
     disk: &mut FileDisk,
 ) -> anyhow::Result<()> {
@@ -104,7 +104,7 @@ fn reject_outside_home(
 
 async fn reject_beside_original(
     config: &NodeServerConfig,
-    listed: &Member,
+    listed: &RaftMember,
     disk: &mut FileDisk,
     dialer: &PeerDialer,
 ) -> anyhow::Result<()> {

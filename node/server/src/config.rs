@@ -10,9 +10,9 @@ use anyhow::{anyhow, bail};
 use raftlog_net::address;
 use raftlog_process::hostname;
 use raftlog_raft::config::ELECTION_TIMEOUT_MAX;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_tls::secrets::redacted_value;
 use raftlog_tls::{TlsFiles, TlsModes};
@@ -57,7 +57,7 @@ pub(crate) struct NodeServerConfig {
     pub(crate) allow_erasure: bool,
     pub(crate) lease_reads: bool,
     /// The feature levels that this binary supports. There is no flag for them.
-    pub(crate) supports: Supports,
+    pub(crate) supports: FeatureLevelRange,
     pub(crate) feature_level_delay: Duration,
     pub(crate) http_listen: SocketAddr,
     /// `None` if the HTTP API is off.
@@ -164,7 +164,7 @@ impl NodeServerConfig {
             retain_all: flags.retain_all,
             allow_erasure: flags.allow_erasure.unwrap_or(false),
             lease_reads: flags.lease_reads,
-            supports: Supports::default(),
+            supports: FeatureLevelRange::default(),
             feature_level_delay: flags.feature_level_delay,
             http_listen: flags.http_listen,
             http_api: flags.http_api.then_some(http_api),
@@ -180,7 +180,7 @@ impl NodeServerConfig {
     }
 
     /// Whether the flags say that this node is at other addresses than the cluster's configuration, which lists it as `listed`.
-    pub(crate) fn has_moved_from(&self, listed: &Member) -> bool {
+    pub(crate) fn has_moved_from(&self, listed: &RaftMember) -> bool {
         let has_same_client_address = listed.client_address == self.client_address;
         if self.peers.contains_key(&self.node) {
             return !has_same_client_address || listed.peer_address != self.peer_address;
@@ -476,7 +476,7 @@ mod tests {
             ("", "old:7", "old:7", false),
         ] {
             let config = config(&format!("--id-from-hostname {flags}")).unwrap();
-            let listed = Member {
+            let listed = RaftMember {
                 id: MemberId::new(1).unwrap(),
                 node: 3,
                 peer_address: peer.to_owned(),

@@ -8,7 +8,7 @@ use raftlog_application::entry::PlainOperation;
 use raftlog_proto::v1;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_time::UnixMicros;
 
 use crate::grpc::operation;
@@ -182,7 +182,7 @@ pub fn from_replicator(bytes: Bytes) -> Option<NodeInput> {
 }
 
 /// A `BootstrapRequest`.
-pub fn bootstrap(bytes: Bytes) -> Option<(ClusterId, MemberId, Vec<Member>)> {
+pub fn bootstrap(bytes: Bytes) -> Option<(ClusterId, MemberId, Vec<RaftMember>)> {
     let request = v1::BootstrapRequest::decode(bytes).ok()?;
     let cluster = ClusterId::new(request.cluster_id)?;
     let to_member = MemberId::new(request.to_member)?;

@@ -8,7 +8,7 @@ use raftlog_application::consensus::ReplicaMessage;
 use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::UnixMicros;
 use raftlog_trace::TraceContext;
 use smallvec::SmallVec;
@@ -18,10 +18,10 @@ use crate::driver::leader_commit::SharedCommitIndex;
 use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
 use crate::telemetry::timings::NodeLatencyStats;
 use raftlog_core::{
-    ChangeRefusal, CommittedConsumerTable, CommittedProposal, CompletedSnapshot, FeedCloseReason,
-    LeaderTransferError, LeaderTransferResponse, MembershipChange, NodeCoreStatus, NodeInput, NodeOutput,
-    NodeQueryError, ProposalBatch, ProposalRejection, QueryResult, RequestId, SnapshotChunk, SnapshotId,
-    StateMachineQuery, TakeSnapshotError, ToReplicator,
+    CommittedConsumerTable, CommittedProposal, CompletedSnapshot, FeedCloseReason, LeaderTransferError,
+    LeaderTransferResponse, MembershipChange, MembershipChangeRejection, NodeCoreStatus, NodeInput,
+    NodeOutput, NodeQueryError, ProposalBatch, ProposalRejection, QueryResult, RequestId, SnapshotChunk,
+    SnapshotId, StateMachineQuery, TakeSnapshotError, ToReplicator,
 };
 
 /// Maximum number of commands queued for the core.
@@ -268,13 +268,13 @@ impl NodeCoreHandle {
     pub(crate) async fn change_membership(
         &self,
         change: MembershipChange,
-    ) -> Result<Configuration, ChangeRefusal> {
+    ) -> Result<MembershipConfig, MembershipChangeRejection> {
         match self
             .request(move |id| NodeInput::ChangeMembership(MembershipChange { id, ..change }))
             .await
         {
             Some(NodeOutput::MembershipChanged { result, .. }) => result,
-            _ => Err(ChangeRefusal::LeadershipLost),
+            _ => Err(MembershipChangeRejection::LeadershipLost),
         }
     }
 

@@ -44,7 +44,7 @@ pub use raftlog_http_api::WebOrigin;
 use raftlog_process::exit;
 use raftlog_process::hostname;
 use raftlog_process::workers;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_telemetry::logging::{self, LoggingHandle};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -62,11 +62,14 @@ const WORKERS_MAX: usize = 4;
 
 /// Runs the node with these arguments until a signal arrives. Exit codes: 0 stopped, 1 failed, 2 wrong usage.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    main_of_version(Supports::default(), arguments)
+    main_of_version(FeatureLevelRange::default(), arguments)
 }
 
 /// Like [`main`], for a binary that supports the given feature levels: for tests of two versions in one cluster.
-pub fn main_of_version(supports: Supports, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+pub fn main_of_version(
+    supports: FeatureLevelRange,
+    arguments: impl IntoIterator<Item = OsString>,
+) -> ExitCode {
     let flags = match NodeFlags::try_parse_from(arguments) {
         Ok(flags) => flags,
         Err(error) => return exit::rejected_flags(&command(), &error),

@@ -18,10 +18,10 @@ use raftlog_core::{
 };
 use raftlog_planted::Planted;
 use raftlog_proto::v1;
-use raftlog_raft::RoleName;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::RaftRole;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicator::core::LogOperation;
 use raftlog_server::fuzzing::{self, PeerMessageKind};
 use raftlog_storage::simulated::MemoryDisk;
@@ -193,7 +193,7 @@ fn config(retain_all: bool) -> NodeConfig {
             every_bytes: None,
         },
         lease_reads: true,
-        supports: Supports::default(),
+        supports: FeatureLevelRange::default(),
         feature_level_delay: Duration::ZERO,
         bootstrap_wait: Duration::ZERO,
         retain_all,
@@ -225,7 +225,7 @@ impl Rig {
         };
         if formed {
             let me = rig.node.member_id();
-            let member = |node| Member {
+            let member = |node| RaftMember {
                 id: if node == MEMBER_ME { me } else { id(node) },
                 node,
                 peer_address: address(node),
@@ -380,7 +380,7 @@ impl Rig {
 
     /// A term that another member may lead.
     fn leaders_term(&self, raft: &RaftReplica) -> u64 {
-        let more = u64::from(raft.role() == RoleName::Leader);
+        let more = u64::from(raft.role() == RaftRole::Leader);
         raft.term().saturating_add(more).max(Term(1)).0
     }
 

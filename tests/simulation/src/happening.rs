@@ -13,7 +13,7 @@ use raftlog_core::{
 };
 use raftlog_history::{CompressionJob, ErasureChunkSearch};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_time::MonotonicTime;
 
@@ -48,7 +48,7 @@ pub(crate) enum Happening {
     /// A peer returns its status.
     StatusResponse(NodeNumber, PeerFormationState),
     /// A peer bootstraps a node.
-    Bootstrap(ClusterId, MemberId, Vec<Member>),
+    Bootstrap(ClusterId, MemberId, Vec<RaftMember>),
     /// A voter reports that the configuration with this version removed a member.
     Removed(MemberId, LogIndex),
     /// The next message arrives on the stream between node and replicator.
@@ -339,7 +339,10 @@ fn hash_body(body: &ReplicaMessageBody, trace: &mut impl Hasher) {
         ReplicaMessageBody::RequestVote(request) => {
             (request.pre_vote, request.last.index, request.last.term).hash(trace)
         }
-        ReplicaMessageBody::Vote { pre_vote, answer } => (pre_vote, answer).hash(trace),
+        ReplicaMessageBody::Vote {
+            pre_vote,
+            response: answer,
+        } => (pre_vote, answer).hash(trace),
         ReplicaMessageBody::AppendEntries(request) => {
             (
                 request.previous.index,
@@ -353,7 +356,7 @@ fn hash_body(body: &ReplicaMessageBody, trace: &mut impl Hasher) {
             (response.round, response.match_index, response.received).hash(trace);
         }
         ReplicaMessageBody::TimeoutNow => {}
-        ReplicaMessageBody::Compare(comparison) | ReplicaMessageBody::Compared(comparison) => {
+        ReplicaMessageBody::CompareHash(comparison) | ReplicaMessageBody::CompareHashResponse(comparison) => {
             (comparison.position.index, comparison.running_hash).hash(trace);
         }
     }

@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::entry::Submission;
 use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta};
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
@@ -72,7 +72,7 @@ struct SeenLog {
     commit: LogIndex,
     leads: Option<Term>,
     /// The last observed configuration.
-    configuration: Option<Configuration>,
+    configuration: Option<MembershipConfig>,
     /// The last entry of the last observed replicated state.
     applied_through: Option<(LogIndex, Term)>,
     /// The highest feature level that any version of this member has supported.
@@ -226,7 +226,7 @@ impl Invariants {
     }
 
     /// Records the feature levels that the version of a member supports.
-    pub fn runs_version(&mut self, member: MemberId, supports: Supports) {
+    pub fn runs_version(&mut self, member: MemberId, supports: FeatureLevelRange) {
         let log = self.logs.entry(member).or_default();
         log.supports = log.supports.max(Some(supports.max()));
     }
@@ -239,7 +239,7 @@ impl Invariants {
 
     /// A leader raises the feature level only after every member, including learners and leaving voters, has run a node and a replicator
     /// that support it.
-    pub fn raised(&self, leader: MemberId, level: FeatureLevel, configuration: &Configuration) -> Verdict {
+    pub fn raised(&self, leader: MemberId, level: FeatureLevel, configuration: &MembershipConfig) -> Verdict {
         let supports = |member| {
             self.logs
                 .get(&member)
@@ -264,7 +264,7 @@ impl Invariants {
         &mut self,
         member: MemberId,
         last: LogPosition,
-        supports: Supports,
+        supports: FeatureLevelRange,
         replicated_state: impl FnOnce() -> SeenState,
     ) -> Verdict {
         let LogPosition { index, term } = last;
@@ -305,7 +305,7 @@ impl Invariants {
     }
 
     /// Records the configuration in force on a member.
-    pub fn configured(&mut self, member: MemberId, configuration: &Configuration) {
+    pub fn configured(&mut self, member: MemberId, configuration: &MembershipConfig) {
         let known = &mut self.logs.entry(member).or_default().configuration;
         if known.as_ref() != Some(configuration) {
             *known = Some(configuration.clone());
@@ -313,13 +313,13 @@ impl Invariants {
     }
 
     /// Records the configuration in force on a member if none is known.
-    pub fn configured_initially(&mut self, member: MemberId, configuration: &Configuration) {
+    pub fn configured_initially(&mut self, member: MemberId, configuration: &MembershipConfig) {
         let known = &mut self.logs.entry(member).or_default().configuration;
         known.get_or_insert_with(|| configuration.clone());
     }
 
     /// The last observed configuration of a member.
-    pub fn configuration(&self, member: MemberId) -> Option<&Configuration> {
+    pub fn configuration(&self, member: MemberId) -> Option<&MembershipConfig> {
         self.logs.get(&member)?.configuration.as_ref()
     }
 
@@ -1055,7 +1055,7 @@ pub fn bounded(what: &str, found: u64, limit: u64) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::membership::Member;
+    use raftlog_raft::membership::RaftMember;
 
     use super::*;
 
@@ -1087,15 +1087,15 @@ mod tests {
         }
     }
 
-    fn configuration() -> Configuration {
-        let voter = |id| Member {
+    fn configuration() -> MembershipConfig {
+        let voter = |id| RaftMember {
             id: member(id),
             node: u32::try_from(id).unwrap(),
             peer_address: String::new(),
             client_address: String::new(),
             voter: true,
         };
-        Configuration::new(LogIndex(0), (1..=3).map(voter).collect())
+        MembershipConfig::new(LogIndex(0), (1..=3).map(voter).collect())
     }
 
     /// Three voters with the same persisted log. Member 1 leads in its last term and has committed some of the entries.
@@ -1528,11 +1528,11 @@ mod tests {
 
     #[test]
     fn early_raise_of_the_feature_level_is_detected() {
-        let earlier = Supports::UNSTATED;
-        let later = Supports::default();
+        let earlier = FeatureLevelRange::UNSTATED;
+        let later = FeatureLevelRange::default();
         for (node, replicator) in [(earlier, later), (later, earlier)] {
             let mut seen = Invariants::default();
-            let run = |seen: &mut Invariants, id, node, replicator: Supports| {
+            let run = |seen: &mut Invariants, id, node, replicator: FeatureLevelRange| {
                 seen.runs_version(member(id), node);
                 seen.runs_replicator(member(id), replicator.max());
                 violated(seen.raised(member(1), FeatureLevel::LATEST, &configuration()))
@@ -1599,7 +1599,7 @@ mod tests {
                 index: LogIndex(5),
                 term: Term(1),
             },
-            Supports::default(),
+            FeatureLevelRange::default(),
             replicated_state(later, 3),
         )
         .unwrap();
@@ -1609,7 +1609,7 @@ mod tests {
                 index: LogIndex(5),
                 term: Term(1),
             },
-            Supports::default(),
+            FeatureLevelRange::default(),
             replicated_state(later, 3),
         )
         .unwrap();
@@ -1619,7 +1619,7 @@ mod tests {
                 index: LogIndex(5),
                 term: Term(2),
             },
-            Supports::default(),
+            FeatureLevelRange::default(),
             replicated_state(first, 0),
         )
         .unwrap();
@@ -1631,7 +1631,7 @@ mod tests {
                     index: LogIndex(5),
                     term: Term(1),
                 },
-                Supports::default(),
+                FeatureLevelRange::default(),
                 other,
             );
             assert_eq!(violated(verdict), "equal logs give equal states");
@@ -1643,7 +1643,7 @@ mod tests {
                 index: LogIndex(5),
                 term: Term(1),
             },
-            Supports::UNSTATED,
+            FeatureLevelRange::UNSTATED,
             replicated_state(later, 3),
         );
         assert_eq!(violated(unknown), "the version supports the feature level");

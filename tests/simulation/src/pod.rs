@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftlog_core::{NodeCore, ReadCounts, ReplicatorEvent};
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_core::{NodeCore, ReadIndexCounts, ReplicatorEvent};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, ToReplicator};
 use raftlog_replicator::core::{ReplicatorCore, ReplicatorStreamId};
@@ -52,7 +52,7 @@ pub(crate) struct Pod {
     pub(crate) crash_loops_until: MonotonicTime,
     pub(crate) executor_slow_until: MonotonicTime,
     /// The version of the node.
-    pub(crate) supports: Supports,
+    pub(crate) supports: FeatureLevelRange,
     /// The version of the replicator: the highest feature level that it reports.
     pub(crate) replicator_level: FeatureLevel,
     /// The current member ID of the node.
@@ -77,7 +77,7 @@ pub(crate) struct NodeProcess {
     /// Whether the log had a suspect tail at the last observation.
     pub(crate) was_suspect: bool,
     /// Reads that it had answered as leader at the last observation.
-    pub(crate) reads: ReadCounts,
+    pub(crate) reads: ReadIndexCounts,
     /// How often a session had forgotten answers then.
     pub(crate) answers_forgotten: u64,
     /// Subjects in its table then.
@@ -121,7 +121,7 @@ impl Pod {
             suspended: None,
             crash_loops_until: MonotonicTime(0),
             executor_slow_until: MonotonicTime(0),
-            supports: Supports::default(),
+            supports: FeatureLevelRange::default(),
             replicator_level: FeatureLevel::LATEST,
             member: None,
             has_formed: false,

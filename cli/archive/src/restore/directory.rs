@@ -5,7 +5,7 @@ use raftlog_application::entry::LogEntry;
 use raftlog_core::HistoryStart;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, MemberId};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::{
     Append, Disk, Op, OpenError, Outcome, Wal, WalOptions,
@@ -161,9 +161,9 @@ impl<'a> NodeDirectoryWriter<'a> {
         self,
         restored: RestoredNodeIdentity,
         parent: ClusterId,
-        node: Member,
+        node: RaftMember,
     ) -> Result<(), ArchiveError> {
-        let member = Member {
+        let member = RaftMember {
             id: restored.member,
             voter: true,
             ..node

@@ -36,7 +36,7 @@ use raftlog_application::restored::id_after_erasure;
 use raftlog_consumers::stored;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::OperationPosition;
 use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
@@ -333,7 +333,7 @@ impl<'a> ArchiveRestore<'a> {
     }
 
     /// The members of the archived cluster.
-    pub fn members(&self) -> &Configuration {
+    pub fn members(&self) -> &MembershipConfig {
         &self.nearest.state.configuration
     }
 
@@ -368,7 +368,7 @@ impl<'a> ArchiveRestore<'a> {
     pub async fn write(
         &self,
         disk: &mut dyn Disk,
-        node: Member,
+        node: RaftMember,
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
     ) -> Result<RestoredNodeIdentity, ArchiveError> {
@@ -674,7 +674,7 @@ impl<'a> ArchiveRestore<'a> {
     /// A snapshot needs members, and no restored entry names any.
     fn with_members(&self, mut state: ReplicatedState) -> ReplicatedState {
         if state.configuration.members().is_empty() {
-            state.configuration = Configuration::new(LogIndex(0), self.members().members().to_vec());
+            state.configuration = MembershipConfig::new(LogIndex(0), self.members().members().to_vec());
         }
         state
     }

@@ -8,7 +8,7 @@
 
 use raftlog_application::restored;
 use raftlog_core::HistoryStart;
-use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::Member};
+use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::RaftMember};
 use raftlog_storage::Disk;
 
 use super::{
@@ -33,7 +33,7 @@ impl ArchiveRestore<'_> {
         &self,
         disk: &mut dyn Disk,
         replicator: &mut dyn Disk,
-        node: Member,
+        node: RaftMember,
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
     ) -> Result<RestoredNodeIdentity, ArchiveError> {

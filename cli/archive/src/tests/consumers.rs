@@ -15,7 +15,7 @@ use raftlog_consumers::stored::{
 use raftlog_proto::v1::{ConsumerFilter, ConsumerSettings, ConsumerStart, consumer_start::At};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::UnixMicros;
 
 use super::attributes::{cluster, prepare, replay};
@@ -189,7 +189,7 @@ fn first_entry_of_a_new_cluster_forgets_leases_waits_and_updates() {
     };
     let recovered = Payload::Recovered {
         parent: ClusterId::new(7).unwrap(),
-        configuration: Configuration::default(),
+        configuration: MembershipConfig::default(),
     };
     let mut state = before.clone();
     let undo = state.apply(&before.next_entry(LogIndex(1), Term(1), recovered));

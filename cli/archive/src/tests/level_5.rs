@@ -40,7 +40,7 @@ fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::LogOperation>, 
     let owner = Identity::load(disk).unwrap().unwrap().member.get();
     let compacted = Wal::<LogEntry>::compacted_through_of(disk, owner).unwrap();
     let (snapshots, _) = Snapshots::open(disk).unwrap();
-    let mut state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member()]));
+    let mut state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member()]));
     if let Some(base) = snapshots.manifests().find(|it| it.index == compacted) {
         let offset = NodeSnapshotMetadata::decode(&base.metadata).unwrap().state_bytes;
         let mut decoder = ReplicatedStateDecoder::new(compacted);

@@ -30,7 +30,7 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_storage::{FileDisk, Visit, Wal, WalOptions, identity::Identity};
 use tokio::time::{Instant, sleep};
 
@@ -212,7 +212,7 @@ impl ArchiveSource for MockArchiveSource {
         let mut replicated_state = ReplicatedState {
             operation_index: OperationIndex(last.position.index),
             running_hash: last.position.running_hash,
-            ..ReplicatedState::new(Configuration::new(LogIndex(0), vec![member()]))
+            ..ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member()]))
         };
         let mut last_log_index = last.position.index + 4;
         if let Some(attributes) = &last.attributes {
@@ -260,8 +260,8 @@ async fn head_at(store: &ArchiveStore, index: u64) -> ArchiveObjectHead {
     store.read_head(CLUSTER, listed.unwrap()).await.unwrap()
 }
 
-fn member() -> Member {
-    Member {
+fn member() -> RaftMember {
+    RaftMember {
         id: raftlog_raft::ids::MemberId::new(7).unwrap(),
         node: 1,
         peer_address: "a:1".to_owned(),

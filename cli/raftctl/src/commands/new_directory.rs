@@ -6,7 +6,7 @@ use std::{fmt::Display, fs, io::ErrorKind, path::Path};
 use raftlog_client::Endpoint;
 use raftlog_raft::{
     ids::MemberId,
-    membership::{Configuration, Member},
+    membership::{MembershipConfig, RaftMember},
 };
 use raftlog_server::confirm::{UserConfirmation, confirm};
 use raftlog_storage::LOCK_FILE;
@@ -34,9 +34,9 @@ impl RestoreDestination<'_> {
     pub(super) fn member(
         &self,
         id: MemberId,
-        members: &Configuration,
+        members: &MembershipConfig,
         source: impl Display,
-    ) -> Result<Member, CliError> {
+    ) -> Result<RaftMember, CliError> {
         let node = self.node;
         let known = members.node(self.node);
         let address = |given: Option<&Endpoint>, known: Option<&String>, flag: &str| {
@@ -49,7 +49,7 @@ impl RestoreDestination<'_> {
         };
         let peer = known.map(|node| &node.peer_address);
         let client = known.map(|node| &node.client_address);
-        Ok(Member {
+        Ok(RaftMember {
             id,
             node,
             peer_address: address(self.peer_address, peer, "--peer-address")?,

@@ -8,17 +8,17 @@ use crate::log_state::ReplicaLogState;
 use crate::proposal::ProposalEffect;
 
 /// The log of a member.
-pub type ReplicaLog = log::Log<ReplicaLogState>;
+pub type ReplicaLog = log::RaftLog<ReplicaLogState>;
 /// A message between members. Its attachment is the sender's wall clock when it sent the message.
-pub type ReplicaMessage = message::Message<LogEntry, WallClock>;
+pub type ReplicaMessage = message::RaftMessage<LogEntry, WallClock>;
 /// The request or response in a [`ReplicaMessage`].
-pub type ReplicaMessageBody = message::Body<LogEntry>;
+pub type ReplicaMessageBody = message::RaftMessageBody<LogEntry>;
 /// A leader's request to append entries.
 pub type ReplicaAppendEntries = message::AppendEntries<LogEntry>;
 /// An action for the runtime.
-pub type ReplicaEffect = effect::Effect<LogEntry, WallClock, ProposalEffect>;
+pub type ReplicaEffect = effect::RaftEffect<LogEntry, WallClock, ProposalEffect>;
 /// A write to disk.
-pub type ReplicaPersistRequest = effect::Persist<LogEntry>;
+pub type ReplicaPersistRequest = effect::PersistRequest<LogEntry>;
 
 /// The time of day according to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_raft::log::{Base, State};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::log::{LogBase, RaftLogState};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
@@ -35,7 +35,7 @@ pub struct ReplicaLogState {
     pub(crate) planted: Planted,
 }
 
-impl State for ReplicaLogState {
+impl RaftLogState for ReplicaLogState {
     type Entry = LogEntry;
     type Replicated = ReplicatedState;
     type Mismatch = EntryValidationError;
@@ -147,15 +147,15 @@ impl State for ReplicaLogState {
         &self.replicated
     }
 
-    fn base(replicated: &ReplicatedState, position: LogPosition) -> Base {
+    fn base(replicated: &ReplicatedState, position: LogPosition) -> LogBase {
         replicated.base(position)
     }
 
-    fn configuration(&self) -> &Configuration {
+    fn configuration(&self) -> &MembershipConfig {
         &self.replicated.configuration
     }
 
-    fn committed_configuration(&self, committed: LogIndex) -> &Configuration {
+    fn committed_configuration(&self, committed: LogIndex) -> &MembershipConfig {
         let mut configuration = &self.replicated.configuration;
         while configuration.version > committed {
             let at = usize::try_from(configuration.version - committed - 1).ok();

@@ -1,9 +1,9 @@
 //! The requests by which clients ask for entries in the log, and the responses to them. Every call of the API that appends is a [`ProposalBatch`].
 
-use raftlog_raft::Shortage;
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::SpaceShortage;
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
-use raftlog_raft::membership::Leader;
+use raftlog_raft::membership::LeaderInfo;
 use raftlog_time::UnixMicros;
 use smallvec::SmallVec;
 
@@ -138,7 +138,7 @@ pub enum ProposalRejection {
     /// This member does not lead.
     NotLeader {
         /// The leader, if known.
-        leader: Option<Leader>,
+        leader: Option<LeaderInfo>,
     },
     /// The proposal was not appended, for that reason.
     NotAppended(&'static str),
@@ -160,7 +160,7 @@ pub enum ProposalRejection {
     /// The session belongs to another client.
     ForeignSession,
     /// The cluster is below this feature level, for that reason.
-    FeatureUnavailable(FeatureLevel, Holdback),
+    FeatureUnavailable(FeatureLevel, FeatureLevelBlocker),
     /// An operation with the subject of a condition has a higher index than the condition allows.
     ConditionFailed {
         /// The subject.
@@ -182,11 +182,11 @@ pub enum ProposalRejection {
     LeadershipLost,
 }
 
-impl From<Shortage> for ProposalRejection {
-    fn from(shortage: Shortage) -> Self {
+impl From<SpaceShortage> for ProposalRejection {
+    fn from(shortage: SpaceShortage) -> Self {
         match shortage {
-            Shortage::Disk => Self::DiskFull,
-            Shortage::Log => Self::LogFull,
+            SpaceShortage::Disk => Self::DiskFull,
+            SpaceShortage::Log => Self::LogFull,
         }
     }
 }

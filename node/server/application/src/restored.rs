@@ -70,7 +70,7 @@ impl ReplicatedState {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::ids::{LogIndex, Term};
-    use raftlog_raft::membership::Configuration;
+    use raftlog_raft::membership::MembershipConfig;
 
     use super::*;
     use crate::entry::PlainOperation;
@@ -86,7 +86,7 @@ mod tests {
         let mark = |executed_through| Payload::ExecutionProgress { executed_through };
         let recovered = Payload::Recovered {
             parent: ClusterId::new(7).unwrap(),
-            configuration: Configuration::default(),
+            configuration: MembershipConfig::default(),
         };
         let log = [
             operation(Some(stamp(OperationIndex(2)))),

@@ -9,7 +9,7 @@ use raftlog_application::entry::{self, LogEntry, Payload, PlainOperation, Sessio
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
 use raftlog_time::UnixMicros;
 
@@ -34,15 +34,15 @@ pub(super) fn id(number: u64) -> MemberId {
 }
 
 /// Five voters.
-pub(super) fn configuration() -> Configuration {
-    let member = |number: u32| Member {
+pub(super) fn configuration() -> MembershipConfig {
+    let member = |number: u32| RaftMember {
         id: id(number.into()),
         node: number,
         peer_address: format!("node{number}:5001"),
         client_address: format!("node{number}:5001"),
         voter: true,
     };
-    Configuration::new(LogIndex(0), (1..=5).map(member).collect())
+    MembershipConfig::new(LogIndex(0), (1..=5).map(member).collect())
 }
 
 /// An empty log with the bounds of the binaries.

@@ -7,7 +7,7 @@ use raftlog_application::RaftReplica;
 use raftlog_application::consensus::{
     ReplicaAppendEntries, ReplicaEffect, ReplicaMessage, ReplicaMessageBody,
 };
-use raftlog_raft::Config;
+use raftlog_raft::RaftConfig;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
 use raftlog_time::MonotonicTime;
@@ -32,7 +32,7 @@ pub(super) struct FollowerAppendBench {
 impl FollowerAppendBench {
     pub(super) fn new() -> Self {
         let random = ChaCha8Rng::seed_from_u64(FOLLOWER);
-        let config = Config::new(id(FOLLOWER));
+        let config = RaftConfig::new(id(FOLLOWER));
         let mut raft = RaftReplica::new(
             config,
             HardState::default(),
@@ -63,7 +63,7 @@ impl FollowerAppendBench {
             round: self.round,
             heartbeat: false,
             minimum_election_timeout: Duration::from_millis(1_500),
-            read_answers: Vec::new(),
+            read_responses: Vec::new(),
             entries: vec![entry.clone()].into(),
         };
         self.running_hash = entry.running_hash;

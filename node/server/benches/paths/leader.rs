@@ -7,10 +7,10 @@ use std::time::Duration;
 use raftlog_application::RaftReplica;
 use raftlog_application::consensus::{ReplicaEffect, ReplicaMessage, ReplicaMessageBody};
 use raftlog_application::proposal::{Proposal, ProposalBatch};
-use raftlog_raft::durability::{HardState, Ticket};
-use raftlog_raft::feature::Supports;
-use raftlog_raft::message::{AppendEntriesResponse, Full, VoteAnswer};
-use raftlog_raft::{Config, RoleName};
+use raftlog_raft::durability::{HardState, PersistTicket};
+use raftlog_raft::feature::FeatureLevelRange;
+use raftlog_raft::message::{AppendEntriesResponse, StorageFullStatus, VoteResponse};
+use raftlog_raft::{RaftConfig, RaftRole};
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -35,11 +35,11 @@ impl BenchLeader {
         let random = ChaCha8Rng::seed_from_u64(1);
         let raft = RaftReplica::new(
             // As without load: every follower gets every entry at once.
-            Config {
+            RaftConfig {
                 commit_notice_interval: Duration::ZERO,
                 feature_level_delay: Duration::ZERO,
-                founding_wait: Duration::ZERO,
-                ..Config::new(id(LEADER))
+                bootstrap_wait: Duration::ZERO,
+                ..RaftConfig::new(id(LEADER))
             },
             HardState::default(),
             empty_log(),
@@ -61,13 +61,13 @@ impl BenchLeader {
             for voter in 2..=3 {
                 let vote = ReplicaMessageBody::Vote {
                     pre_vote,
-                    answer: VoteAnswer::Granted,
+                    response: VoteResponse::Granted,
                 };
                 leader.raft.message(now, message_from(voter, vote));
             }
         }
         leader.settle();
-        assert_eq!(leader.raft.role(), RoleName::Leader, "it has a majority");
+        assert_eq!(leader.raft.role(), RaftRole::Leader, "it has a majority");
         assert_eq!(
             leader.raft.committed_feature_level(),
             LEVEL,
@@ -122,7 +122,7 @@ fn message_from(member: u64, body: ReplicaMessageBody) -> ReplicaMessage {
 /// The responses of the leader's disk and of the other members.
 #[derive(Default)]
 struct ReplicationResponses {
-    persisted: Option<Ticket>,
+    persisted: Option<PersistTicket>,
     messages: Vec<ReplicaMessage>,
 }
 
@@ -144,8 +144,8 @@ fn responses(effects: Vec<ReplicaEffect>) -> ReplicationResponses {
                     received: match_index,
                     conflict: None,
                     read_requests: Vec::new(),
-                    full: Full::default(),
-                    supports: Supports::default(),
+                    full: StorageFullStatus::default(),
+                    supports: FeatureLevelRange::default(),
                     wants_snapshot_after: None,
                     history_after: None,
                     execution_fails: false,

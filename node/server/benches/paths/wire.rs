@@ -24,7 +24,7 @@ fn request() -> ReplicaAppendEntries {
         round: 1,
         heartbeat: false,
         minimum_election_timeout: Duration::from_millis(1_500),
-        read_answers: Vec::new(),
+        read_responses: Vec::new(),
     }
 }
 

@@ -7,8 +7,8 @@
 
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::log::Base;
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::log::LogBase;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
 use raftlog_storage::{Disk, OpenError};
@@ -26,11 +26,11 @@ pub struct OfflineMember {
     cluster: ClusterId,
     log: ReplicaLog,
     /// Its log on disk begins after this entry.
-    pub before_log: Base,
+    pub before_log: LogBase,
     /// Its history begins after this operation, if that history has moved to its replicator.
     pub moved_after: Option<OperationIndex>,
     /// The last configuration in its log.
-    pub members: Configuration,
+    pub members: MembershipConfig,
     /// Its last entry.
     pub last: LogPosition,
     /// Index of the last operation in its log.

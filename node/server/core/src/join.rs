@@ -7,13 +7,14 @@ use raftlog_application::entry::LogEntry;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_storage::{Append, WalEvent};
 use raftlog_time::MonotonicTime;
 
 use super::api::{
-    BootstrapRejection, ChangeRefusal, FeedCloseReason, FromReplicator, LeaderTransferError, NodeInput,
-    NodeOutput, NodeQueryError, ProposalRejection, ReplicatorEvent, StateMachineQuery, TakeSnapshotError,
+    BootstrapRejection, FeedCloseReason, FromReplicator, LeaderTransferError, MembershipChangeRejection,
+    NodeInput, NodeOutput, NodeQueryError, ProposalRejection, ReplicatorEvent, StateMachineQuery,
+    TakeSnapshotError,
 };
 use super::joining::formation::FormationDecision;
 use super::joining::{PendingMembership, is_same_cluster};
@@ -58,7 +59,7 @@ impl NodeCore {
     }
 
     /// A leader reports that this node is a member of its cluster.
-    fn invited(&mut self, cluster: ClusterId, members: Vec<Member>, level: FeatureLevel) {
+    fn invited(&mut self, cluster: ClusterId, members: Vec<RaftMember>, level: FeatureLevel) {
         let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
@@ -122,7 +123,7 @@ impl NodeCore {
         id: RequestId,
         cluster: ClusterId,
         to_member: MemberId,
-        members: Vec<Member>,
+        members: Vec<RaftMember>,
     ) {
         let own_id = self.identity.member;
         let result = match &mut self.state {
@@ -201,7 +202,7 @@ impl NodeCore {
             .into_iter()
             .map(|id| NodeOutput::Bootstrapped { id, result: Ok(()) });
         self.outputs.extend(responses);
-        let bootstrap = Configuration::new(LogIndex(0), members);
+        let bootstrap = MembershipConfig::new(LogIndex(0), members);
         if is_founder {
             self.bootstrap_others(cluster, &bootstrap);
         }
@@ -219,7 +220,7 @@ impl NodeCore {
         self.state = NodeMembershipPhase::Member(Box::new(member));
     }
 
-    fn bootstrap_others(&mut self, cluster_id: ClusterId, bootstrap: &Configuration) {
+    fn bootstrap_others(&mut self, cluster_id: ClusterId, bootstrap: &MembershipConfig) {
         let own_id = self.identity.member;
         for member in bootstrap.members().iter().filter(|member| member.id != own_id) {
             self.outputs.push(NodeOutput::SendBootstrap {
@@ -261,7 +262,7 @@ fn reject(input: NodeInput, outputs: &mut Vec<NodeOutput>) {
         },
         NodeInput::ChangeMembership(change) => NodeOutput::MembershipChanged {
             id: change.id,
-            result: Err(ChangeRefusal::NotLeader { leader }),
+            result: Err(MembershipChangeRejection::NotLeader { leader }),
         },
         NodeInput::Query(StateMachineQuery { id, .. }) => NodeOutput::QueryResponse {
             id,

@@ -38,15 +38,15 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
-    AppendCondition, AppendConditionStats, BootstrapRejection, Change, ChangeRefusal, CheckpointCounts,
-    CommittedConsumerTable, CommittedProposal, CompletedSnapshot, ConsumerTableStats, DiskProblems,
-    DivergenceVerdict, ElectedBy, ExecutorQueryRejection, FeedCloseReason, FromReplicator,
-    HistoryCopyRequest, HistoryOffer, HistoryState, IdempotencyKeyStats, InstallSnapshot,
-    InstallSnapshotResponse, InstallSnapshotStatus, Leader, LeaderTransferError, LeaderTransferResponse,
-    LeadershipUpdate, LogRetentionStatus, MemberProgress, MembershipChange, NodeConfig, NodeCoreStatus,
-    NodeInput, NodeLimits, NodeOutput, NodeQueryError, NodeRole, NodeSoftState, NodeStatusSummary,
+    AppendCondition, AppendConditionStats, BootstrapRejection, CheckpointCounts, CommittedConsumerTable,
+    CommittedProposal, CompletedSnapshot, ConsumerTableStats, DiskProblems, DivergenceVerdict, ElectionCause,
+    ExecutorQueryRejection, FeedCloseReason, FromReplicator, HistoryCopyRequest, HistoryOffer, HistoryState,
+    IdempotencyKeyStats, InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, LeaderInfo,
+    LeaderTransferError, LeaderTransferResponse, LeadershipUpdate, LogRetentionStatus, MemberChangeStep,
+    MemberProgress, MembershipChange, MembershipChangeRejection, NodeConfig, NodeCoreStatus, NodeInput,
+    NodeLimits, NodeOutput, NodeQueryError, NodeRole, NodeSoftState, NodeStatusSummary,
     ObservedReplicatorStatus, OperationPosition, ParentCluster, PeerFormationState, Proposal, ProposalBatch,
-    ProposalRejection, ProposalStreamId, QueryRejectionKind, QueryResult, ReadCounts, ReplicatorEvent,
+    ProposalRejection, ProposalStreamId, QueryRejectionKind, QueryResult, ReadIndexCounts, ReplicatorEvent,
     ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, RequestId, SessionStats, SnapshotChunk,
     SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineHealth, StateMachineQuery,
     StateSnapshot, SubjectLookupId, SubjectLookupResponse, TakeSnapshotError, ToReplicator, UnreachablePeer,

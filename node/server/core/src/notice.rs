@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use raftlog_raft::effect::Notice as Consensus;
+use raftlog_raft::effect::RaftNotice;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 
 /// One event. Its `Display` is the whole line.
@@ -43,7 +43,7 @@ pub enum NodeLogNotice {
         through: OperationIndex,
     },
     /// An event of consensus.
-    Consensus(Consensus),
+    Consensus(RaftNotice),
     /// Any other event that an administrator should look into.
     Warning {
         /// The reporting node.
@@ -68,9 +68,9 @@ impl NodeLogNotice {
             Self::Warning { .. }
                 | Self::OutputsForHistory { .. }
                 | Self::Consensus(
-                    Consensus::EntriesRejected { .. }
-                        | Consensus::DiskStalled { .. }
-                        | Consensus::FeatureLevelUnsupported { .. }
+                    RaftNotice::EntriesRejected { .. }
+                        | RaftNotice::DiskStalled { .. }
+                        | RaftNotice::FeatureLevelUnsupported { .. }
                 )
         )
     }
@@ -79,10 +79,10 @@ impl NodeLogNotice {
     pub fn term(&self) -> Option<Term> {
         match self {
             Self::Consensus(
-                Consensus::BecameLeader { term, .. }
-                | Consensus::SteppedDown { term, .. }
-                | Consensus::FollowsLeader { term, .. }
-                | Consensus::CampaignStarted { term, .. },
+                RaftNotice::BecameLeader { term, .. }
+                | RaftNotice::SteppedDown { term, .. }
+                | RaftNotice::FollowsLeader { term, .. }
+                | RaftNotice::CampaignStarted { term, .. },
             ) => Some(*term),
             _ => None,
         }
@@ -92,10 +92,10 @@ impl NodeLogNotice {
     pub fn peer(&self) -> Option<NodeNumber> {
         match self {
             Self::Consensus(
-                Consensus::FollowsLeader { leader: peer, .. }
-                | Consensus::EntriesRejected { leader: peer, .. }
-                | Consensus::TransferStarted { target: peer, .. }
-                | Consensus::MemberMoved { member: peer, .. },
+                RaftNotice::FollowsLeader { leader: peer, .. }
+                | RaftNotice::EntriesRejected { leader: peer, .. }
+                | RaftNotice::TransferStarted { target: peer, .. }
+                | RaftNotice::MemberMoved { member: peer, .. },
             ) => Some(*peer).filter(|&peer| peer != 0),
             _ => None,
         }

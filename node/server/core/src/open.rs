@@ -3,7 +3,7 @@
 use raftlog_application::RaftReplica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Disk, OpenError};
 use raftlog_time::MonotonicTime;
@@ -122,7 +122,7 @@ pub(super) fn start_member(
     };
     let parts = MemberInitialState {
         cluster,
-        bootstrap: Configuration::new(LogIndex(0), identity.bootstrap.clone()),
+        bootstrap: MembershipConfig::new(LogIndex(0), identity.bootstrap.clone()),
         was_listed,
         removal: MemberRemovalState::new(identity.removed_by),
         earlier_appends: appends,
@@ -149,8 +149,8 @@ fn start_joining(config: &NodeConfig, id: MemberId, now: MonotonicTime) -> Clust
 }
 
 /// This node as an initial voter.
-pub(super) fn own_member(config: &NodeConfig, id: MemberId) -> Member {
-    Member {
+pub(super) fn own_member(config: &NodeConfig, id: MemberId) -> RaftMember {
+    RaftMember {
         id,
         node: config.node,
         peer_address: config.peer_address.clone(),
@@ -164,7 +164,7 @@ fn raft_config(
     log_budget: LogSizeBudget,
     reserved_bytes: u64,
     id: MemberId,
-) -> raftlog_raft::Config {
+) -> raftlog_raft::RaftConfig {
     let NodeLimits {
         recent_bytes_max,
         append_bytes_max,
@@ -174,15 +174,15 @@ fn raft_config(
         subjects_max: _,
     } = config.limits;
     let reserved_bytes = usize::try_from(reserved_bytes).unwrap_or(usize::MAX);
-    raftlog_raft::Config {
+    raftlog_raft::RaftConfig {
         node: config.node,
         election_timeout_min: config.election_timeout_min,
         election_timeout_max: config.election_timeout_max,
         heartbeat_interval: config.heartbeat_interval,
         lease_reads: config.lease_reads,
-        supports: config.supports,
+        supported_levels: config.supports,
         feature_level_delay: config.feature_level_delay,
-        founding_wait: config.bootstrap_wait,
+        bootstrap_wait: config.bootstrap_wait,
         recent_bytes_max,
         retain_all: config.retain_all,
         append_bytes_max,
@@ -190,6 +190,6 @@ fn raft_config(
         uncommitted_bytes_max: log_budget.in_flight_bytes_max(uncommitted_bytes_max.min(reserved_bytes)),
         reserved_bytes: Some(reserved_bytes),
         planted: config.planted,
-        ..raftlog_raft::Config::new(id)
+        ..raftlog_raft::RaftConfig::new(id)
     }
 }

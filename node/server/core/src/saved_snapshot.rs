@@ -11,9 +11,9 @@ use raftlog_application::entry::LogEntry;
 use raftlog_application::replicated_state::{ParentCluster, ReplicatedState, ReplicatedStateDecoder};
 use raftlog_application::table::ReplicatedTable;
 use raftlog_raft::durability::HardState;
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, MemberId};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
 use raftlog_storage::snapshots::{DataLength, FileError, Refused, SnapshotFile, Snapshots};
@@ -58,7 +58,7 @@ pub struct SavedSnapshot {
     /// The last entry that it covers.
     pub last: LogPosition,
     /// The members of the cluster at that entry.
-    pub configuration: Configuration,
+    pub configuration: MembershipConfig,
     /// Number of client sessions.
     pub sessions: usize,
     /// Number of idempotency keys.
@@ -88,12 +88,11 @@ impl SavedSnapshot {
         let unusable = |why| unusable(&file, why);
         let contents = SnapshotContentsInfo::of(&manifest).map_err(|why| unusable(why.to_string()))?;
         let decoder = read_replicated_state(&file, contents)?;
-        let replicated_state = replicated_state::decoded(&manifest, decoder, Supports::default()).map_err(
-            |error| match error {
+        let replicated_state = replicated_state::decoded(&manifest, decoder, FeatureLevelRange::default())
+            .map_err(|error| match error {
                 ReplicatedStateError::Corrupt(why) => unusable(why),
                 ReplicatedStateError::Unsupported(why) => unusable(why.to_string()),
-            },
-        )?;
+            })?;
         let SnapshotContentsInfo {
             position,
             state_bytes,
@@ -132,7 +131,7 @@ impl SavedSnapshot {
     pub fn restore(
         &self,
         disk: &mut dyn Disk,
-        node: Member,
+        node: RaftMember,
         random: &mut dyn rand::Rng,
     ) -> Result<MemberIdentity, SavedSnapshotError> {
         let voter = MemberIdentity {
@@ -146,7 +145,7 @@ impl SavedSnapshot {
             log_owner: voter.member,
             after: self.last.index,
         };
-        let member = Member {
+        let member = RaftMember {
             id: voter.member,
             voter: true,
             ..node

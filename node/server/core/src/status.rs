@@ -7,7 +7,8 @@ use raftlog_time::MonotonicTime;
 
 use super::api::{
     AppendConditionStats, ConsumerTableStats, DiskProblems, IdempotencyKeyStats, LogRetentionStatus,
-    NodeCoreStatus, NodeSoftState, NodeStatusSummary, ObservedReplicatorStatus, ReadCounts, SessionStats,
+    NodeCoreStatus, NodeSoftState, NodeStatusSummary, ObservedReplicatorStatus, ReadIndexCounts,
+    SessionStats,
 };
 use super::{NodeCore, NodeMembershipPhase};
 
@@ -89,7 +90,7 @@ impl NodeCore {
             snapshot_failure: None,
             waiting_for: standing.waiting_for,
             was_removed: false,
-            reads: ReadCounts::default(),
+            reads: ReadIndexCounts::default(),
             sessions: SessionStats::default(),
             memory_bytes: 0,
             disk_bytes: wal.disk_bytes(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
-use raftlog_raft::log::Base;
+use raftlog_raft::log::LogBase;
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots};
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
 
@@ -143,9 +143,9 @@ impl NodeStorage {
     }
 
     /// The entry after which a node that keeps its whole log can pass on all entries.
-    pub(super) fn history_start(&self, log: &ReplicaLog) -> Base {
+    pub(super) fn history_start(&self, log: &ReplicaLog) -> LogBase {
         if self.wal.compacted_through() == LogIndex(0) {
-            return Base::default();
+            return LogBase::default();
         }
         let first = self
             .snapshots

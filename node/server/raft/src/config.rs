@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_planted::Planted;
 
-use crate::feature::Supports;
+use crate::feature::FeatureLevelRange;
 use crate::ids::{MemberId, NodeNumber};
 
 /// The longest minimum election timeout that a voter accepts from a leader, as it grants no votes for that long after
@@ -23,7 +23,7 @@ pub const CLOCK_DRIFT_MAX_MILLIONTHS: u32 = 100_000;
 
 /// Settings of one member. Limits in bytes count [`crate::log::Entry::weight`].
 #[derive(Debug, Clone)]
-pub struct Config {
+pub struct RaftConfig {
     /// This member's ID.
     pub id: MemberId,
     /// Node number for log lines while no configuration lists this member.
@@ -52,22 +52,21 @@ pub struct Config {
     pub recent_bytes_max: usize,
     /// Limit on pending ReadIndex requests at one member. Beyond it, the member rejects reads.
     pub reads_max: usize,
-    /// Whether a leader answers reads under its lease. If not, every read takes a round to a quorum, and no read relies
-    /// on clocks.
+    /// Whether a leader serves reads under its lease. If not, every read takes a round to a quorum, and no read relies on clocks.
     pub lease_reads: bool,
     /// Feature levels that this member supports; binaries keep the default.
-    pub supports: Supports,
+    pub supported_levels: FeatureLevelRange,
     /// How long all members have to support a higher feature level before a leader raises it. Until then, an upgrade can be undone.
     pub feature_level_delay: Duration,
     /// How long the members of a new cluster wait for their replicators, so that the first operation has the highest level.
-    pub founding_wait: Duration,
+    pub bootstrap_wait: Duration,
     /// The log on disk keeps the entries that a snapshot covers, and no snapshot replaces it.
     pub retain_all: bool,
     /// A planted bug, in tests of the simulator.
     pub planted: Planted,
 }
 
-impl Config {
+impl RaftConfig {
     /// The defaults of the binaries.
     pub fn new(id: MemberId) -> Self {
         Self {
@@ -84,9 +83,9 @@ impl Config {
             recent_bytes_max: 8 << 20,
             reads_max: 10_000,
             lease_reads: true,
-            supports: Supports::default(),
+            supported_levels: FeatureLevelRange::default(),
             feature_level_delay: Duration::from_mins(10),
-            founding_wait: Duration::from_secs(3),
+            bootstrap_wait: Duration::from_secs(3),
             retain_all: false,
             planted: Planted::default(),
         }

@@ -25,13 +25,13 @@ pub struct HardState {
 
 /// The bytes are not a hard state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum BadHardState {
+pub enum HardStateDecodeError {
     /// The bytes end too early.
     #[error("cut short")]
-    Short,
+    Truncated,
     /// Bytes are left after the end.
     #[error("{0} bytes too long")]
-    Long(usize),
+    TrailingBytes(usize),
 }
 
 impl HardState {
@@ -44,8 +44,8 @@ impl HardState {
     }
 
     /// Decodes the output of [`HardState::encode`].
-    pub fn decode(mut from: Bytes) -> Result<Self, BadHardState> {
-        let mut next = || from.try_get_u64_le().map_err(|_| BadHardState::Short);
+    pub fn decode(mut from: Bytes) -> Result<Self, HardStateDecodeError> {
+        let mut next = || from.try_get_u64_le().map_err(|_| HardStateDecodeError::Truncated);
         let state = Self {
             term: Term(next()?),
             voted_for: MemberId::new(next()?),
@@ -53,18 +53,18 @@ impl HardState {
             leader_timeout_min: Duration::from_micros(next()?),
         };
         if from.has_remaining() {
-            return Err(BadHardState::Long(from.remaining()));
+            return Err(HardStateDecodeError::TrailingBytes(from.remaining()));
         }
         Ok(state)
     }
 }
 
 /// Number of a write: 1, 2, 3, ... The completion of one write includes all earlier writes.
-pub type Ticket = u64;
+pub type PersistTicket = u64;
 
 #[derive(Debug, Clone, Copy)]
-struct Pending {
-    ticket: Ticket,
+struct PendingPersist {
+    ticket: PersistTicket,
     /// Last index of the log once this write is on disk.
     last: LogIndex,
     since: MonotonicTime,
@@ -74,16 +74,16 @@ struct Pending {
 
 /// Writes in the order in which they were submitted, and the part of the log that is on disk.
 #[derive(Debug)]
-pub struct Durability {
-    issued: Ticket,
-    done: Ticket,
-    pending: VecDeque<Pending>,
+pub struct DurabilityTracker {
+    issued: PersistTicket,
+    done: PersistTicket,
+    pending: VecDeque<PendingPersist>,
     persisted: LogIndex,
     /// When the disk last completed a write.
     completed_at: MonotonicTime,
 }
 
-impl Durability {
+impl DurabilityTracker {
     /// Starts with a log that is on disk through `persisted`.
     pub fn new(persisted: LogIndex) -> Self {
         Self {
@@ -100,20 +100,20 @@ impl Durability {
         self.persisted
     }
 
-    /// The ticket that the next call of [`Durability::issue`] returns.
-    pub fn next(&self) -> Ticket {
+    /// The ticket that the next call of [`DurabilityTracker::issue`] returns.
+    pub fn next(&self) -> PersistTicket {
         self.issued + 1
     }
 
     /// Whether that write is on disk.
-    pub fn is_done(&self, ticket: Ticket) -> bool {
+    pub fn is_done(&self, ticket: PersistTicket) -> bool {
         ticket <= self.done
     }
 
     /// Records a write that was submitted, after which the log ends at `last`.
-    pub fn issue(&mut self, last: LogIndex, now: MonotonicTime) -> Ticket {
+    pub fn issue(&mut self, last: LogIndex, now: MonotonicTime) -> PersistTicket {
         self.issued += 1;
-        self.pending.push_back(Pending {
+        self.pending.push_back(PendingPersist {
             ticket: self.issued,
             last,
             since: now,
@@ -128,7 +128,7 @@ impl Durability {
     }
 
     /// The ticket of the latest write.
-    pub fn last_issued(&self) -> Ticket {
+    pub fn last_issued(&self) -> PersistTicket {
         self.issued
     }
 
@@ -142,7 +142,7 @@ impl Durability {
     }
 
     /// All writes through that ticket are on disk.
-    pub fn complete(&mut self, through: Ticket, now: MonotonicTime) {
+    pub fn complete(&mut self, through: PersistTicket, now: MonotonicTime) {
         assert!(through <= self.issued, "ticket {through} was never issued");
         self.done = self.done.max(through);
         self.completed_at = now;
@@ -152,7 +152,7 @@ impl Durability {
     }
 
     /// Since when the disk has pending writes and has completed none. A member whose disk is stalled does not campaign, but a leader does
-    /// not step down for that alone: [`Durability::committed_unwritten_since`] decides that.
+    /// not step down for that alone: [`DurabilityTracker::committed_unwritten_since`] decides that.
     pub fn waiting_since(&self) -> Option<MonotonicTime> {
         let oldest = self.pending.front()?;
         Some(oldest.since.max(self.completed_at))
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn truncated_entries_of_a_pending_write_do_not_count() {
-        let mut disk = Durability::new(LogIndex(0));
+        let mut disk = DurabilityTracker::new(LogIndex(0));
         let first = disk.issue(LogIndex(5), MonotonicTime(1));
         disk.truncate(LogIndex(3));
         let second = disk.issue(LogIndex(4), MonotonicTime(2));
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn pending_write_records_when_its_entries_were_committed() {
-        let mut disk = Durability::new(LogIndex(0));
+        let mut disk = DurabilityTracker::new(LogIndex(0));
         let first = disk.issue(LogIndex(2), MonotonicTime(1));
         let second = disk.issue(LogIndex(4), MonotonicTime(2));
         disk.issue(LogIndex(5), MonotonicTime(3));

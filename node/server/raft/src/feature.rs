@@ -1,9 +1,9 @@
 //! The cluster's feature level: a version number for the rules of the log and of messages that all members follow.
 //!
 //! A new version may add rules that an earlier version does not know: a new form of a message, or a new effect
-//! of an entry on the [state](crate::log::State). During an upgrade, members of both versions run in
+//! of an entry on the [state](crate::log::RaftLogState). During an upgrade, members of both versions run in
 //! one cluster. So each new rule is tied to a feature level, and the level is part of the log: once every member
-//! supports a higher level, the leader appends [`Control::FeatureLevel`](crate::log::Control::FeatureLevel), and the
+//! supports a higher level, the leader appends [`ControlPayload::FeatureLevel`](crate::log::ControlPayload::FeatureLevel), and the
 //! new rules apply to the entries after it. Every member thus changes its rules at the same entry, which keeps the
 //! replicated state equal everywhere. If that entry is truncated with an uncommitted tail, the level is rewound with
 //! it.
@@ -84,9 +84,9 @@ impl fmt::Display for FeatureLevel {
 
 /// Why a leader does not raise the feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Holdback {
-    /// This member does not answer, so it may be of any version.
-    NoAnswer(NodeNumber),
+pub enum FeatureLevelBlocker {
+    /// This member does not respond, so it may be of any version.
+    Unresponsive(NodeNumber),
     /// This member does not support a higher level.
     OldNode(NodeNumber),
     /// This member's replicator is not connected, so it may be of any version.
@@ -101,11 +101,11 @@ pub enum Holdback {
     Raising,
 }
 
-impl Holdback {
-    /// The member that holds the level back.
+impl FeatureLevelBlocker {
+    /// The member that blocks the raise of the level.
     pub fn node(self) -> Option<NodeNumber> {
         match self {
-            Self::NoAnswer(node)
+            Self::Unresponsive(node)
             | Self::OldNode(node)
             | Self::NoReplicator(node)
             | Self::OldReplicator(node) => Some(node),
@@ -114,10 +114,10 @@ impl Holdback {
     }
 }
 
-impl fmt::Display for Holdback {
+impl fmt::Display for FeatureLevelBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoAnswer(node) => write!(
+            Self::Unresponsive(node) => write!(
                 f,
                 "Node {node} does not answer the leader: start it, or remove it from the cluster"
             ),
@@ -144,12 +144,12 @@ impl fmt::Display for Holdback {
 
 /// The range of feature levels that a member supports. The default is the range of this version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Supports {
+pub struct FeatureLevelRange {
     min: FeatureLevel,
     max: FeatureLevel,
 }
 
-impl Supports {
+impl FeatureLevelRange {
     /// The range from `min` to `max`; `None` if it is empty.
     pub const fn new(min: FeatureLevel, max: FeatureLevel) -> Option<Self> {
         if min.get() <= max.get() {
@@ -159,7 +159,7 @@ impl Supports {
         }
     }
 
-    /// The range of members that state none.
+    /// The range that is assumed for members that report none.
     pub const UNSTATED: Self = Self {
         min: FeatureLevel::FIRST,
         max: FeatureLevel::FIRST,
@@ -182,11 +182,11 @@ impl Supports {
     }
 
     /// Checks that the range contains `level`.
-    pub fn check(self, level: FeatureLevel) -> Result<(), Unsupported> {
+    pub fn check(self, level: FeatureLevel) -> Result<(), UnsupportedFeatureLevel> {
         if level > self.max {
-            Err(Unsupported::TooHigh(level, self))
+            Err(UnsupportedFeatureLevel::TooHigh(level, self))
         } else if level < self.min {
-            Err(Unsupported::TooLow(level, self))
+            Err(UnsupportedFeatureLevel::TooLow(level, self))
         } else {
             Ok(())
         }
@@ -195,18 +195,18 @@ impl Supports {
 
 /// The level of the cluster is outside the range of this version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum Unsupported {
+pub enum UnsupportedFeatureLevel {
     /// A later version is needed.
     #[error(
         "the cluster is at feature level {0}, which cannot be lowered, and this version supports {1}: run a version that supports level {0}"
     )]
-    TooHigh(FeatureLevel, Supports),
+    TooHigh(FeatureLevel, FeatureLevelRange),
     /// An earlier version has to raise the level first.
     #[error("the cluster is at feature level {0}, and this version supports {1}: first run a version that supports both {0} and {min} on all nodes", min = .1.min)]
-    TooLow(FeatureLevel, Supports),
+    TooLow(FeatureLevel, FeatureLevelRange),
 }
 
-impl Default for Supports {
+impl Default for FeatureLevelRange {
     /// The range of this version. It includes [`FeatureLevel::FIRST`] for as long as logs begin there.
     fn default() -> Self {
         Self {
@@ -217,7 +217,7 @@ impl Default for Supports {
 }
 
 /// `level 1` or `levels 1 to 2`.
-impl fmt::Display for Supports {
+impl fmt::Display for FeatureLevelRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { min, max } = self;
         if min == max {
@@ -234,8 +234,8 @@ mod tests {
 
     #[test]
     fn default_range_excludes_the_rehearsed_level() {
-        assert!(Supports::default().check(FeatureLevel::LATEST).is_ok());
-        let error = Supports::default()
+        assert!(FeatureLevelRange::default().check(FeatureLevel::LATEST).is_ok());
+        let error = FeatureLevelRange::default()
             .check(FeatureLevel::REHEARSED)
             .unwrap_err()
             .to_string();
@@ -249,7 +249,7 @@ mod tests {
     #[test]
     fn range_may_exclude_early_levels() {
         let level = |level| FeatureLevel::new(level).unwrap();
-        let supports = Supports::new(level(2), level(3)).unwrap();
+        let supports = FeatureLevelRange::new(level(2), level(3)).unwrap();
         assert!(supports.check(level(2)).is_ok() && supports.check(level(3)).is_ok());
         let error = supports.check(level(1)).unwrap_err().to_string();
         assert!(
@@ -257,6 +257,6 @@ mod tests {
             "{error}"
         );
         assert!(supports.check(level(4)).is_err());
-        assert_eq!(Supports::new(level(3), level(2)), None);
+        assert_eq!(FeatureLevelRange::new(level(3), level(2)), None);
     }
 }

@@ -145,7 +145,7 @@ pub type NodeNumber = u32;
 /// The text is not an identity: 16 hex digits, not all zero.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("'{0}' is not an identity: 16 hex digits, not all zero")]
-pub struct BadIdentity(pub String);
+pub struct IdParseError(pub String);
 
 macro_rules! identity {
     ($(#[$doc:meta])* $name:ident) => {
@@ -190,10 +190,10 @@ macro_rules! identity {
         }
 
         impl FromStr for $name {
-            type Err = BadIdentity;
+            type Err = IdParseError;
 
-            fn from_str(text: &str) -> Result<Self, BadIdentity> {
-                let bad = || BadIdentity(text.to_owned());
+            fn from_str(text: &str) -> Result<Self, IdParseError> {
+                let bad = || IdParseError(text.to_owned());
                 if text.len() != 16 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
                     return Err(bad());
                 }

@@ -1,6 +1,6 @@
 //! Raft consensus as a pure, deterministic state machine.
 //!
-//! This crate orders entries, and does not know what they mean. An [`Application`] supplies them, and the [`log::State`] that they
+//! This crate orders entries, and does not know what they mean. An [`RaftApplication`] supplies them, and the [`log::RaftLogState`] that they
 //! lead to. `raftlog-application` is that of `raft-node`; it has an example. The scenarios in `src/tests` run whole clusters with a toy
 //! application.
 //!
@@ -8,18 +8,18 @@
 //!
 //! The runtime calls a method of [`Raft`] for every event: [`message`](Raft::message), [`read_index`](Raft::read_index),
 //! [`tick`](Raft::tick) when [`deadline`](Raft::deadline) has passed, and [`persisted`](Raft::persisted) when a write has reached the
-//! disk. It then calls [`flush`](Raft::flush) and carries out the returned [`Effect`]s. All events between two flushes share one write
+//! disk. It then calls [`flush`](Raft::flush) and carries out the returned [`RaftEffect`]s. All events between two flushes share one write
 //! and one AppendEntries per follower. In terms of etcd's raft, `message` is `Step`, `flush` returns the `Ready`, and `persisted` is
 //! `Advance`.
 //!
 //! An entry takes this path on the leader:
 //!
 //! 1. The application [appends](Raft::append) it to the in-memory [log](log::Log).
-//! 2. `flush` returns [`Effect::Persist`] for the own disk and [`Effect::Send`] with AppendEntries for the followers, so
+//! 2. `flush` returns [`RaftEffect::Persist`] for the own disk and [`RaftEffect::Send`] with AppendEntries for the followers, so
 //!    that all disks write at the same time.
 //! 3. `persisted` and the followers' responses advance match indexes. The leader counts its own log only as far as it is
 //!    on disk.
-//! 4. Once a quorum has the entry on disk, the commit index advances, and the application [learns that](Application::committed).
+//! 4. Once a quorum has the entry on disk, the commit index advances, and the application [learns that](RaftApplication::committed).
 //!
 //! # Terms
 //!
@@ -57,10 +57,10 @@ mod tests;
 #[cfg(test)]
 extern crate self as raftlog_raft;
 
-pub use application::{Application, EffectOf, MessageOf};
-pub use config::Config;
-pub use effect::Effect;
+pub use application::{RaftApplication, RaftEffectOf, RaftMessageOf};
+pub use config::RaftConfig;
+pub use effect::RaftEffect;
 pub use raft::{
-    Acknowledged, Capacity, ExecutionReports, Installed, Progress, Raft, ReadCounts, Reported, RoleName,
-    Shortage, SnapshotConflict,
+    AcknowledgedRound, FollowerExecutionHealth, FollowerProgress, FollowerReport, ProposalCapacity, Raft,
+    RaftRole, ReadIndexCounts, SnapshotConflict, SnapshotInstallOutcome, SpaceShortage,
 };

@@ -13,7 +13,7 @@ pub const OPERATIONS_MAX: u64 = 100;
 pub const PERIOD: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
-pub(crate) struct Load {
+pub(crate) struct WriteLoadMeter {
     /// The start of the current period.
     since: MonotonicTime,
     /// The last operation of the log at that time.
@@ -22,7 +22,7 @@ pub(crate) struct Load {
     is_high: bool,
 }
 
-impl Load {
+impl WriteLoadMeter {
     /// Takes the last operation of the log, which a truncation lowers.
     pub(crate) fn observe(&mut self, now: MonotonicTime, last: OperationIndex) {
         let is_full = last >= self.last_before.saturating_add(OPERATIONS_MAX);

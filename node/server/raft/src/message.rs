@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::feature::{FeatureLevel, Supports};
+use crate::feature::{FeatureLevel, FeatureLevelRange};
 use crate::ids::{LogIndex, MemberId, OperationIndex, Term};
 
 /// A message from one member to another, with entries `E` and an attachment `T`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Message<E, T> {
+pub struct RaftMessage<E, T> {
     /// The sender.
     pub from: MemberId,
     /// The receiver.
@@ -21,36 +21,36 @@ pub struct Message<E, T> {
     /// For the receiver's application. Members of earlier versions attach nothing.
     pub attachment: Option<T>,
     /// The request or response.
-    pub body: Body<E>,
+    pub body: RaftMessageBody<E>,
 }
 
 /// The kinds of messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Body<E> {
+pub enum RaftMessageBody<E> {
     /// A candidate's request (Raft 5.2), or a pre-vote (thesis 9.6).
     RequestVote(RequestVote),
-    /// The response to [`Body::RequestVote`].
+    /// The response to [`RaftMessageBody::RequestVote`].
     Vote {
         /// Whether this is the response to a pre-vote.
         pre_vote: bool,
         /// Whether the voter grants the vote.
-        answer: VoteAnswer,
+        response: VoteResponse,
     },
     /// A leader's request to append entries, also its heartbeat (Raft 5.3).
     AppendEntries(AppendEntries<E>),
-    /// The response to [`Body::AppendEntries`].
+    /// The response to [`RaftMessageBody::AppendEntries`].
     AppendEntriesResponse(AppendEntriesResponse),
     /// Leadership transfer (thesis 3.10): the receiver campaigns at once.
     TimeoutNow,
     /// The sender has seen a running hash that differs from its own, and asks for the receiver's.
-    Compare(Comparison),
-    /// The response to [`Body::Compare`], sent only by members that hold the same entry.
-    Compared(Comparison),
+    CompareHash(RunningHashAtEntry),
+    /// The response to [`RaftMessageBody::CompareHash`], sent only by members that hold the same entry.
+    CompareHashResponse(RunningHashAtEntry),
 }
 
 /// The running hash of a member's log at one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Comparison {
+pub struct RunningHashAtEntry {
     /// The entry, which the sender holds.
     pub position: LogPosition,
     /// The hash over all operations through that entry.
@@ -97,7 +97,7 @@ pub struct AppendEntries<E> {
     /// The leader's minimum election timeout.
     pub minimum_election_timeout: Duration,
     /// Responses to the follower's `read_requests`, at most [`READS_MAX`].
-    pub read_answers: Vec<ReadAnswer>,
+    pub read_responses: Vec<ReadIndexResponse>,
 }
 
 /// The round number of a message that needs no response, and of a response that acknowledges no round. Real rounds have higher numbers.
@@ -108,7 +108,7 @@ pub const READS_MAX: usize = 4_096;
 
 /// A leader's response to one ReadIndex request (thesis 6.4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReadAnswer {
+pub struct ReadIndexResponse {
     /// The request's number.
     pub id: u64,
     /// The operation index that the reader has to commit before it reads; `None` rejects the request.
@@ -131,15 +131,15 @@ pub struct AppendEntriesResponse {
     /// The follower's log equals the leader's up to here, on disk or not.
     pub received: LogIndex,
     /// Set if the follower's log does not contain `previous`.
-    pub conflict: Option<Conflict>,
-    /// ReadIndex requests, at most [`READS_MAX`]; the leader responds in `read_answers`.
+    pub conflict: Option<LogConflict>,
+    /// ReadIndex requests, at most [`READS_MAX`]; the leader responds in `read_responses`.
     pub read_requests: Vec<u64>,
     /// Whether the follower's disk or log is full, so that it may soon accept no more entries.
-    pub full: Full,
+    pub full: StorageFullStatus,
     /// The weight of the entries that the follower can still store after it has reported a full disk. Earlier versions have no reserve.
     pub reserved_bytes: Option<usize>,
     /// Feature levels that the follower supports.
-    pub supports: Supports,
+    pub supports: FeatureLevelRange,
     /// Set if the follower's log is nearly full because its replicator does not execute: a snapshot of the leader that
     /// ends after this entry would let it compact. See also [`ANY_SNAPSHOT`] and [`NO_SNAPSHOT_HELPS`].
     pub wants_snapshot_after: Option<LogIndex>,
@@ -157,9 +157,9 @@ pub struct AppendEntriesResponse {
 
 /// A voter's response to a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum VoteAnswer {
+pub enum VoteResponse {
     /// The voter does not grant the vote.
-    Refused,
+    Rejected,
     /// The voter grants the vote.
     Granted,
     /// The vote counts only if all voters grant theirs: the end of this voter's log may lack entries that it has
@@ -169,7 +169,7 @@ pub enum VoteAnswer {
 
 /// The resources of a member that are full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Full {
+pub struct StorageFullStatus {
     /// The disk is full.
     pub disk: bool,
     /// The log has reached its limit and cannot be compacted yet.
@@ -180,7 +180,7 @@ pub struct Full {
 
 /// A failed consistency check, with a hint where to look for the last common entry (Raft 5.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Conflict {
+pub struct LogConflict {
     /// The `previous.index` that failed the check.
     pub previous: LogIndex,
     /// The highest index at which the logs may agree, with the follower's term there.

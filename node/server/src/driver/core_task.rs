@@ -13,7 +13,7 @@ use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
 use raftlog_process::clock;
 use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
-use raftlog_raft::Capacity;
+use raftlog_raft::ProposalCapacity;
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::message::AppendEntriesResponse;
 use raftlog_storage::{Completion, Op, OpId};
@@ -257,10 +257,10 @@ impl NodeCoreTask {
         self.io.metrics.held_bytes.set(self.admission.bytes() as u64);
     }
 
-    fn capacity(&self) -> Capacity {
+    fn capacity(&self) -> ProposalCapacity {
         self.node
             .raft()
-            .map_or(Capacity::UNLIMITED, |raft| raft.capacity())
+            .map_or(ProposalCapacity::UNLIMITED, |raft| raft.capacity())
     }
 
     fn handle_command(&mut self, now: MonotonicTime, command: NodeCoreCommand) {
@@ -522,7 +522,10 @@ impl NodeCoreTask {
                 let request = wire::timeout_now_to_wire(envelope);
                 self.send_to_peer(to, OutgoingRaftRequest::TimeoutNow(request));
             }
-            ReplicaMessageBody::Vote { pre_vote, answer } => {
+            ReplicaMessageBody::Vote {
+                pre_vote,
+                response: answer,
+            } => {
                 if let Some(call) = self.votes.remove(&(to, pre_vote)) {
                     let mut vote = wire::vote_to_wire(envelope, pre_vote, answer);
                     vote.removed_by = self.removed_by(to);
@@ -530,11 +533,11 @@ impl NodeCoreTask {
                 }
             }
             ReplicaMessageBody::AppendEntriesResponse(response) => self.respond(envelope, response),
-            ReplicaMessageBody::Compare(own) => {
+            ReplicaMessageBody::CompareHash(own) => {
                 let request = wire::compare_hash_to_wire(envelope, own);
                 self.send_to_peer(to, OutgoingRaftRequest::CompareHash(request));
             }
-            ReplicaMessageBody::Compared(own) => {
+            ReplicaMessageBody::CompareHashResponse(own) => {
                 if let Some(answer) = self.comparisons.remove(&to) {
                     let _ = answer.send(wire::compared_to_wire(envelope, own));
                 }

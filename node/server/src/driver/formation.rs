@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::transport::Channel;
 
@@ -70,7 +70,7 @@ impl ClusterFormationClient {
         address: String,
         cluster_id: ClusterId,
         to_member: MemberId,
-        members: &[Member],
+        members: &[RaftMember],
     ) {
         let request = v1::BootstrapRequest {
             cluster_id: cluster_id.get(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_proto::{error, reason, v1};
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use tonic::{Code, Status};
 
 use crate::grpc::cluster::ClusterService;
@@ -48,7 +48,7 @@ impl ClusterService {
                 match client.raise_feature_level(request).await {
                     Ok(response) => Ok(response.into_inner()),
                     Err(status) if status.code() == Code::Unimplemented => {
-                        Err(blocked_error(Holdback::OldNode(leader.node)))
+                        Err(blocked_error(FeatureLevelBlocker::OldNode(leader.node)))
                     }
                     Err(status) => Err(forward::failure(&address, &status)),
                 }
@@ -81,7 +81,7 @@ impl ClusterService {
     }
 }
 
-fn blocked_error(blocker: Holdback) -> Status {
+fn blocked_error(blocker: FeatureLevelBlocker) -> Status {
     let message = format!("the feature level cannot be raised: {blocker}");
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }

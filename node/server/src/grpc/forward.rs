@@ -23,7 +23,7 @@ use crate::grpc::rejection;
 use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
 use crate::peers::connections::{PeerConnection, PeerConnectionPool};
-use raftlog_core::Leader;
+use raftlog_core::LeaderInfo;
 
 /// How long a forwarded request still waits for its response once another leader is known.
 const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ impl Drop for AbandonedCallGuard<'_> {
 /// The step of a request from this node to the member that serves it, which is usually the leader.
 #[derive(Clone, Copy)]
 pub(crate) struct ForwardingHop<'a> {
-    pub(crate) leader: &'a Leader,
+    pub(crate) leader: &'a LeaderInfo,
     pub(crate) origin: &'a RequestOrigin,
     pub(crate) needed: ForwardedAuthRequirement,
     pub(crate) timeout: Option<Duration>,
@@ -164,7 +164,7 @@ impl LeaderForwarder {
     }
 
     /// The leader's status, which every version gives to every caller.
-    pub(crate) async fn status_of(&self, leader: &Leader) -> Result<v1::NodeStatus, Status> {
+    pub(crate) async fn status_of(&self, leader: &LeaderInfo) -> Result<v1::NodeStatus, Status> {
         let mut client = OperationsClient::new(self.connection(leader)?.channel);
         let request = request(
             v1::GetStatusRequest {},
@@ -188,7 +188,7 @@ impl LeaderForwarder {
     }
 
     /// A connection to the leader: the existing connection, or a new connection that opens on first use.
-    pub(crate) fn connection(&self, leader: &Leader) -> Result<PeerConnection, Status> {
+    pub(crate) fn connection(&self, leader: &LeaderInfo) -> Result<PeerConnection, Status> {
         let reset = |abandoned| (abandoned >= ABANDONED_CALLS_MAX).then_some(0);
         if self.abandoned.fetch_update(Relaxed, Relaxed, reset).is_ok() {
             self.connections.forget(leader.member_id);
@@ -201,7 +201,7 @@ impl LeaderForwarder {
     }
 
     /// The leader's port for members, unless the leader is of the first released version, which serves clients only at its other port.
-    fn address(&self, leader: &Leader) -> String {
+    fn address(&self, leader: &LeaderInfo) -> String {
         let status = self.core.published();
         let member = status.configuration.member(leader.member_id);
         match member.filter(|_| self.addresses.accepts_identities(leader.member_id)) {
@@ -213,7 +213,7 @@ impl LeaderForwarder {
     /// Waits for the leader's response, but only [`LEADER_CHANGE_GRACE`] longer once another leader is known.
     pub(crate) async fn await_response<T>(
         &self,
-        leader: &Leader,
+        leader: &LeaderInfo,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let mut guard = AbandonedCallGuard {
@@ -230,7 +230,7 @@ impl LeaderForwarder {
     }
 
     /// Returns [`LEADER_CHANGE_GRACE`] after a leader other than `leader` is known.
-    async fn leader_replaced(&self, leader: &Leader) {
+    async fn leader_replaced(&self, leader: &LeaderInfo) {
         let mut watch = self.leader.clone();
         // The watch may be a moment behind the status from which the request has its leader.
         let is_another = |known: &Option<MemberId>| {

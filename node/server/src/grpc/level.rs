@@ -2,7 +2,7 @@
 //! follower learns of a higher level later than the leader.
 
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::OperationIndex;
 use tonic::Status;
 
@@ -44,14 +44,16 @@ impl OperationsService {
         let wait = match route {
             RequestRoute::ThisNode => own
                 .feature_level_blocker
-                .filter(|&blocker| own.feature_level < Some(needed) && blocker != Holdback::Raising)
+                .filter(|&blocker| {
+                    own.feature_level < Some(needed) && blocker != FeatureLevelBlocker::Raising
+                })
                 .map(blocker_to_wire),
             RequestRoute::Leader(leader) => {
                 let status = self.forwarder.status_of(leader).await?;
                 let needed = u32::from(needed.get());
                 if status.feature_level_max < needed {
                     return Ok(Some(MissingFeatureLevel {
-                        why: Holdback::OldNode(leader.node).to_string(),
+                        why: FeatureLevelBlocker::OldNode(leader.node).to_string(),
                         is_forming: false,
                     }));
                 }
@@ -74,14 +76,19 @@ mod tests {
 
     #[test]
     fn a_cluster_that_is_being_upgraded_is_not_forming() {
-        let delay = Holdback::Delay(Duration::from_secs(1));
+        let delay = FeatureLevelBlocker::Delay(Duration::from_secs(1));
         for (blocker, level, last_index, is_forming) in [
-            (Holdback::NoAnswer(3), FeatureLevel::FIRST, 0, true),
-            (Holdback::NoReplicator(3), FeatureLevel::FIRST, 7, true),
+            (FeatureLevelBlocker::Unresponsive(3), FeatureLevel::FIRST, 0, true),
+            (FeatureLevelBlocker::NoReplicator(3), FeatureLevel::FIRST, 7, true),
             (delay, FeatureLevel::FIRST, 0, true),
             (delay, FeatureLevel::FIRST, 7, false),
-            (Holdback::OldNode(3), FeatureLevel::FIRST, 0, false),
-            (Holdback::NoAnswer(3), FeatureLevel::CONSUMERS, 0, false),
+            (FeatureLevelBlocker::OldNode(3), FeatureLevel::FIRST, 0, false),
+            (
+                FeatureLevelBlocker::Unresponsive(3),
+                FeatureLevel::CONSUMERS,
+                0,
+                false,
+            ),
         ] {
             let missing =
                 MissingFeatureLevel::new(blocker_to_wire(blocker), Some(level), OperationIndex(last_index));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{STATUS_OF_MEMBER, error, reason};
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_text::root_cause;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
@@ -64,7 +64,7 @@ impl MemberStatusClient {
     /// The status of another member; `None` if its version does not serve the call.
     pub(crate) async fn fetch(
         &self,
-        member: &Member,
+        member: &RaftMember,
         limit: Duration,
     ) -> Result<Option<v1::NodeStatus>, Status> {
         let own = self.core.published();

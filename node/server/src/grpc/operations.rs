@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raftlog_access::AccessGuard;
-use raftlog_core::{Leader, NodeInput, NodeRole};
+use raftlog_core::{LeaderInfo, NodeInput, NodeRole};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::NotExecutedReason;
 use tokio::sync::{oneshot, watch};
@@ -48,7 +48,7 @@ pub(crate) struct OperationsService {
 /// The node that processes a request.
 pub(crate) enum RequestRoute {
     ThisNode,
-    Leader(Leader),
+    Leader(LeaderInfo),
 }
 
 impl OperationsService {

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use raftlog_access::Permission;
-use raftlog_core::{Leader, NodeRole};
+use raftlog_core::{LeaderInfo, NodeRole};
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME};
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
@@ -149,7 +149,7 @@ impl ClusterService {
     }
 
     /// The node whose replicator a call for `node` concerns, unless that is this node.
-    fn other_node(&self, node: u32) -> Result<Option<Leader>, Status> {
+    fn other_node(&self, node: u32) -> Result<Option<LeaderInfo>, Status> {
         let status = self.core.published();
         if node == NO_NODE {
             // A node that has never met its replicator leaves the call to the leader.
@@ -172,7 +172,7 @@ impl ClusterService {
             let message = format!("node {node} is not a member of the cluster; see 'raftctl status'");
             error::status(Code::InvalidArgument, reason::INVALID_REQUEST, message)
         })?;
-        Ok(Some(Leader {
+        Ok(Some(LeaderInfo {
             member_id: member.id,
             node,
             client_address: member.client_address.clone(),

@@ -8,7 +8,7 @@ use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::raft_client::RaftClient;
 use raftlog_proto::v1::{ForwardQueryRequest, QueryRequest, QueryResponse};
 use raftlog_proto::{QUERIES_MAX, error, reason};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Status};
@@ -63,7 +63,7 @@ impl QueryForwarder {
         };
         let own = self.core.published();
         let leader = own.leader.as_ref().map(|leader| leader.member_id);
-        let mut others: Vec<&Member> = own
+        let mut others: Vec<&RaftMember> = own
             .configuration
             .members()
             .iter()
@@ -104,7 +104,7 @@ impl QueryForwarder {
     async fn query_member(
         &self,
         own: &raftlog_core::NodeCoreStatus,
-        member: &Member,
+        member: &RaftMember,
         query: &QueryRequest,
         limit: Duration,
     ) -> QueryForwardOutcome {
@@ -152,7 +152,7 @@ impl QueryForwarder {
     }
 }
 
-fn timed_out(member: &Member) -> Status {
+fn timed_out(member: &RaftMember) -> Status {
     let message = format!(
         "this node's state machine cannot answer, and node {} did not answer for it in time; query another node",
         member.node

@@ -11,8 +11,8 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use raftlog_core::{
-    BootstrapRejection, ChangeRefusal, ExecutorQueryRejection, Leader, LeaderTransferError, NodeQueryError,
-    ObservedReplicatorStatus, ProposalRejection, QueryRejectionKind, TakeSnapshotError,
+    BootstrapRejection, ExecutorQueryRejection, LeaderInfo, LeaderTransferError, MembershipChangeRejection,
+    NodeQueryError, ObservedReplicatorStatus, ProposalRejection, QueryRejectionKind, TakeSnapshotError,
 };
 
 /// The error for a proposal that failed.
@@ -277,7 +277,7 @@ pub(crate) fn backpressure() -> Status {
 }
 
 /// The error for a request that this node cannot process or forward, with the leader, if known.
-pub(crate) fn no_leader(leader: Option<&Leader>) -> Status {
+pub(crate) fn no_leader(leader: Option<&LeaderInfo>) -> Status {
     let message = match leader {
         None => "no leader is known; try again later".to_owned(),
         Some(leader) => format!(
@@ -300,23 +300,23 @@ pub(crate) fn transfer(rejection: LeaderTransferError) -> Status {
 }
 
 /// The error for a membership change that was not made.
-pub(crate) fn membership(rejection: ChangeRefusal) -> Status {
+pub(crate) fn membership(rejection: MembershipChangeRejection) -> Status {
     match rejection {
-        ChangeRefusal::NotLeader { leader } => no_leader(leader.as_ref()),
-        ChangeRefusal::NotNow(why) => error::status(
+        MembershipChangeRejection::NotLeader { leader } => no_leader(leader.as_ref()),
+        MembershipChangeRejection::TemporarilyUnavailable(why) => error::status(
             Code::Unavailable,
             reason::NOT_APPENDED,
             format!("{why}; try again later"),
         ),
-        ChangeRefusal::OtherVersion(version) => error::status(
+        MembershipChangeRejection::VersionMismatch(version) => error::status(
             Code::FailedPrecondition,
             reason::CONFIGURATION_CHANGED,
             format!(
                 "the configuration has changed to version {version}; check it, and try again with this version"
             ),
         ),
-        ChangeRefusal::Invalid(why) => invalid_change(why),
-        ChangeRefusal::NotCaughtUp(member) => error::status(
+        MembershipChangeRejection::Invalid(why) => invalid_change(why),
+        MembershipChangeRejection::NotCaughtUp(member) => error::status(
             Code::FailedPrecondition,
             reason::NOT_CAUGHT_UP,
             format!(
@@ -324,7 +324,7 @@ pub(crate) fn membership(rejection: ChangeRefusal) -> Status {
                  configuration that lists it"
             ),
         ),
-        ChangeRefusal::WouldLoseQuorum { responsive, voters } => error::status(
+        MembershipChangeRejection::WouldLoseQuorum { responsive, voters } => error::status(
             Code::FailedPrecondition,
             reason::WOULD_LOSE_QUORUM,
             format!(
@@ -332,7 +332,7 @@ pub(crate) fn membership(rejection: ChangeRefusal) -> Status {
                  the others first, or use force"
             ),
         ),
-        ChangeRefusal::LeadershipLost => error::status(
+        MembershipChangeRejection::LeadershipLost => error::status(
             Code::Aborted,
             reason::LEADERSHIP_LOST,
             "leadership was lost before the change was complete: the outcome is unknown; repeat the call to complete it",
@@ -505,38 +505,48 @@ mod tests {
 
     #[test]
     fn membership_refusals_have_their_codes_and_reasons() {
-        use ChangeRefusal as Refusal;
+        use MembershipChangeRejection;
         for (rejection, code, reason) in [
             (
-                Refusal::NotLeader { leader: None },
+                MembershipChangeRejection::NotLeader { leader: None },
                 Code::Unavailable,
                 reason::NO_LEADER,
             ),
-            (Refusal::NotNow("busy"), Code::Unavailable, reason::NOT_APPENDED),
             (
-                Refusal::OtherVersion(LogIndex(7)),
+                MembershipChangeRejection::TemporarilyUnavailable("busy"),
+                Code::Unavailable,
+                reason::NOT_APPENDED,
+            ),
+            (
+                MembershipChangeRejection::VersionMismatch(LogIndex(7)),
                 Code::FailedPrecondition,
                 reason::CONFIGURATION_CHANGED,
             ),
             (
-                Refusal::Invalid(raftlog_raft::membership::change::InvalidChange::NoVoter),
+                MembershipChangeRejection::Invalid(
+                    raftlog_raft::membership::change::InvalidMembershipChange::NoVoter,
+                ),
                 Code::InvalidArgument,
                 reason::INVALID_CHANGE,
             ),
             (
-                Refusal::NotCaughtUp(raftlog_raft::ids::MemberId::new(1).unwrap()),
+                MembershipChangeRejection::NotCaughtUp(raftlog_raft::ids::MemberId::new(1).unwrap()),
                 Code::FailedPrecondition,
                 reason::NOT_CAUGHT_UP,
             ),
             (
-                Refusal::WouldLoseQuorum {
+                MembershipChangeRejection::WouldLoseQuorum {
                     responsive: 1,
                     voters: 3,
                 },
                 Code::FailedPrecondition,
                 reason::WOULD_LOSE_QUORUM,
             ),
-            (Refusal::LeadershipLost, Code::Aborted, reason::LEADERSHIP_LOST),
+            (
+                MembershipChangeRejection::LeadershipLost,
+                Code::Aborted,
+                reason::LEADERSHIP_LOST,
+            ),
         ] {
             let status = membership(rejection.clone());
             assert_eq!(status.code(), code, "{rejection:?}");
@@ -598,7 +608,7 @@ mod tests {
     #[test]
     fn query_refusals_have_their_codes_and_reasons() {
         use NodeQueryError;
-        let leader = Leader {
+        let leader = LeaderInfo {
             member_id: raftlog_raft::ids::MemberId::new(1).unwrap(),
             node: 1,
             client_address: "node1:5001".into(),

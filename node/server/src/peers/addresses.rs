@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raftlog_raft::ids::{MemberId, NodeNumber};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 
 use crate::peers::connect::PeerDialer;
 use raftlog_core::UnreachablePeer;
@@ -28,7 +28,7 @@ pub(crate) struct PeerAddressBook {
 struct AddressBookState {
     members: BTreeMap<MemberId, PeerReachability>,
     /// The latest configuration. A link or a lookup may still report a member that it does not list.
-    configuration: Option<Configuration>,
+    configuration: Option<MembershipConfig>,
     /// The members with a failure in the order of their node numbers, for the status.
     unreachable: Arc<[UnreachablePeer]>,
 }
@@ -55,7 +55,7 @@ impl PeerAddressBook {
     }
 
     /// The addresses at which a member may be, without duplicates. The address in the configuration is the first.
-    pub(crate) fn candidates(&self, member: &Member) -> Vec<String> {
+    pub(crate) fn candidates(&self, member: &RaftMember) -> Vec<String> {
         let state = self.state();
         let announced = state
             .members
@@ -95,19 +95,19 @@ impl PeerAddressBook {
     }
 
     /// No connection to a member works, for that reason.
-    pub(crate) fn failed(&self, member: &Member, why: &str) {
+    pub(crate) fn failed(&self, member: &RaftMember, why: &str) {
         let failure = unreachable(member, why);
         self.set(member.id, |known| known.connection_failure = Some(failure));
     }
 
     /// The name in a member's address was resolved, or not.
-    pub(crate) fn resolved(&self, member: &Member, result: anyhow::Result<()>) {
+    pub(crate) fn resolved(&self, member: &RaftMember, result: anyhow::Result<()>) {
         let failure = result.err().map(|why| unreachable(member, &why.to_string()));
         self.set(member.id, |known| known.dns_failure = failure);
     }
 
     /// Forgets everything about members that left the cluster.
-    pub(crate) fn retain(&self, configuration: &Configuration) {
+    pub(crate) fn retain(&self, configuration: &MembershipConfig) {
         let mut state = self.state();
         state.members.retain(|&id, _| configuration.member(id).is_some());
         state.configuration = Some(configuration.clone());
@@ -144,7 +144,7 @@ impl AddressBookState {
     }
 }
 
-fn unreachable(member: &Member, why: &str) -> UnreachablePeer {
+fn unreachable(member: &RaftMember, why: &str) -> UnreachablePeer {
     UnreachablePeer {
         member_id: member.id,
         node: member.node,
@@ -158,8 +158,8 @@ mod tests {
     use super::*;
     use raftlog_raft::ids::LogIndex;
 
-    fn member(id: u64) -> Member {
-        Member {
+    fn member(id: u64) -> RaftMember {
+        RaftMember {
             id: MemberId::new(id).unwrap(),
             node: NodeNumber::try_from(id).unwrap(),
             peer_address: format!("old{id}:1"),
@@ -180,7 +180,7 @@ mod tests {
         ] {
             assert_eq!(addresses.candidates(&member(id)), expected);
         }
-        addresses.retain(&Configuration::new(LogIndex(1), vec![member(2)]));
+        addresses.retain(&MembershipConfig::new(LogIndex(1), vec![member(2)]));
         assert_eq!(addresses.candidates(&member(1)), ["old1:1"]);
     }
 
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(told(), ["2: refused by a stranger"]);
         addresses.clear(member(2).id);
         assert_eq!(told(), ["2: no such name"]);
-        addresses.retain(&Configuration::new(LogIndex(1), vec![member(1)]));
+        addresses.retain(&MembershipConfig::new(LogIndex(1), vec![member(1)]));
         assert!(told().is_empty());
         addresses.failed(&member(2), "refused");
         addresses.resolved(&member(2), Err(anyhow::anyhow!("no such name")));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_time::ExponentialBackoff;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -91,12 +91,12 @@ impl AddressAnnouncer {
     }
 
     /// This node as the configuration lists it, if that is at other addresses than its flags say.
-    fn listed<'a>(&self, status: &'a NodeCoreStatus) -> Option<&'a Member> {
+    fn listed<'a>(&self, status: &'a NodeCoreStatus) -> Option<&'a RaftMember> {
         let listed = status.configuration.member(status.member_id)?;
         self.config.has_moved_from(listed).then_some(listed)
     }
 
-    fn log_move(&self, listed: &Member) {
+    fn log_move(&self, listed: &RaftMember) {
         let NodeServerConfig {
             node,
             peer_address,
@@ -118,7 +118,7 @@ impl AddressAnnouncer {
             return false;
         };
         let members = status.configuration.members().iter();
-        let others: Vec<&Member> = members.filter(|member| member.id != status.member_id).collect();
+        let others: Vec<&RaftMember> = members.filter(|member| member.id != status.member_id).collect();
         let mut calls = JoinSet::new();
         for &member in &others {
             let peer = &self.config.peer_address;
@@ -155,7 +155,7 @@ impl AddressAnnouncer {
 async fn call(
     core: &NodeCoreHandle,
     addresses: &PeerAddressBook,
-    member: &Member,
+    member: &RaftMember,
     request: v1::AnnounceAddressesRequest,
     timeout: Duration,
 ) -> AnnouncementOutcome {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_core::NodeCoreStatus;
 use raftlog_proto::v1::Header;
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_tls::ActiveTlsSettings;
 use tonic::transport::Channel;
 
@@ -73,7 +73,7 @@ impl PeerConnectionPool {
     }
 
     /// The channel and the header for a call of the service Raft, from the member with the status `own`.
-    pub(crate) fn for_call(&self, own: &NodeCoreStatus, member: &Member) -> Option<(Channel, Header)> {
+    pub(crate) fn for_call(&self, own: &NodeCoreStatus, member: &RaftMember) -> Option<(Channel, Header)> {
         let is_listed = |id| own.configuration.member(id).is_some();
         let connection = self
             .get_or_connect(member.id, &member.peer_address, is_listed)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use raftlog_net::dns::{DnsCache, name_in};
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use tokio::task::JoinSet;
 
 use crate::handle::NodeCoreHandle;
@@ -48,9 +48,9 @@ pub(crate) async fn run(core: NodeCoreHandle, addresses: Arc<PeerAddressBook>) {
 }
 
 /// Looks up the names of all other members concurrently. Returns whether all were resolved.
-async fn look_up_all(configuration: &Configuration, own: MemberId, addresses: &PeerAddressBook) -> bool {
+async fn look_up_all(configuration: &MembershipConfig, own: MemberId, addresses: &PeerAddressBook) -> bool {
     let mut lookups = JoinSet::new();
-    let mut members: BTreeMap<_, Member> = BTreeMap::new();
+    let mut members: BTreeMap<_, RaftMember> = BTreeMap::new();
     for member in configuration.members() {
         if member.id == own {
             continue;
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test]
     async fn lookup_of_the_address_for_clients_does_not_hide_the_result_for_peers() {
-        let member = Member {
+        let member = RaftMember {
             id: MemberId::new(2).unwrap(),
             node: NodeNumber::try_from(2_u64).unwrap(),
             peer_address: "127.0.0.1:1".into(),
@@ -120,7 +120,7 @@ mod tests {
         };
         let addresses = PeerAddressBook::default();
         addresses.resolved(&member, Err(anyhow!("its earlier name had no address")));
-        let configuration = Configuration::new(LogIndex(1), vec![member]);
+        let configuration = MembershipConfig::new(LogIndex(1), vec![member]);
         look_up_all(&configuration, MemberId::new(1).unwrap(), &addresses).await;
         assert!(addresses.unreachable().is_empty());
     }

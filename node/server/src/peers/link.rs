@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_time::{ExponentialBackoff, jitter};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -55,9 +55,9 @@ enum PeerDisconnectReason {
 /// The task that sends messages to a peer.
 pub(super) struct PeerLinkTask {
     /// The peer when the link was created. Its address may have changed.
-    pub(super) peer: Member,
+    pub(super) peer: RaftMember,
     /// The peer as the configuration lists it.
-    pub(super) listed: watch::Receiver<Member>,
+    pub(super) listed: watch::Receiver<RaftMember>,
     pub(super) addresses: Arc<PeerAddressBook>,
     pub(super) core: NodeCoreHandle,
     pub(super) metrics: NodeMetrics,
@@ -149,7 +149,7 @@ impl PeerLinkTask {
     /// Waits until the configuration lists the peer at an address that is neither `before`, nor `connected`, where the connection leads.
     async fn moved(&self, before: &str, connected: &str) {
         let mut listed = self.listed.clone();
-        let has_moved = |peer: &Member| ![before, connected].contains(&&*peer.peer_address);
+        let has_moved = |peer: &RaftMember| ![before, connected].contains(&&*peer.peer_address);
         if listed.wait_for(has_moved).await.is_err() {
             // The outbox has dropped the link, whose queue ends.
             std::future::pending::<()>().await;

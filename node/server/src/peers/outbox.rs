@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use tokio::sync::{mpsc, watch};
 
 use crate::handle::NodeCoreHandle;
@@ -31,7 +31,7 @@ pub(crate) enum PeerSendOutcome {
 
 struct PeerSendQueue {
     /// The peer as the configuration lists it, for the link.
-    peer: watch::Sender<Member>,
+    peer: watch::Sender<RaftMember>,
     messages: mpsc::Sender<OutgoingRaftRequest>,
     full: bool,
 }
@@ -39,9 +39,9 @@ struct PeerSendQueue {
 /// The queues to all peers to which a message was sent.
 pub(crate) struct PeerOutbox {
     queues: BTreeMap<MemberId, PeerSendQueue>,
-    configuration: Arc<Configuration>,
+    configuration: Arc<MembershipConfig>,
     /// Members that only the previous configuration lists still receive messages, so that they learn of their removal.
-    previous: Arc<Configuration>,
+    previous: Arc<MembershipConfig>,
     addresses: Arc<PeerAddressBook>,
     core: NodeCoreHandle,
     metrics: NodeMetrics,
@@ -69,7 +69,7 @@ impl PeerOutbox {
 
     /// Takes a new configuration. Tells the links where their peers are, and ends those to peers that neither this configuration nor the
     /// previous configuration lists.
-    pub(crate) fn set_configuration(&mut self, configuration: &Arc<Configuration>) {
+    pub(crate) fn set_configuration(&mut self, configuration: &Arc<MembershipConfig>) {
         if !Arc::ptr_eq(configuration, &self.configuration) {
             self.replace_configuration(configuration);
         }
@@ -79,7 +79,7 @@ impl PeerOutbox {
         }
     }
 
-    fn replace_configuration(&mut self, configuration: &Arc<Configuration>) {
+    fn replace_configuration(&mut self, configuration: &Arc<MembershipConfig>) {
         self.previous = std::mem::replace(&mut self.configuration, Arc::clone(configuration));
         let current = &self.configuration;
         let previous = &self.previous;
@@ -116,7 +116,7 @@ impl PeerOutbox {
         }
     }
 
-    fn start_link(&self, peer: &Member) -> PeerSendQueue {
+    fn start_link(&self, peer: &RaftMember) -> PeerSendQueue {
         let (messages, queued) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let (listed, listed_watch) = watch::channel(peer.clone());
         let link = PeerLinkTask {
@@ -171,9 +171,9 @@ impl PeerOutbox {
 }
 
 /// The peer for a link. A removed member is no voter, so its link stops connecting once there is nothing to send.
-fn peer_in(current: &Configuration, previous: &Configuration, id: MemberId) -> Option<Member> {
+fn peer_in(current: &MembershipConfig, previous: &MembershipConfig, id: MemberId) -> Option<RaftMember> {
     current.member(id).cloned().or_else(|| {
-        Some(Member {
+        Some(RaftMember {
             voter: false,
             ..previous.member(id)?.clone()
         })
@@ -191,8 +191,8 @@ mod tests {
     use super::*;
     use crate::telemetry::readiness::tests::follower;
 
-    fn configuration(version: u64, members: &[u64]) -> Arc<Configuration> {
-        let member = |&id: &u64| Member {
+    fn configuration(version: u64, members: &[u64]) -> Arc<MembershipConfig> {
+        let member = |&id: &u64| RaftMember {
             id: MemberId::new(id).unwrap(),
             node: 1,
             // No process listens on this port.
@@ -200,7 +200,7 @@ mod tests {
             client_address: "127.0.0.1:1".into(),
             voter: true,
         };
-        Arc::new(Configuration::new(
+        Arc::new(MembershipConfig::new(
             LogIndex(version),
             members.iter().map(member).collect(),
         ))
@@ -213,7 +213,7 @@ mod tests {
         let core = NodeCoreHandle::new(commands, published, VolumeMonitor::default());
         let metrics = NodeMetrics::default();
         let mut outbox = PeerOutbox::new(core, Arc::default(), metrics, Duration::from_secs(1));
-        let mut queues_after = |configuration: &Arc<Configuration>| -> Vec<u64> {
+        let mut queues_after = |configuration: &Arc<MembershipConfig>| -> Vec<u64> {
             outbox.set_configuration(configuration);
             for id in 1..=4 {
                 let message = OutgoingRaftRequest::TimeoutNow(v1::TimeoutNowRequest::default());

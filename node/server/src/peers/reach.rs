@@ -8,7 +8,7 @@ use raftlog_net::dns::DialedChannel;
 use raftlog_net::home::HomeClusterName;
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
 use raftlog_raft::ids::ClusterId;
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
@@ -25,7 +25,7 @@ const HEAD_START_PART: u32 = 4;
 pub(crate) async fn reach(
     core: &NodeCoreHandle,
     addresses: &PeerAddressBook,
-    member: &Member,
+    member: &RaftMember,
     timeout: Duration,
 ) -> anyhow::Result<(Channel, String)> {
     let candidates = addresses.candidates(member);
@@ -50,7 +50,7 @@ pub(crate) async fn reach(
 async fn find_first(
     core: &NodeCoreHandle,
     dialer: &PeerDialer,
-    member: &Member,
+    member: &RaftMember,
     candidates: Vec<String>,
     timeout: Duration,
 ) -> anyhow::Result<(DialedChannel, String)> {
@@ -83,7 +83,7 @@ async fn find_first(
 async fn find(
     core: &NodeCoreHandle,
     dialer: &PeerDialer,
-    member: &Member,
+    member: &RaftMember,
     address: &str,
     timeout: Duration,
 ) -> anyhow::Result<DialedChannel> {
@@ -97,7 +97,7 @@ async fn find(
 pub(crate) async fn verify(
     core: &NodeCoreHandle,
     dialer: &PeerDialer,
-    member: &Member,
+    member: &RaftMember,
     announced: &AnnouncedAddresses,
     timeout: Duration,
 ) -> anyhow::Result<()> {
@@ -115,7 +115,7 @@ fn check_announcement(
     before: Option<&v1::NodeStatus>,
     now: &v1::NodeStatus,
     own: &NodeCoreStatus,
-    member: &Member,
+    member: &RaftMember,
     announced: &AnnouncedAddresses,
 ) -> anyhow::Result<()> {
     let address = &announced.peer_address;
@@ -145,7 +145,12 @@ fn check_announcement(
 }
 
 /// Checks that the process with the status `found` at `address` is the member that this node looks for.
-fn check(found: &v1::NodeStatus, own: &NodeCoreStatus, member: &Member, address: &str) -> anyhow::Result<()> {
+fn check(
+    found: &v1::NodeStatus,
+    own: &NodeCoreStatus,
+    member: &RaftMember,
+    address: &str,
+) -> anyhow::Result<()> {
     let is_member = found.member_id == member.id.get();
     // A new member learns of its cluster from the leader.
     let is_elsewhere = found.cluster_id != 0 && found.cluster_id != own.cluster_id.map_or(0, ClusterId::get);
@@ -163,7 +168,7 @@ fn check(found: &v1::NodeStatus, own: &NodeCoreStatus, member: &Member, address:
 
 /// Whether a process lacks a configuration that changed its own address. The member itself has it, because that change followed from its
 /// announcement.
-fn has_old_data(found: &v1::NodeStatus, configuration: &Configuration, member: &Member) -> bool {
+fn has_old_data(found: &v1::NodeStatus, configuration: &MembershipConfig, member: &RaftMember) -> bool {
     found.configuration.as_ref().is_some_and(|theirs| {
         let mut members = theirs.members.iter();
         let itself = members.find(|listed| listed.member_id == found.member_id);
@@ -212,8 +217,8 @@ mod tests {
     use crate::telemetry::readiness::tests::follower;
     use crate::wire;
 
-    fn member(peer_address: &str) -> Member {
-        Member {
+    fn member(peer_address: &str) -> RaftMember {
+        RaftMember {
             id: MemberId::new(2).unwrap(),
             node: 2,
             peer_address: peer_address.to_owned(),
@@ -222,8 +227,8 @@ mod tests {
         }
     }
 
-    fn at(version: u64, peer_address: &str) -> Configuration {
-        Configuration::new(LogIndex(version), vec![member(peer_address)])
+    fn at(version: u64, peer_address: &str) -> MembershipConfig {
+        MembershipConfig::new(LogIndex(version), vec![member(peer_address)])
     }
 
     #[test]
@@ -264,11 +269,11 @@ mod tests {
     #[test]
     fn a_member_cannot_move_to_another_raft_cluster() {
         let mut own = follower();
-        let itself = Member {
+        let itself = RaftMember {
             id: own.member_id,
             ..member("demo-0.demo-peers.shop.svc:5002")
         };
-        own.configuration = Arc::new(Configuration::new(LogIndex(7), vec![itself]));
+        own.configuration = Arc::new(MembershipConfig::new(LogIndex(7), vec![itself]));
         for (address, accepted) in [
             ("demo-1.demo-peers.drill.svc:5002", false),
             ("twin-1.twin-peers.shop.svc:5002", false),
@@ -295,7 +300,7 @@ mod tests {
     fn only_the_current_process_of_a_member_is_accepted() {
         let mut own = follower();
         own.configuration = Arc::new(at(7, "new:1"));
-        let found = |configuration: Configuration| v1::NodeStatus {
+        let found = |configuration: MembershipConfig| v1::NodeStatus {
             cluster_id: 1,
             member_id: 2,
             configuration: Some(wire::configuration_to_wire(&configuration)),

@@ -11,7 +11,7 @@ use raftlog_core::{
     DivergenceDetector, DivergenceVerdict, NodeCoreStatus, NodeInput, ReplicatorEvent, StateMachineHealth,
 };
 use raftlog_proto::v1::{self, raft_client::RaftClient};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::relayed::UNCHECKED;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
@@ -118,7 +118,7 @@ impl DivergenceCheckTask {
         let from_index = comparison.next_index();
         let state = self.own_results(from_index, u64::MAX).await?;
         let members = own.configuration.members();
-        let others: Vec<&Member> = members
+        let others: Vec<&RaftMember> = members
             .iter()
             .filter(|member| member.id != own.member_id)
             .collect();
@@ -151,7 +151,7 @@ impl DivergenceCheckTask {
     async fn fetch_results(
         &self,
         own: &NodeCoreStatus,
-        member: &Member,
+        member: &RaftMember,
         from_index: u64,
         to_index: u64,
     ) -> Option<v1::ReadResultsResponse> {

@@ -15,7 +15,7 @@ use raftlog_proto::v1::history_question::Wanted;
 use raftlog_proto::v1::{self, ErasureState, raft_client::RaftClient};
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::relayed::UNCHECKED;
 use raftlog_storage::quarantine;
 use tokio::sync::{Semaphore, watch};
@@ -207,7 +207,7 @@ impl HistoryRequestRouter {
     /// The response of a member, which may be this one.
     pub(crate) async fn part_of(
         &self,
-        member: &Member,
+        member: &RaftMember,
         question: v1::HistoryQuestion,
     ) -> Option<v1::HistoryPart> {
         if member.id == self.core.published().member_id {
@@ -258,7 +258,7 @@ impl HistoryRequestRouter {
         best
     }
 
-    async fn query_member(&self, member: &Member, question: &v1::HistoryQuestion) -> Option<Outcome> {
+    async fn query_member(&self, member: &RaftMember, question: &v1::HistoryQuestion) -> Option<Outcome> {
         let Some((channel, header)) = self.connections.for_call(&self.core.published(), member) else {
             return Some(KEEPS_NOTHING);
         };

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use raftlog_process::systemd::LogDestination;
 use raftlog_raft::ids::{MemberId, NodeNumber, Term};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_telemetry::rate_limited_log::{RateLimitedLine, RateLimitedLog, SuppressedLineMetrics};
 use tokio::runtime::Handle;
 
@@ -21,7 +21,7 @@ pub(crate) enum MemberName {
 }
 
 /// The name of a member according to `configuration`.
-pub(crate) fn member_name(configuration: &Configuration, member: MemberId) -> MemberName {
+pub(crate) fn member_name(configuration: &MembershipConfig, member: MemberId) -> MemberName {
     configuration
         .member(member)
         .map_or(MemberName::Member(member), |member| MemberName::Node(member.node))

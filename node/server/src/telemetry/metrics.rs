@@ -12,7 +12,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use raftlog_application::keys::KEY_AGE_MAX;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_proto::v1;
-use raftlog_raft::feature::Holdback;
+use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_storage::Op;
 use raftlog_time::UnixMicros;
@@ -278,7 +278,7 @@ impl NodeMetrics {
 
     /// Sets the gauges that only a scrape needs, so that they cost nothing per batch, and ages advance on an idle cluster.
     pub(crate) fn observe_for_scrape(&self, status: &NodeCoreStatus, wall_clock: UnixMicros) {
-        let member = status.feature_level_blocker.and_then(Holdback::node);
+        let member = status.feature_level_blocker.and_then(FeatureLevelBlocker::node);
         self.feature_level_held_back.set(member.is_some().into());
         self.clock_offset_seconds.clear();
         for member in &status.progress {
@@ -538,7 +538,7 @@ mod tests {
             text
         };
         let mut leads = follower();
-        leads.feature_level_blocker = Some(Holdback::OldNode(4));
+        leads.feature_level_blocker = Some(FeatureLevelBlocker::OldNode(4));
         leads.progress = vec![catching_up()];
         leads.progress[0].clock_offset_micros = Some(-1_500_000);
         leads.keys.oldest_time = Some(UnixMicros(2_000_000));
@@ -551,7 +551,7 @@ mod tests {
             assert!(text.contains(&format!("\nraftlog_node_{line}\n")), "{text}");
         }
         let mut waits = follower();
-        waits.feature_level_blocker = Some(Holdback::Delay(Duration::from_secs(1)));
+        waits.feature_level_blocker = Some(FeatureLevelBlocker::Delay(Duration::from_secs(1)));
         let text = scrape(&waits);
         assert!(
             text.contains("held_back 0\n") && !text.contains("clock_offset_seconds{"),

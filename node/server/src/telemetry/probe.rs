@@ -27,7 +27,7 @@ use raftlog_access::{AccessGuard, CallerIdentity};
 use raftlog_health::history::HistoryStatusJson;
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_telemetry::http::{HealthProbe, ProbeResult};
 use serde_json::{Value, json};
 
@@ -212,7 +212,7 @@ fn to_json(status: &NodeCoreStatus, space: VolumeSpace, replicator: &str, ready:
     value
 }
 
-fn wait_to_json(blocker: Holdback) -> Value {
+fn wait_to_json(blocker: FeatureLevelBlocker) -> Value {
     let wait = wire::blocker_to_wire(blocker);
     let kind = wait
         .kind()

@@ -206,11 +206,11 @@ pub(crate) mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use raftlog_raft::feature::{FeatureLevel, Supports};
+    use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
     use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 
     use super::*;
-    use raftlog_core::{Leader, ObservedReplicatorStatus, ReadCounts, ReplicatorProgress};
+    use raftlog_core::{LeaderInfo, ObservedReplicatorStatus, ReadIndexCounts, ReplicatorProgress};
 
     pub(crate) fn follower() -> NodeCoreStatus {
         NodeCoreStatus {
@@ -219,7 +219,7 @@ pub(crate) mod tests {
             node: 1,
             role: NodeRole::Follower,
             term: Term(3),
-            leader: Some(Leader {
+            leader: Some(LeaderInfo {
                 member_id: MemberId::new(2).unwrap(),
                 node: 2,
                 client_address: "b:5001".into(),
@@ -234,7 +234,7 @@ pub(crate) mod tests {
             running_hash: 9,
             commit_hash: Some(8),
             feature_level: Some(FeatureLevel::FIRST),
-            supports: Supports::default(),
+            supports: FeatureLevelRange::default(),
             configuration: Arc::default(),
             parent: None,
             bootstrap: None,
@@ -270,7 +270,7 @@ pub(crate) mod tests {
             snapshot_failure: None,
             waiting_for: None,
             was_removed: false,
-            reads: ReadCounts::default(),
+            reads: ReadIndexCounts::default(),
             sessions: raftlog_core::SessionStats::default(),
             memory_bytes: 0,
             disk_bytes: 0,

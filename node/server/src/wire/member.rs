@@ -2,17 +2,17 @@
 
 use raftlog_proto::v1;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
-use raftlog_raft::membership::change::{Change, MEMBERS_MAX};
-use raftlog_raft::membership::{Configuration, Member, OldVoter};
+use raftlog_raft::membership::change::{MEMBERS_MAX, MemberChangeStep};
+use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
 
 use super::{MalformedMessageError, header};
 use crate::config::is_address;
-use raftlog_core::{Leader, MembershipChange, RequestId};
+use raftlog_core::{LeaderInfo, MembershipChange, RequestId};
 
 /// Maximum length of an address.
 const ADDRESS_BYTES_MAX: usize = 512;
 
-pub(crate) fn members_to_wire(members: &[Member]) -> Vec<v1::Member> {
+pub(crate) fn members_to_wire(members: &[RaftMember]) -> Vec<v1::Member> {
     members
         .iter()
         .map(|member| v1::Member {
@@ -26,7 +26,7 @@ pub(crate) fn members_to_wire(members: &[Member]) -> Vec<v1::Member> {
 }
 
 /// The members that a cluster is formed with.
-pub(crate) fn members_from_wire(members: Vec<v1::Member>) -> Result<Vec<Member>, MalformedMessageError> {
+pub(crate) fn members_from_wire(members: Vec<v1::Member>) -> Result<Vec<RaftMember>, MalformedMessageError> {
     distinct_members(members, |left, right| {
         left.id == right.id || left.node == right.node
     })
@@ -34,12 +34,12 @@ pub(crate) fn members_from_wire(members: Vec<v1::Member>) -> Result<Vec<Member>,
 
 fn distinct_members(
     members: Vec<v1::Member>,
-    same: impl Fn(&Member, &Member) -> bool,
-) -> Result<Vec<Member>, MalformedMessageError> {
+    same: impl Fn(&RaftMember, &RaftMember) -> bool,
+) -> Result<Vec<RaftMember>, MalformedMessageError> {
     if members.len() > MEMBERS_MAX {
         return Err(MalformedMessageError("members: too many"));
     }
-    let members: Vec<Member> = members
+    let members: Vec<RaftMember> = members
         .into_iter()
         .map(member_from_wire)
         .collect::<Result<_, _>>()?;
@@ -51,7 +51,7 @@ fn distinct_members(
     Ok(members)
 }
 
-fn member_from_wire(member: v1::Member) -> Result<Member, MalformedMessageError> {
+fn member_from_wire(member: v1::Member) -> Result<RaftMember, MalformedMessageError> {
     let bad_address = |address: &str| address.is_empty() || address.len() > ADDRESS_BYTES_MAX;
     if member.node == 0 {
         return Err(MalformedMessageError("member: node number"));
@@ -59,7 +59,7 @@ fn member_from_wire(member: v1::Member) -> Result<Member, MalformedMessageError>
     if bad_address(&member.peer_address) || bad_address(&member.client_address) {
         return Err(MalformedMessageError("member: address"));
     }
-    Ok(Member {
+    Ok(RaftMember {
         id: MemberId::new(member.member_id).ok_or(MalformedMessageError("member: member_id"))?,
         node: member.node,
         peer_address: member.peer_address,
@@ -105,7 +105,7 @@ pub(crate) fn addresses_from_wire(
     })
 }
 
-pub(crate) fn configuration_to_wire(configuration: &Configuration) -> v1::Configuration {
+pub(crate) fn configuration_to_wire(configuration: &MembershipConfig) -> v1::Configuration {
     v1::Configuration {
         version: configuration.version.0,
         members: members_to_wire(configuration.members()),
@@ -122,7 +122,7 @@ pub(crate) fn configuration_to_wire(configuration: &Configuration) -> v1::Config
 
 pub(crate) fn configuration_from_wire(
     configuration: v1::Configuration,
-) -> Result<Configuration, MalformedMessageError> {
+) -> Result<MembershipConfig, MalformedMessageError> {
     let v1::Configuration {
         version,
         members,
@@ -131,7 +131,7 @@ pub(crate) fn configuration_from_wire(
     // While a node that lost its disk is being replaced, two members have its number.
     let members = distinct_members(members, |left, right| left.id == right.id)?;
     if old_voters.is_empty() {
-        return Ok(Configuration::new(LogIndex(version), members));
+        return Ok(MembershipConfig::new(LogIndex(version), members));
     }
     let bad = MalformedMessageError("configuration: old_voters");
     let old_voters = old_voters
@@ -140,7 +140,7 @@ pub(crate) fn configuration_from_wire(
         .map(|voter| voter.map(|(id, leaves)| OldVoter { id, leaves }))
         .collect::<Option<Vec<OldVoter>>>()
         .ok_or(bad.clone())?;
-    Configuration::joint(LogIndex(version), members, old_voters).ok_or(bad)
+    MembershipConfig::joint(LogIndex(version), members, old_voters).ok_or(bad)
 }
 
 /// The change that a call of `ChangeMembership` requests, with the ID `id`.
@@ -157,27 +157,29 @@ pub(crate) fn membership_change_from_wire(
     })
 }
 
-fn changes_from_wire(changes: Vec<v1::MembershipChange>) -> Result<Vec<Change>, MalformedMessageError> {
+fn changes_from_wire(
+    changes: Vec<v1::MembershipChange>,
+) -> Result<Vec<MemberChangeStep>, MalformedMessageError> {
     if changes.is_empty() || changes.len() > MEMBERS_MAX {
         return Err(MalformedMessageError("changes: 1 to 64 of them"));
     }
     changes.into_iter().map(change_from_wire).collect()
 }
 
-fn change_from_wire(change: v1::MembershipChange) -> Result<Change, MalformedMessageError> {
+fn change_from_wire(change: v1::MembershipChange) -> Result<MemberChangeStep, MalformedMessageError> {
     use v1::membership_change::Change as Wire;
     let id = |id| MemberId::new(id).ok_or(MalformedMessageError("change: member_id"));
     Ok(
         match change.change.ok_or(MalformedMessageError("change: kind"))? {
-            Wire::AddLearner(member) => Change::AddLearner(member_from_wire(member)?),
-            Wire::Promote(member) => Change::Promote(id(member)?),
-            Wire::Demote(member) => Change::Demote(id(member)?),
-            Wire::Remove(member) => Change::Remove(id(member)?),
+            Wire::AddLearner(member) => MemberChangeStep::AddLearner(member_from_wire(member)?),
+            Wire::Promote(member) => MemberChangeStep::Promote(id(member)?),
+            Wire::Demote(member) => MemberChangeStep::Demote(id(member)?),
+            Wire::Remove(member) => MemberChangeStep::Remove(id(member)?),
         },
     )
 }
 
-pub(crate) fn leader_to_wire(leader: &Leader) -> v1::Leader {
+pub(crate) fn leader_to_wire(leader: &LeaderInfo) -> v1::Leader {
     v1::Leader {
         member_id: leader.member_id.get(),
         node: leader.node,
@@ -260,12 +262,12 @@ mod tests {
         let id = MemberId::new(5).unwrap();
         let single = |change| vec![v1::MembershipChange { change }];
         for (wire, core) in [
-            (Wire::Promote(5), Change::Promote(id)),
-            (Wire::Demote(5), Change::Demote(id)),
-            (Wire::Remove(5), Change::Remove(id)),
+            (Wire::Promote(5), MemberChangeStep::Promote(id)),
+            (Wire::Demote(5), MemberChangeStep::Demote(id)),
+            (Wire::Remove(5), MemberChangeStep::Remove(id)),
             (
                 Wire::AddLearner(member(5, 5)),
-                Change::AddLearner(member_from_wire(member(5, 5)).unwrap()),
+                MemberChangeStep::AddLearner(member_from_wire(member(5, 5)).unwrap()),
             ),
         ] {
             assert_eq!(changes_from_wire(single(Some(wire))), Ok(vec![core]));

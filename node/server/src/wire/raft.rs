@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaMessage, ReplicaMessageBody, WallClock};
 use raftlog_proto::v1;
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::message::{
-    AppendEntriesResponse, Comparison, Conflict, Full, LogPosition, READS_MAX, ReadAnswer, RequestVote,
-    VoteAnswer,
+    AppendEntriesResponse, LogConflict, LogPosition, READS_MAX, ReadIndexResponse, RequestVote,
+    RunningHashAtEntry, StorageFullStatus, VoteResponse,
 };
 use raftlog_time::UnixMicros;
 
@@ -82,11 +82,11 @@ pub(crate) fn level_to_wire(level: Option<FeatureLevel>) -> u32 {
     level.map_or(0, |level| level.get().into())
 }
 
-fn supports_from_wire(min: u32, max: u32) -> Result<Supports, MalformedMessageError> {
+fn supports_from_wire(min: u32, max: u32) -> Result<FeatureLevelRange, MalformedMessageError> {
     if (min, max) == (0, 0) {
-        return Ok(Supports::UNSTATED);
+        return Ok(FeatureLevelRange::UNSTATED);
     }
-    let supports = Supports::new(feature_level(min)?, feature_level(max)?);
+    let supports = FeatureLevelRange::new(feature_level(min)?, feature_level(max)?);
     supports.ok_or(MalformedMessageError("feature_level_max"))
 }
 
@@ -129,15 +129,15 @@ pub(crate) fn request_vote_from_wire(
 pub(crate) fn vote_to_wire(
     envelope: RaftMessageEnvelope,
     pre_vote: bool,
-    answer: VoteAnswer,
+    answer: VoteResponse,
 ) -> v1::RequestVoteResponse {
     v1::RequestVoteResponse {
         header: Some(envelope.header()),
         term: envelope.term.0,
-        granted: answer == VoteAnswer::Granted,
+        granted: answer == VoteResponse::Granted,
         pre_vote,
         removed_by: 0,
-        granted_if_all: answer == VoteAnswer::GrantedIfAll,
+        granted_if_all: answer == VoteResponse::GrantedIfAll,
     }
 }
 
@@ -149,10 +149,10 @@ pub(crate) fn vote_from_wire(
 ) -> Result<ReplicaMessage, MalformedMessageError> {
     let body = ReplicaMessageBody::Vote {
         pre_vote: response.pre_vote,
-        answer: match (response.granted, response.granted_if_all) {
-            (true, _) => VoteAnswer::Granted,
-            (false, true) => VoteAnswer::GrantedIfAll,
-            (false, false) => VoteAnswer::Refused,
+        response: match (response.granted, response.granted_if_all) {
+            (true, _) => VoteResponse::Granted,
+            (false, true) => VoteResponse::GrantedIfAll,
+            (false, false) => VoteResponse::Rejected,
         },
     };
     message(from, to, response.header.as_ref(), Term(response.term), body)
@@ -182,7 +182,10 @@ pub(crate) fn timeout_now_from_wire(
 }
 
 /// The request for a [`ReplicaMessageBody::CompareHash`].
-pub(crate) fn compare_hash_to_wire(envelope: RaftMessageEnvelope, own: Comparison) -> v1::CompareHashRequest {
+pub(crate) fn compare_hash_to_wire(
+    envelope: RaftMessageEnvelope,
+    own: RunningHashAtEntry,
+) -> v1::CompareHashRequest {
     v1::CompareHashRequest {
         header: Some(envelope.header()),
         log_index: own.position.index.0,
@@ -197,7 +200,7 @@ pub(crate) fn compare_hash_from_wire(
     to: MemberId,
     request: &v1::CompareHashRequest,
 ) -> Result<ReplicaMessage, MalformedMessageError> {
-    let theirs = Comparison {
+    let theirs = RunningHashAtEntry {
         position: position(request.log_index, request.log_term)?,
         running_hash: request.running_hash,
     };
@@ -206,12 +209,15 @@ pub(crate) fn compare_hash_from_wire(
         to,
         request.header.as_ref(),
         Term(0),
-        ReplicaMessageBody::Compare(theirs),
+        ReplicaMessageBody::CompareHash(theirs),
     )
 }
 
 /// The response for a [`ReplicaMessageBody::CompareHashResponse`].
-pub(crate) fn compared_to_wire(envelope: RaftMessageEnvelope, own: Comparison) -> v1::CompareHashResponse {
+pub(crate) fn compared_to_wire(
+    envelope: RaftMessageEnvelope,
+    own: RunningHashAtEntry,
+) -> v1::CompareHashResponse {
     v1::CompareHashResponse {
         header: Some(envelope.header()),
         log_index: own.position.index.0,
@@ -226,7 +232,7 @@ pub(crate) fn compared_from_wire(
     to: MemberId,
     response: &v1::CompareHashResponse,
 ) -> Result<ReplicaMessage, MalformedMessageError> {
-    let theirs = Comparison {
+    let theirs = RunningHashAtEntry {
         position: position(response.log_index, response.log_term)?,
         running_hash: response.running_hash,
     };
@@ -235,7 +241,7 @@ pub(crate) fn compared_from_wire(
         to,
         response.header.as_ref(),
         Term(0),
-        ReplicaMessageBody::Compared(theirs),
+        ReplicaMessageBody::CompareHashResponse(theirs),
     )
 }
 
@@ -246,7 +252,7 @@ pub(crate) fn append_entries_to_wire(
     packer: &mut CachingEntryEncoder,
 ) -> v1::AppendEntriesRequest {
     let micros = append.minimum_election_timeout.as_micros();
-    let read_responses = append.read_answers.iter().map(|answer| v1::ReadAnswer {
+    let read_responses = append.read_responses.iter().map(|answer| v1::ReadAnswer {
         id: answer.id,
         operation_index: answer.index.unwrap_or(OperationIndex(0)).0,
         refused: answer.index.is_none(),
@@ -307,7 +313,7 @@ pub(crate) fn append_entries_from_wire(
         }
         entry_term = entry.term;
     }
-    let read_responses = request.read_answers.iter().map(|answer| ReadAnswer {
+    let read_responses = request.read_answers.iter().map(|answer| ReadIndexResponse {
         id: answer.id,
         index: (!answer.refused).then_some(OperationIndex(answer.operation_index)),
     });
@@ -319,7 +325,7 @@ pub(crate) fn append_entries_from_wire(
         round: request.round,
         heartbeat: request.heartbeat,
         minimum_election_timeout: Duration::from_micros(request.minimum_election_timeout_micros),
-        read_answers: read_responses.collect(),
+        read_responses: read_responses.collect(),
     };
     Ok(ReplicaMessage {
         from,
@@ -378,7 +384,7 @@ pub(crate) fn append_response_from_wire(
         Some(conflict) if conflict.hint_log_index > conflict.previous_log_index => {
             return Err(MalformedMessageError("conflict: hint_log_index"));
         }
-        Some(conflict) => Some(Conflict {
+        Some(conflict) => Some(LogConflict {
             previous: LogIndex(conflict.previous_log_index),
             hint: position(conflict.hint_log_index, conflict.hint_term)?,
         }),
@@ -390,7 +396,7 @@ pub(crate) fn append_response_from_wire(
         received: LogIndex(response.received_log_index),
         conflict,
         read_requests: response.read_requests,
-        full: Full {
+        full: StorageFullStatus {
             disk: response.disk_full,
             log: response.log_full,
             executes_all: response.executes_all,
@@ -449,7 +455,7 @@ mod tests {
     use raftlog_application::entry::{
         LogEntry, Payload, PlainOperation, SessionStamp, Submission, SubmissionOperations,
     };
-    use raftlog_raft::membership::{Configuration, Member};
+    use raftlog_raft::membership::{MembershipConfig, RaftMember};
 
     use super::*;
 
@@ -481,8 +487,8 @@ mod tests {
         )
     }
 
-    fn member() -> impl Strategy<Value = Member> {
-        (1_u64.., 1_u32.., any::<bool>()).prop_map(|(id, node, voter)| Member {
+    fn member() -> impl Strategy<Value = RaftMember> {
+        (1_u64.., 1_u32.., any::<bool>()).prop_map(|(id, node, voter)| RaftMember {
             id: MemberId::new(id).unwrap(),
             node,
             peer_address: "p:1".into(),
@@ -522,12 +528,12 @@ mod tests {
                 session
             })),
             (any::<u64>(), member()).prop_map(|(version, member)| {
-                Payload::Configuration(Configuration::new(LogIndex(version), vec![member]))
+                Payload::Configuration(MembershipConfig::new(LogIndex(version), vec![member]))
             }),
             (1..=u8::MAX).prop_map(|level| Payload::FeatureLevel(FeatureLevel::new(level).unwrap())),
             (1..u64::MAX, any::<u64>(), member()).prop_map(|(parent, version, member)| Payload::Recovered {
                 parent: ClusterId::new(parent).unwrap(),
-                configuration: Configuration::new(LogIndex(version), vec![member]),
+                configuration: MembershipConfig::new(LogIndex(version), vec![member]),
             }),
         ]
     }
@@ -569,9 +575,9 @@ mod tests {
                     round,
                     heartbeat,
                     minimum_election_timeout: Duration::from_micros(micros),
-                    read_answers: responses
+                    read_responses: responses
                         .into_iter()
-                        .map(|(id, index)| ReadAnswer {
+                        .map(|(id, index)| ReadIndexResponse {
                             id,
                             index: index.map(OperationIndex),
                         })
@@ -636,11 +642,15 @@ mod tests {
         };
         let wire = request_vote_to_wire(envelope(), vote);
         assert_eq!(request_vote_from_wire(from, to, &wire), Ok(message));
-        for answer in [VoteAnswer::Refused, VoteAnswer::Granted, VoteAnswer::GrantedIfAll] {
+        for answer in [
+            VoteResponse::Rejected,
+            VoteResponse::Granted,
+            VoteResponse::GrantedIfAll,
+        ] {
             let wire = vote_to_wire(envelope(), true, answer);
             let body = ReplicaMessageBody::Vote {
                 pre_vote: true,
-                answer,
+                response: answer,
             };
             let message = ReplicaMessage {
                 from,
@@ -652,7 +662,7 @@ mod tests {
             };
             assert_eq!(vote_from_wire(from, to, &wire), Ok(message));
         }
-        let comparison = Comparison {
+        let comparison = RunningHashAtEntry {
             position: last,
             running_hash: u64::MAX - 5,
         };
@@ -666,13 +676,16 @@ mod tests {
         };
         let wire = compare_hash_to_wire(envelope(), comparison);
         let read = compare_hash_from_wire(from, to, &wire);
-        assert_eq!(read, Ok(message(ReplicaMessageBody::Compare(comparison))));
+        assert_eq!(read, Ok(message(ReplicaMessageBody::CompareHash(comparison))));
         let wire = compared_to_wire(envelope(), comparison);
         let read = compared_from_wire(from, to, &wire);
-        assert_eq!(read, Ok(message(ReplicaMessageBody::Compared(comparison))));
+        assert_eq!(
+            read,
+            Ok(message(ReplicaMessageBody::CompareHashResponse(comparison)))
+        );
         for conflict in [
             None,
-            Some(Conflict {
+            Some(LogConflict {
                 previous: LogIndex(9),
                 hint: LogPosition {
                     index: LogIndex(4),
@@ -686,12 +699,12 @@ mod tests {
                 received: LogIndex(5),
                 conflict,
                 read_requests: vec![8],
-                full: Full {
+                full: StorageFullStatus {
                     disk: conflict.is_some(),
                     log: conflict.is_none(),
                     executes_all: conflict.is_none(),
                 },
-                supports: Supports::REHEARSAL,
+                supports: FeatureLevelRange::REHEARSAL,
                 wants_snapshot_after: conflict.map(|conflict| conflict.previous),
                 history_after: conflict.map(|conflict| conflict.hint.index),
                 execution_fails: conflict.is_some(),
@@ -816,7 +829,7 @@ mod tests {
             round: 4,
             heartbeat: true,
             minimum_election_timeout: Duration::from_secs(1),
-            read_answers: Vec::new(),
+            read_responses: Vec::new(),
         };
         let mut later =
             append_entries_to_wire(envelope(), append.clone(), &mut CachingEntryEncoder::default())
@@ -847,7 +860,7 @@ mod tests {
                 response.supports,
                 response.replicator_level
             ),
-            (FeatureLevel::FIRST, None, Supports::UNSTATED, None)
+            (FeatureLevel::FIRST, None, FeatureLevelRange::UNSTATED, None)
         );
         for (min, max) in [(0, 1), (2, 1), (1, 256)] {
             let response = v1::AppendEntriesResponse {

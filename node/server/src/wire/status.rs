@@ -3,7 +3,7 @@
 use raftlog_access::AccessGuard;
 use raftlog_process::clock;
 use raftlog_proto::v1;
-use raftlog_raft::feature::Holdback;
+use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::{ClusterId, MemberId};
 
 use super::MalformedMessageError;
@@ -165,16 +165,16 @@ pub(crate) fn history_to_wire(status: &NodeCoreStatus) -> Option<v1::HistoryStat
 }
 
 /// Why a leader does not raise the feature level.
-pub(crate) fn blocker_to_wire(blocker: Holdback) -> v1::FeatureLevelWait {
+pub(crate) fn blocker_to_wire(blocker: FeatureLevelBlocker) -> v1::FeatureLevelWait {
     use v1::FeatureLevelWaitKind as Kind;
     let (kind, remaining) = match blocker {
-        Holdback::NoAnswer(_) => (Kind::NoAnswer, 0),
-        Holdback::OldNode(_) => (Kind::OldNode, 0),
-        Holdback::NoReplicator(_) => (Kind::NoReplicator, 0),
-        Holdback::OldReplicator(_) => (Kind::OldReplicator, 0),
-        Holdback::Delay(remaining) => (Kind::Delay, remaining.as_millis()),
-        Holdback::Command => (Kind::Command, 0),
-        Holdback::Raising => (Kind::Raising, 0),
+        FeatureLevelBlocker::Unresponsive(_) => (Kind::NoAnswer, 0),
+        FeatureLevelBlocker::OldNode(_) => (Kind::OldNode, 0),
+        FeatureLevelBlocker::NoReplicator(_) => (Kind::NoReplicator, 0),
+        FeatureLevelBlocker::OldReplicator(_) => (Kind::OldReplicator, 0),
+        FeatureLevelBlocker::Delay(remaining) => (Kind::Delay, remaining.as_millis()),
+        FeatureLevelBlocker::Command => (Kind::Command, 0),
+        FeatureLevelBlocker::Raising => (Kind::Raising, 0),
     };
     v1::FeatureLevelWait {
         kind: kind.into(),

@@ -14,7 +14,7 @@ use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_replicate_log::{PackedOperations, ToReplicator};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::Record;
@@ -84,7 +84,7 @@ fn log() -> (Vec<LogEntry>, ReplicatedState) {
             )
         }),
     ];
-    let mut replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member(1)]));
+    let mut replicated_state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member(1)]));
     let entries = (1..).zip(payloads).map(|(log_index, payload)| {
         let entry = replicated_state.next_entry(LogIndex(log_index), Term(1), payload);
         replicated_state.apply(&entry);

@@ -13,7 +13,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, Term};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 
 use super::{encoded, member, replicator_says};
 use crate::consumers::{self, NAME, kind};
@@ -21,7 +21,7 @@ use crate::{Chunk, input};
 
 /// Target, name, input.
 pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
-    let mut replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member(1)]));
+    let mut replicated_state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member(1)]));
     let raise = replicated_state.next_entry(
         LogIndex(1),
         Term(1),

@@ -15,7 +15,7 @@ use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::{Configuration, Member, OldVoter};
+use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::Record;
 use raftlog_storage::identity::{Binary, Identity};
@@ -74,8 +74,8 @@ fn id(node: u64) -> MemberId {
     MemberId::new(node + 100).expect("it is not 0")
 }
 
-fn member(node: u32) -> Member {
-    Member {
+fn member(node: u32) -> RaftMember {
+    RaftMember {
         id: id(node.into()),
         node,
         peer_address: format!("node{node}:5001"),
@@ -103,7 +103,7 @@ fn log() -> Vec<LogEntry> {
 }
 
 fn log_and_replicated_state() -> (Vec<LogEntry>, ReplicatedState) {
-    let mut replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member(1)]));
+    let mut replicated_state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member(1)]));
     let operation = raftlog_application::entry::PlainOperation {
         data: "operation-1".into(),
         session: Some(raftlog_application::entry::SessionStamp {
@@ -119,7 +119,7 @@ fn log_and_replicated_state() -> (Vec<LogEntry>, ReplicatedState) {
         Payload::ExecutionProgress {
             executed_through: OperationIndex(1),
         },
-        Payload::Configuration(Configuration::new(LogIndex(1), vec![member(1), member(2)])),
+        Payload::Configuration(MembershipConfig::new(LogIndex(1), vec![member(1), member(2)])),
         Payload::Configuration(joint()),
     ];
     let mut entries = Vec::new();
@@ -132,16 +132,16 @@ fn log_and_replicated_state() -> (Vec<LogEntry>, ReplicatedState) {
 }
 
 /// Member 2 replaces member 1.
-fn joint() -> Configuration {
+fn joint() -> MembershipConfig {
     let old = OldVoter {
         id: id(1),
         leaves: true,
     };
-    let leaving = Member {
+    let leaving = RaftMember {
         voter: false,
         ..member(1)
     };
-    Configuration::joint(LogIndex(6), vec![leaving, member(2)], vec![old])
+    MembershipConfig::joint(LogIndex(6), vec![leaving, member(2)], vec![old])
         .expect("a leaving voter is a member without a vote")
 }
 
@@ -408,7 +408,7 @@ fn wire_entry(entry: LogEntry) -> v1::Entry {
     }
 }
 
-fn wire_member(member: &Member) -> v1::Member {
+fn wire_member(member: &RaftMember) -> v1::Member {
     v1::Member {
         member_id: member.id.get(),
         node: member.node,
@@ -418,7 +418,7 @@ fn wire_member(member: &Member) -> v1::Member {
     }
 }
 
-fn wire_configuration(configuration: &Configuration) -> v1::Configuration {
+fn wire_configuration(configuration: &MembershipConfig) -> v1::Configuration {
     let old_voters = configuration.old_voters().iter().map(|old| v1::OldVoter {
         member_id: old.id.get(),
         leaves: old.leaves,

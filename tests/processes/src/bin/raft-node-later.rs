@@ -1,7 +1,7 @@
 //! A later version of `raft-node` for tests: it supports one more feature level.
 
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 
 fn main() -> std::process::ExitCode {
-    raftlog_server::main_of_version(Supports::REHEARSAL, std::env::args_os())
+    raftlog_server::main_of_version(FeatureLevelRange::REHEARSAL, std::env::args_os())
 }

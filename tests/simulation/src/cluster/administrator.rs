@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use raftlog_core::{Change, HistoryState, MembershipChange, NodeInput};
+use raftlog_core::{HistoryState, MemberChangeStep, MembershipChange, NodeInput};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 
 use super::Cluster;
 use super::processes::Process;
@@ -198,7 +198,7 @@ impl Cluster {
         }
     }
 
-    fn replacing_changes(&self, configuration: &Configuration) -> Vec<Change> {
+    fn replacing_changes(&self, configuration: &MembershipConfig) -> Vec<MemberChangeStep> {
         let Some(old) = configuration.voters().find(|voter| self.lost.contains(&voter.id)) else {
             return Vec::new();
         };
@@ -207,11 +207,14 @@ impl Cluster {
             .iter()
             .find(|member| member.node == old.node && member.id != old.id);
         match learner {
-            Some(learner) => vec![Change::Promote(learner.id), Change::Remove(old.id)],
+            Some(learner) => vec![
+                MemberChangeStep::Promote(learner.id),
+                MemberChangeStep::Remove(old.id),
+            ],
             None => self
                 .non_members(configuration)
                 .into_iter()
-                .map(Change::AddLearner)
+                .map(MemberChangeStep::AddLearner)
                 .collect(),
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_core::{HistoryState, NodeConfig};
 use raftlog_history::DamagedChunk;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::RetainedHistory;
 
@@ -205,7 +205,7 @@ impl Cluster {
 
     fn read_disks(&mut self, number: NodeNumber) -> anyhow::Result<(Option<Survivor>, DurableLog)> {
         let config = NodeConfig {
-            supports: Supports::default(),
+            supports: FeatureLevelRange::default(),
             ..self.node_config(number)
         };
         let pod = &self.pods[&number];

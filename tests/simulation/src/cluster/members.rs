@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftlog_application::RaftReplica;
-use raftlog_core::{Change, MembershipChange, NodeInput};
+use raftlog_core::{MemberChangeStep, MembershipChange, NodeInput};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 
@@ -63,21 +63,21 @@ impl Cluster {
     }
 
     /// The configuration in force on a node.
-    pub(super) fn configuration_of(&self, number: NodeNumber) -> Option<&Configuration> {
+    pub(super) fn configuration_of(&self, number: NodeNumber) -> Option<&MembershipConfig> {
         let raft = self.pods[&number].node.as_ref()?.node.raft()?;
         Some(raft.configuration())
     }
 
-    fn any_changes(&mut self, configuration: &Configuration) -> Vec<Change> {
+    fn any_changes(&mut self, configuration: &MembershipConfig) -> Vec<MemberChangeStep> {
         let non_members = self.non_members(configuration);
-        let learners: Vec<Member> = of_role(configuration, false);
-        let voters: Vec<Member> = of_role(configuration, true);
+        let learners: Vec<RaftMember> = of_role(configuration, false);
+        let voters: Vec<RaftMember> = of_role(configuration, true);
         let mut changes = Vec::new();
         // Replaces voters that lost their disk, all in a single change.
         for learner in &learners {
             if let Some(old) = voters.iter().find(|voter| voter.node == learner.node) {
-                changes.push(Change::Promote(learner.id));
-                changes.push(Change::Remove(old.id));
+                changes.push(MemberChangeStep::Promote(learner.id));
+                changes.push(MemberChangeStep::Remove(old.id));
             }
         }
         if !changes.is_empty() && self.random.random_bool(0.7) {
@@ -90,21 +90,21 @@ impl Cluster {
             changes.extend(match self.random.random_range(0..6) {
                 0 | 1 => non_members
                     .choose(&mut self.random)
-                    .map(|member| Change::AddLearner(member.clone())),
-                2 | 3 => some_learner.map(Change::Promote),
-                4 => some_voter.map(Change::Demote),
-                _ if self.one_in(3) => some_learner.map(Change::Remove),
-                _ => some_voter.map(Change::Remove),
+                    .map(|member| MemberChangeStep::AddLearner(member.clone())),
+                2 | 3 => some_learner.map(MemberChangeStep::Promote),
+                4 => some_voter.map(MemberChangeStep::Demote),
+                _ if self.one_in(3) => some_learner.map(MemberChangeStep::Remove),
+                _ => some_voter.map(MemberChangeStep::Remove),
             });
         }
         changes
     }
 
     /// Running nodes that are not in the configuration.
-    pub(super) fn non_members(&self, configuration: &Configuration) -> Vec<Member> {
+    pub(super) fn non_members(&self, configuration: &MembershipConfig) -> Vec<RaftMember> {
         let non_member = |(&node, pod): (&NodeNumber, &crate::pod::Pod)| {
             let id = pod.node.as_ref()?.node.member_id();
-            configuration.member(id).is_none().then(|| Member {
+            configuration.member(id).is_none().then(|| RaftMember {
                 id,
                 node,
                 peer_address: address(node),
@@ -116,7 +116,11 @@ impl Cluster {
     }
 
     /// Whether the change leaves a majority of members with intact disks.
-    pub(super) fn is_reasonable(&self, configuration: &Configuration, changes: &[Change]) -> bool {
+    pub(super) fn is_reasonable(
+        &self,
+        configuration: &MembershipConfig,
+        changes: &[MemberChangeStep],
+    ) -> bool {
         let Ok(target) = configuration.with_changes(changes) else {
             return false;
         };
@@ -140,8 +144,9 @@ impl Cluster {
     }
 
     pub(super) fn can_do_without(&self, member: MemberId) -> bool {
-        let keeps_quorum =
-            |configuration: &Configuration| configuration.is_quorum(|id| id != member && self.is_intact(id));
+        let keeps_quorum = |configuration: &MembershipConfig| {
+            configuration.is_quorum(|id| id != member && self.is_intact(id))
+        };
         self.has_formed() && (self.lost.contains(&member) || self.configurations().all(keeps_quorum))
     }
 
@@ -157,7 +162,7 @@ impl Cluster {
     }
 
     /// The last known configuration of each intact member.
-    fn configurations(&self) -> impl Iterator<Item = &Configuration> {
+    fn configurations(&self) -> impl Iterator<Item = &MembershipConfig> {
         let members = self.pods.values().filter_map(|pod| pod.member);
         members
             .filter(|member| !self.lost.contains(member))
@@ -205,7 +210,7 @@ impl Cluster {
     }
 
     /// The last committed configuration.
-    fn latest_configuration(&self) -> Option<&Configuration> {
+    fn latest_configuration(&self) -> Option<&MembershipConfig> {
         self.latest_raft().map(|raft| raft.committed_configuration())
     }
 
@@ -262,7 +267,7 @@ impl Cluster {
     }
 }
 
-fn of_role(configuration: &Configuration, voter: bool) -> Vec<Member> {
+fn of_role(configuration: &MembershipConfig, voter: bool) -> Vec<RaftMember> {
     let members = configuration.remaining_members();
     members.filter(|member| member.voter == voter).cloned().collect()
 }

@@ -36,10 +36,10 @@ use std::time::Duration;
 use raftlog_application::keys::KEYS_PER_SESSION;
 use raftlog_core::{ProposalRejection, RequestId};
 use raftlog_planted::Bug;
-use raftlog_raft::RoleName;
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::RaftRole;
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_time::MonotonicTime;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
@@ -99,7 +99,7 @@ pub struct Cluster {
     /// ID of the cluster, once it is formed.
     formed: Option<ClusterId>,
     /// The initial members.
-    bootstrap: Vec<Member>,
+    bootstrap: Vec<RaftMember>,
     /// Members whose disk was lost or corrupt. The others must be able to continue without them.
     lost: BTreeSet<MemberId>,
     clients: Vec<Client>,
@@ -237,7 +237,7 @@ impl Cluster {
             }
             if cluster.options.faults.contains_key(&Fault::Upgrade) {
                 if cluster.one_in(2) {
-                    pod.supports = Supports::UNSTATED;
+                    pod.supports = FeatureLevelRange::UNSTATED;
                 }
                 if cluster.one_in(2) {
                     pod.replicator_level = FeatureLevel::FIRST;
@@ -248,7 +248,7 @@ impl Cluster {
             }
             if cluster.options.course == Some(Course::Raise) {
                 pod.replicator_level = FeatureLevel::AUTOMATIC_WITH_HISTORY;
-                pod.supports = Supports::new(FeatureLevel::FIRST, pod.replicator_level)
+                pod.supports = FeatureLevelRange::new(FeatureLevel::FIRST, pod.replicator_level)
                     .expect("no level is below the first");
             }
             cluster.set_wall_clock(number, 0);
@@ -554,7 +554,7 @@ impl Cluster {
     fn leader(&self) -> Option<NodeNumber> {
         let leads = |(&number, pod): (&NodeNumber, &Pod)| {
             let raft = pod.node.as_ref()?.node.raft()?;
-            (raft.role() == RoleName::Leader).then(|| (raft.term(), number))
+            (raft.role() == RaftRole::Leader).then(|| (raft.term(), number))
         };
         let (_, number) = self.pods.iter().filter_map(leads).max()?;
         Some(number)

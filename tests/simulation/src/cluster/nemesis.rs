@@ -409,7 +409,7 @@ impl Cluster {
             .node
             .as_ref()
             .and_then(|process| process.node.raft());
-        raft.is_some_and(|raft| raft.role() == raftlog_raft::RoleName::Leader)
+        raft.is_some_and(|raft| raft.role() == raftlog_raft::RaftRole::Leader)
     }
 
     /// Ends all faults for a majority. The other pods may remain stopped or partitioned.

@@ -8,10 +8,10 @@ use raftlog_core::{
     FeedCloseReason, NodeInput, NodeLogNotice, NodeOutput, PeerFormationState, Proposal, ReplicatorEvent,
     RequestId, StateMachineQuery,
 };
-use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
+use raftlog_raft::effect::{ElectionCause, RaftNotice};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::message::VoteAnswer;
+use raftlog_raft::message::VoteResponse;
 use raftlog_replicate_log::{
     ConsumersControl, ReplicatorStartAction, StateSnapshot, ToReplicator, unpack_feed,
 };
@@ -413,17 +413,17 @@ impl Cluster {
         match &message.body {
             ReplicaMessageBody::Vote {
                 pre_vote: true,
-                answer: VoteAnswer::Refused,
+                response: VoteResponse::Rejected,
             } => self.count(Seen::PreVoteRefused),
             ReplicaMessageBody::Vote {
                 pre_vote: false,
-                answer,
+                response: answer,
             } => self.count(match answer {
-                VoteAnswer::Granted => Seen::VoteGranted,
-                VoteAnswer::GrantedIfAll => Seen::VoteGrantedIfAll,
-                VoteAnswer::Refused => Seen::VoteRefused,
+                VoteResponse::Granted => Seen::VoteGranted,
+                VoteResponse::GrantedIfAll => Seen::VoteGrantedIfAll,
+                VoteResponse::Rejected => Seen::VoteRefused,
             }),
-            ReplicaMessageBody::Compared(_) => self.count(Seen::Compared),
+            ReplicaMessageBody::CompareHashResponse(_) => self.count(Seen::Compared),
             ReplicaMessageBody::AppendEntriesResponse(response) if response.conflict.is_some() => {
                 self.count(Seen::Conflicted);
             }
@@ -585,16 +585,16 @@ impl Cluster {
                 self.judge_cluster(number, *cluster);
             }
             NodeLogNotice::SnapshotTaken { .. } => self.count(Seen::SnapshotTaken),
-            NodeLogNotice::Consensus(ConsensusNotice::BecameLeader { by, .. }) => {
+            NodeLogNotice::Consensus(RaftNotice::BecameLeader { by, .. }) => {
                 self.count(match by {
-                    ElectedBy::Election => Seen::Elected,
-                    ElectedBy::Transfer => Seen::ElectedByTransfer,
+                    ElectionCause::Election => Seen::Elected,
+                    ElectionCause::Transfer => Seen::ElectedByTransfer,
                 });
                 self.judge_leases(number);
                 self.leader_elected(number);
             }
-            NodeLogNotice::Consensus(ConsensusNotice::CampaignStarted { .. }) => self.count(Seen::Campaigned),
-            NodeLogNotice::Consensus(ConsensusNotice::SteppedDown { why, .. }) => {
+            NodeLogNotice::Consensus(RaftNotice::CampaignStarted { .. }) => self.count(Seen::Campaigned),
+            NodeLogNotice::Consensus(RaftNotice::SteppedDown { why, .. }) => {
                 self.count(Seen::SteppedDown);
                 if why.contains("disk") {
                     self.count(Seen::SteppedDownByDisk);
@@ -602,7 +602,7 @@ impl Cluster {
                     self.count(Seen::SteppedDownByQuorum);
                 }
             }
-            NodeLogNotice::Consensus(ConsensusNotice::TransferStarted { why: Some(why), .. }) => {
+            NodeLogNotice::Consensus(RaftNotice::TransferStarted { why: Some(why), .. }) => {
                 if why.contains("disk") {
                     self.count(Seen::MadeWayForDisk);
                 } else if why.starts_with("its own replicator") {
@@ -611,15 +611,15 @@ impl Cluster {
                     self.count(Seen::LeaderRemoved);
                 }
             }
-            NodeLogNotice::Consensus(ConsensusNotice::DiskStalled { .. }) => self.count(Seen::StallNoticed),
-            NodeLogNotice::Consensus(ConsensusNotice::FeatureLevelRaised { .. }) => self.raised_level(number),
-            NodeLogNotice::Consensus(ConsensusNotice::FeatureLevelUnsupported { .. }) => {
+            NodeLogNotice::Consensus(RaftNotice::DiskStalled { .. }) => self.count(Seen::StallNoticed),
+            NodeLogNotice::Consensus(RaftNotice::FeatureLevelRaised { .. }) => self.raised_level(number),
+            NodeLogNotice::Consensus(RaftNotice::FeatureLevelUnsupported { .. }) => {
                 self.count(Seen::LeftBehind);
                 self.upgrade_soon(number);
             }
             // A new node of the earlier version does not join a cluster of the later version.
             NodeLogNotice::Warning { what, .. } if self.is_too_old(number, what) => self.upgrade_soon(number),
-            NodeLogNotice::Consensus(ConsensusNotice::EntriesRejected { .. })
+            NodeLogNotice::Consensus(RaftNotice::EntriesRejected { .. })
                 if self.pods[&number].forged.is_none() =>
             {
                 self.judge(violation("log matching", notice.to_string()));

@@ -8,7 +8,7 @@ use raftlog_application::RaftReplica;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::RoleName;
+use raftlog_raft::RaftRole;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, Term};
 use raftlog_time::UnixMicros;
 
@@ -150,7 +150,7 @@ impl Cluster {
             .node
             .as_ref()
             .and_then(|process| process.node.raft());
-        let leader = raft.filter(|raft| raft.role() == RoleName::Leader);
+        let leader = raft.filter(|raft| raft.role() == RaftRole::Leader);
         if let Some((raft, since)) = leader.and_then(|raft| Some((raft, raft.disk_behind_since()?))) {
             let behind = self.shown(number) - since;
             let timeout = raft.config().election_timeout_max;
@@ -264,7 +264,7 @@ fn observe_changes(
     times: &RangeInclusive<UnixMicros>,
 ) -> Result<LogIndex, crate::verdict::Violation> {
     let log = raft.log();
-    let leads = raft.role() == RoleName::Leader;
+    let leads = raft.role() == RaftRole::Leader;
     if !leads {
         seen.not_leading(member);
     }
@@ -297,7 +297,7 @@ fn observe_changes(
         }
     }
     let last = log.last();
-    let supports = raft.config().supports;
+    let supports = raft.config().supported_levels;
     seen.replicated_state(member, last, supports, || {
         seen_replicated_state(log.replicated_state())
     })?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::{NodeConfig, NodeCore, NodeInput, ReadCounts, ReplicatorEvent, SnapshotPolicy};
+use raftlog_core::{NodeConfig, NodeCore, NodeInput, ReadIndexCounts, ReplicatorEvent, SnapshotPolicy};
 use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorKind};
 use raftlog_history::LogConfig;
 use raftlog_raft::feature::FeatureLevel;
@@ -80,7 +80,7 @@ impl Cluster {
                     node,
                     tick_at: MonotonicTime::NEVER,
                     was_suspect: suspect,
-                    reads: ReadCounts::default(),
+                    reads: ReadIndexCounts::default(),
                     answers_forgotten: 0,
                     subjects: 0,
                 });

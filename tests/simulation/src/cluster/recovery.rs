@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorEvent};
 use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{ForkExecutionPolicy, HistoryForkPoint, keep_shared};
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::{
@@ -85,7 +85,7 @@ impl Cluster {
         }
         let voter = OfflineMember::open(&mut node_disk)?.force_new_cluster(&mut node_disk, &mut random)?;
         let node_config = NodeConfig {
-            supports: Supports::default(),
+            supports: FeatureLevelRange::default(),
             ..self.node_config(number)
         };
         let config = self.replicator_config(number);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raftlog_core::NodeInput;
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use rand::RngExt;
 use rand::seq::IteratorRandom as _;
 
@@ -42,7 +42,7 @@ impl Cluster {
         match process {
             Process::Node if pod.supports.max() != level => {
                 pod.supports =
-                    Supports::new(FeatureLevel::FIRST, level).expect("no level is below the first");
+                    FeatureLevelRange::new(FeatureLevel::FIRST, level).expect("no level is below the first");
                 self.kill_node(number, false);
             }
             Process::Replicator if pod.replicator_level != level => {
@@ -98,7 +98,7 @@ impl Cluster {
 
     /// Whether the level is still to be raised: all members run the current version, and have to make progress.
     pub(super) fn awaits_level(&self) -> bool {
-        let is_ready = |member: &Member| {
+        let is_ready = |member: &RaftMember| {
             let pod = &self.pods[&member.node];
             self.core.contains(&member.node) && pod.member == Some(member.id) && pod.is_current()
         };

@@ -10,7 +10,7 @@ use raftlog_archive::{
     },
 };
 
-use raftlog_raft::{ids::MemberId, membership::Member};
+use raftlog_raft::{ids::MemberId, membership::RaftMember};
 
 use raftlog_storage::FileDisk;
 use serde::Serialize;
@@ -242,7 +242,7 @@ async fn write(
     directory: &Path,
     replicator: Option<&Path>,
     restore: &ArchiveRestore<'_>,
-    node: Member,
+    node: RaftMember,
 ) -> Result<RestoredNodeIdentity, CliError> {
     let open = |path| {
         FileDisk::open(path)
@@ -367,7 +367,7 @@ fn plan(
     arguments: &ArchiveRestoreArgs,
     store: &ArchiveStore,
     restore: &ArchiveRestore<'_>,
-    node: &Member,
+    node: &RaftMember,
 ) -> String {
     let index = restore.target.index;
     let cluster = text::id(restore.cluster);

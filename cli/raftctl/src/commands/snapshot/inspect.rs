@@ -4,7 +4,7 @@ use std::path::Path;
 
 use raftlog_core::SavedSnapshot;
 use raftlog_executors::STATE_HEADER_BYTES;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use serde::Serialize;
 
 use crate::common::CommandContext;
@@ -176,7 +176,7 @@ impl SnapshotView {
 }
 
 impl SnapshotMemberView {
-    fn new(member: &Member) -> Self {
+    fn new(member: &RaftMember) -> Self {
         Self {
             node: member.node,
             member_id: member.id.to_string(),

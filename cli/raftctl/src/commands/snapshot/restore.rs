@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use raftlog_client::Endpoint;
 use raftlog_core::SavedSnapshot;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 
 use raftlog_storage::FileDisk;
 
@@ -94,7 +94,7 @@ pub(super) fn restore(common: &CommandContext, arguments: &SnapshotRestoreArgs) 
 }
 
 /// Describes the content of the snapshot, the loss, and the steps to confirm.
-fn plan(arguments: &SnapshotRestoreArgs, saved: &SavedSnapshot, node: &Member) -> String {
+fn plan(arguments: &SnapshotRestoreArgs, saved: &SavedSnapshot, node: &RaftMember) -> String {
     let SnapshotRestoreArgs { file, data_dir, .. } = arguments;
     let SavedSnapshot {
         cluster,
@@ -107,7 +107,7 @@ fn plan(arguments: &SnapshotRestoreArgs, saved: &SavedSnapshot, node: &Member) -
     let left_behind: Vec<String> = members
         .map(|member| format!("node {} ({})", member.node, member.peer_address))
         .collect();
-    let Member {
+    let RaftMember {
         node: number,
         peer_address,
         client_address,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::{Configuration, Member, OldVoter};
+use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
 
 use super::{LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation, SessionStamp, Submission};
 use crate::codec::{LogDecodeError, get_flag, get_text, get_u8, get_u16, get_u32, get_u64, put_text};
@@ -183,7 +183,7 @@ fn decode_operation(from: &mut Bytes) -> Result<PlainOperation, LogDecodeError> 
     Ok(PlainOperation { data, session })
 }
 
-pub(crate) fn encode_configuration(configuration: &Configuration, out: &mut Vec<u8>) {
+pub(crate) fn encode_configuration(configuration: &MembershipConfig, out: &mut Vec<u8>) {
     out.put_u64_le(configuration.version.0);
     let count = u16::try_from(configuration.members().len()).expect("a configuration has few members");
     out.put_u16_le(count);
@@ -196,12 +196,12 @@ pub(crate) fn encode_configuration(configuration: &Configuration, out: &mut Vec<
     }
 }
 
-pub(crate) fn decode_configuration(from: &mut Bytes) -> Result<Configuration, LogDecodeError> {
+pub(crate) fn decode_configuration(from: &mut Bytes) -> Result<MembershipConfig, LogDecodeError> {
     let version = LogIndex(get_u64(from)?);
     let count = get_u16(from)?;
     let mut members = Vec::new();
     for _ in 0..count {
-        members.push(Member {
+        members.push(RaftMember {
             id: MemberId::new(get_u64(from)?).ok_or(LogDecodeError::Field("member ID"))?,
             node: get_u32(from)?,
             voter: get_flag(from, "voter flag")?,
@@ -209,7 +209,7 @@ pub(crate) fn decode_configuration(from: &mut Bytes) -> Result<Configuration, Lo
             client_address: get_text(from)?,
         });
     }
-    Ok(Configuration::new(version, members))
+    Ok(MembershipConfig::new(version, members))
 }
 
 pub(crate) fn encode_old_voters(old_voters: &[OldVoter], out: &mut Vec<u8>) {
@@ -220,7 +220,7 @@ pub(crate) fn encode_old_voters(old_voters: &[OldVoter], out: &mut Vec<u8>) {
     }
 }
 
-pub(crate) fn decode_joint_configuration(from: &mut Bytes) -> Result<Configuration, LogDecodeError> {
+pub(crate) fn decode_joint_configuration(from: &mut Bytes) -> Result<MembershipConfig, LogDecodeError> {
     let configuration = decode_configuration(from)?;
     let mut old_voters = Vec::new();
     for _ in 0..get_u16(from)? {
@@ -230,7 +230,7 @@ pub(crate) fn decode_joint_configuration(from: &mut Bytes) -> Result<Configurati
         });
     }
     let members = configuration.members().to_vec();
-    Configuration::joint(configuration.version, members, old_voters)
+    MembershipConfig::joint(configuration.version, members, old_voters)
         .ok_or(LogDecodeError::Field("old voters"))
 }
 
@@ -241,18 +241,18 @@ mod tests {
     use super::*;
 
     /// A joint configuration in which the member replaces another.
-    fn joint(version: LogIndex, member: Member) -> Configuration {
+    fn joint(version: LogIndex, member: RaftMember) -> MembershipConfig {
         let id = MemberId::new(2).unwrap();
-        let old = Member {
+        let old = RaftMember {
             id,
             voter: false,
             ..member.clone()
         };
-        Configuration::joint(version, vec![member, old], vec![OldVoter { id, leaves: true }]).unwrap()
+        MembershipConfig::joint(version, vec![member, old], vec![OldVoter { id, leaves: true }]).unwrap()
     }
 
     fn entries() -> Vec<LogEntry> {
-        let member = Member {
+        let member = RaftMember {
             id: MemberId::new(7).unwrap(),
             node: 1,
             peer_address: "demo-0.demo-peers:5002".into(),
@@ -274,10 +274,10 @@ mod tests {
                 data: Bytes::from_static(b"x"),
                 session: Some(stamp),
             }),
-            Payload::Configuration(Configuration::new(LogIndex(4), vec![member.clone()])),
+            Payload::Configuration(MembershipConfig::new(LogIndex(4), vec![member.clone()])),
             Payload::Recovered {
                 parent: ClusterId::new(6).unwrap(),
-                configuration: Configuration::new(LogIndex(5), vec![member.clone()]),
+                configuration: MembershipConfig::new(LogIndex(5), vec![member.clone()]),
             },
             Payload::Configuration(joint(LogIndex(4), member)),
             Payload::SessionOpened,

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::log::{self, Base, Control};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::log::{self, ControlPayload, LogBase};
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 
 use crate::keys::IdempotencyKeyStamp;
@@ -56,7 +56,7 @@ pub enum Payload {
     /// A client's operations, from feature level 3 on.
     Submission(Submission),
     /// A configuration, which takes effect when it is appended (Raft 6).
-    Configuration(Configuration),
+    Configuration(MembershipConfig),
     /// Opens the session whose ID is [`crate::session::opened_id`] of this entry's term and log index.
     SessionOpened,
     /// The leader's replicator has executed all operations through this index (`executeOn: leader`). Every version with
@@ -80,7 +80,7 @@ pub enum Payload {
         /// The cluster whose log ends with the previous entry.
         parent: ClusterId,
         /// The remaining member; never a joint configuration.
-        configuration: Configuration,
+        configuration: MembershipConfig,
     },
     /// Every member supports that level, which is higher than the previous level: its rules apply to the entries
     /// after this entry.
@@ -201,21 +201,21 @@ impl LogEntry {
     }
 }
 
-impl From<Control> for Payload {
-    fn from(control: Control) -> Self {
+impl From<ControlPayload> for Payload {
+    fn from(control: ControlPayload) -> Self {
         match control {
-            Control::Noop => Self::Noop,
-            Control::Configuration(configuration) => Self::Configuration(configuration),
-            Control::FeatureLevel(level) => Self::FeatureLevel(level),
+            ControlPayload::Noop => Self::Noop,
+            ControlPayload::Configuration(configuration) => Self::Configuration(configuration),
+            ControlPayload::FeatureLevel(level) => Self::FeatureLevel(level),
         }
     }
 }
 
-impl log::Entry for LogEntry {
+impl log::RaftEntry for LogEntry {
     type Payload = Payload;
 
-    fn end(&self) -> Base {
-        Base {
+    fn end(&self) -> LogBase {
+        LogBase {
             position: LogPosition {
                 index: self.log_index,
                 term: self.term,
@@ -241,7 +241,7 @@ impl log::Entry for LogEntry {
         }
     }
 
-    fn is_intact(&self, before: &Base, previous: Option<&Self>) -> bool {
+    fn is_intact(&self, before: &LogBase, previous: Option<&Self>) -> bool {
         // The attributes hash before the entry is known only from a submission.
         let attributes = previous.and_then(|previous| match &previous.payload {
             Payload::Submission(previous) => Some(previous.attributes_hash),

@@ -2,7 +2,7 @@
 //! conditions and appends in one step, so that nothing can come between them. The feature level alone chooses the kind of the entry.
 
 use raftlog_planted::plant;
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
@@ -53,7 +53,9 @@ impl RaftReplica {
     }
 
     fn level_rejection(&self, now: MonotonicTime, needed: FeatureLevel) -> ProposalRejection {
-        let blocker = self.feature_level_holdback(now).unwrap_or(Holdback::Raising);
+        let blocker = self
+            .feature_level_blocker(now)
+            .unwrap_or(FeatureLevelBlocker::Raising);
         ProposalRejection::FeatureUnavailable(needed, blocker)
     }
 
@@ -184,7 +186,7 @@ impl RaftReplica {
                 "an earlier operation of this stream was not appended",
             ));
         }
-        self.pause()
+        self.pause_reason()
             .map_or(Ok(()), |why| Err(ProposalRejection::NotAppended(why)))
     }
 

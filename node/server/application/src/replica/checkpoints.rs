@@ -25,7 +25,8 @@ impl RaftReplica {
     /// than operations of clients.
     pub fn append_checkpoint(&mut self, now: MonotonicTime, changes: &Arc<ReplicatedTableDelta>) -> bool {
         self.raft.expire(now);
-        if self.checkpoints_in().is_none() || self.pause().is_some() || self.check_space(now).is_err() {
+        if self.checkpoints_in().is_none() || self.pause_reason().is_some() || self.check_space(now).is_err()
+        {
             return false;
         }
         assert!(

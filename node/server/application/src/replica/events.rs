@@ -3,13 +3,13 @@
 //! The methods by which an application appends entries or changes its state are left out on purpose: outside this crate, the only ways
 //! into the log are those of [`RaftReplica`], which check what they append.
 
-use raftlog_raft::durability::Ticket;
+use raftlog_raft::durability::PersistTicket;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
-use raftlog_raft::log::Base;
+use raftlog_raft::log::LogBase;
 use raftlog_raft::membership::change::MembershipChange;
-use raftlog_raft::message::{Comparison, LogPosition};
-use raftlog_raft::{Installed, SnapshotConflict};
+use raftlog_raft::message::{LogPosition, RunningHashAtEntry};
+use raftlog_raft::{SnapshotConflict, SnapshotInstallOutcome};
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
@@ -40,7 +40,7 @@ impl RaftReplica {
     }
 
     /// Reports that all writes through that ticket are on disk.
-    pub fn persisted(&mut self, now: MonotonicTime, ticket: Ticket) {
+    pub fn persisted(&mut self, now: MonotonicTime, ticket: PersistTicket) {
         self.raft.persisted(now, ticket);
     }
 
@@ -50,7 +50,7 @@ impl RaftReplica {
     }
 
     /// Takes a running hash that was read from disk for a comparison.
-    pub fn hash_read(&mut self, now: MonotonicTime, member: MemberId, theirs: Comparison, own: u64) {
+    pub fn hash_read(&mut self, now: MonotonicTime, member: MemberId, theirs: RunningHashAtEntry, own: u64) {
         self.raft.hash_read(now, member, theirs, own);
     }
 }
@@ -97,12 +97,12 @@ impl RaftReplica {
 /// Snapshots.
 impl RaftReplica {
     /// Compacts the log, which a snapshot on disk covers up to `base`.
-    pub fn compact_to(&mut self, base: Base) {
+    pub fn compact_to(&mut self, base: LogBase) {
         self.raft.compact_to(base);
     }
 
     /// Reports after which entry a whole log begins on disk.
-    pub fn set_history_start(&mut self, start: Base) {
+    pub fn set_history_start(&mut self, start: LogBase) {
         self.raft.set_history_start(start);
     }
 
@@ -112,7 +112,7 @@ impl RaftReplica {
     }
 
     /// Truncates the entries that contradict a received snapshot, before that is saved.
-    pub fn prepare_snapshot(&mut self, now: MonotonicTime, position: LogPosition) -> Option<Ticket> {
+    pub fn prepare_snapshot(&mut self, now: MonotonicTime, position: LogPosition) -> Option<PersistTicket> {
         self.raft.prepare_snapshot(now, position)
     }
 
@@ -122,7 +122,7 @@ impl RaftReplica {
         now: MonotonicTime,
         position: LogPosition,
         replicated_state: ReplicatedState,
-    ) -> Result<Installed, SnapshotConflict> {
+    ) -> Result<SnapshotInstallOutcome, SnapshotConflict> {
         self.raft.snapshot_installed(now, position, replicated_state)
     }
 }
@@ -171,7 +171,7 @@ impl RaftReplica {
 
     /// Reports that clients need the leader's replicator, and that this member's replicator will not serve them soon.
     pub fn transfer_leadership_for_replicator(&mut self, now: MonotonicTime) {
-        self.raft.hand_over_for_replicator(now);
+        self.raft.transfer_leadership_for_replicator(now);
     }
 
     /// Reports whether the runtime has entries to append before leadership moves.

@@ -19,8 +19,8 @@ use std::ops::Deref;
 use raftlog_planted::plant;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{MemberId, Term};
-use raftlog_raft::log::State as _;
-use raftlog_raft::{Application, Config, Raft};
+use raftlog_raft::log::RaftLogState as _;
+use raftlog_raft::{Raft, RaftApplication, RaftConfig};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
@@ -70,7 +70,7 @@ pub struct ConsensusCallbacks {
     conditions: ConditionCheckState,
 }
 
-impl Application for ConsensusCallbacks {
+impl RaftApplication for ConsensusCallbacks {
     type Entry = LogEntry;
     type State = ReplicaLogState;
     type Attachment = WallClock;
@@ -122,7 +122,7 @@ impl Application for ConsensusCallbacks {
 impl RaftReplica {
     /// Starts a member from its disk, which holds everything in `log` and `hard_state`.
     pub fn new(
-        config: Config,
+        config: RaftConfig,
         hard_state: HardState,
         log: ReplicaLog,
         random: ChaCha8Rng,

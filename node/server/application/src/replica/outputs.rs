@@ -21,7 +21,7 @@ impl RaftReplica {
     pub fn append_outputs(&mut self, now: MonotonicTime, after: u64, outputs: &SubmissionOperations) -> bool {
         self.raft.expire(now);
         if self.appends_outputs_after() != Some(after)
-            || self.pause().is_some()
+            || self.pause_reason().is_some()
             || self.check_space(now).is_err()
         {
             return false;

@@ -54,7 +54,8 @@ impl RaftReplica {
         plant!(self.config().planted, TickWhileBehind, let is_on_its_way = false);
         plant!(self.config().planted, OverdueDeadlineIgnored, let is_on_its_way = state.time >= wake_at);
         // Ticks get no more space than operations of clients, or they could fill a log without bound.
-        let may_append = self.assigns_log_time() && self.pause().is_none() && self.check_space(now).is_ok();
+        let may_append =
+            self.assigns_log_time() && self.pause_reason().is_none() && self.check_space(now).is_ok();
         if is_on_its_way || !may_append {
             return TimerWakeOutcome::Later(MonotonicTime::NEVER);
         }

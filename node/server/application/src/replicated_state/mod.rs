@@ -8,7 +8,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use raftlog_raft::log::Base;
+use raftlog_raft::log::LogBase;
 use raftlog_raft::message::LogPosition;
 use thiserror::Error;
 
@@ -20,7 +20,7 @@ use crate::table::{self, ReplicatedTable};
 pub use encoding::{ReplicatedStateDecoder, StateEncodeProgress};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::UnixMicros;
 
 /// The cluster from which this cluster was recovered, and the last operation that both share.
@@ -50,7 +50,7 @@ pub struct ReplicatedState {
     /// Idempotency keys, at most [`ReplicatedState::keys_max`].
     pub keys: IdempotencyKeyTable,
     /// The latest configuration.
-    pub configuration: Configuration,
+    pub configuration: MembershipConfig,
     /// Client sessions.
     pub sessions: SessionTable,
     /// The execution progress mark: operations that leaders' replicators have executed (`executeOn: leader`).
@@ -90,7 +90,7 @@ pub struct ReplicatedStateUndo {
     pub(crate) table_revision: u64,
     pub(crate) feature_level: FeatureLevel,
     pub(crate) outputs: u64,
-    pub(crate) configuration: Option<Configuration>,
+    pub(crate) configuration: Option<MembershipConfig>,
     pub(crate) session: Option<session::SessionUndo>,
     /// The sessions and the parent that a recovery replaced.
     pub(crate) recovered: Option<Box<(SessionTable, Option<ParentCluster>)>>,
@@ -176,7 +176,7 @@ pub enum EntryValidationError {
 
 impl ReplicatedState {
     /// The state of a new cluster with that configuration and an empty log.
-    pub fn new(bootstrap: Configuration) -> Self {
+    pub fn new(bootstrap: MembershipConfig) -> Self {
         Self {
             configuration: bootstrap,
             ..Self::default()
@@ -207,8 +207,8 @@ impl ReplicatedState {
     }
 
     /// The base of a log that begins at `position`, with this state.
-    pub fn base(&self, position: LogPosition) -> Base {
-        Base {
+    pub fn base(&self, position: LogPosition) -> LogBase {
+        LogBase {
             position,
             operation_index: self.operation_index,
             running_hash: self.running_hash,

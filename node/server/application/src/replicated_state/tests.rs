@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::{Member, OldVoter};
+use raftlog_raft::membership::{OldVoter, RaftMember};
 
 use super::*;
 use crate::entry::{PlainOperation, SessionStamp};
@@ -44,7 +44,7 @@ fn at_position(payload: Payload, replicated_state: &ReplicatedState, at: LogInde
         },
         Payload::Recovered { parent, .. } => Payload::Recovered {
             parent,
-            configuration: Configuration::new(at, configuration().members().to_vec()),
+            configuration: MembershipConfig::new(at, configuration().members().to_vec()),
         },
         other => other,
     }
@@ -109,15 +109,15 @@ fn encoding_in_pieces_equals_the_whole() {
     }
 }
 
-fn configuration() -> Configuration {
-    let member = Member {
+fn configuration() -> MembershipConfig {
+    let member = RaftMember {
         id: MemberId::new(7).unwrap(),
         node: 1,
         peer_address: "node1:5001".into(),
         client_address: "node1:5001".into(),
         voter: true,
     };
-    Configuration::new(LogIndex(0), vec![member])
+    MembershipConfig::new(LogIndex(0), vec![member])
 }
 
 fn encoded(replicated_state: &ReplicatedState) -> Vec<u8> {
@@ -191,7 +191,7 @@ proptest! {
 
 #[test]
 fn joint_configuration_decodes_to_itself() {
-    let old = Member {
+    let old = RaftMember {
         id: MemberId::new(9).unwrap(),
         voter: false,
         ..configuration().members()[0].clone()
@@ -202,7 +202,7 @@ fn joint_configuration_decodes_to_itself() {
     };
     let members = [configuration().members(), &[old]].concat();
     let replicated_state =
-        ReplicatedState::new(Configuration::joint(LogIndex(3), members, vec![leaving]).unwrap());
+        ReplicatedState::new(MembershipConfig::joint(LogIndex(3), members, vec![leaving]).unwrap());
     assert_eq!(
         ReplicatedState::decode(encoded(&replicated_state).into(), LogIndex(3)),
         Ok(replicated_state)

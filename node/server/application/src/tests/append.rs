@@ -51,8 +51,8 @@ fn failed(subject: &str, index: u64) -> ProposalRejection {
     }
 }
 
-impl Cluster {
-    fn at_level_3(change: impl Fn(&mut Config)) -> (Self, u64) {
+impl RaftTestCluster {
+    fn at_level_3(change: impl Fn(&mut RaftConfig)) -> (Self, u64) {
         let mut cluster = Self::with(3, change).with_replicators();
         for raft in cluster.members.values_mut() {
             raft.set_wall_clock(MonotonicTime(0), UnixMicros(1 << 50));
@@ -76,7 +76,7 @@ impl Cluster {
 
     /// Responds to the only lookup.
     fn respond_to_lookup(&mut self, n: u64, found: Option<(u64, u64, u64)>) {
-        let [id] = std::mem::take(&mut self.asked.lookups)[..] else {
+        let [id] = std::mem::take(&mut self.replicator_requests.lookups)[..] else {
             panic!("one lookup waits")
         };
         let found = found.map(|(last, first, through)| SubjectLookupResponse {
@@ -91,14 +91,14 @@ impl Cluster {
     }
 
     pub(super) fn outcome(&self, request: RequestId) -> Option<Result<u64, ProposalRejection>> {
-        let response = self.answers.get(&request)?.clone();
+        let response = self.responses.get(&request)?.clone();
         Some(response.map(|committed| committed.operation_index.0))
     }
 }
 
 #[test]
 fn conditions_see_earlier_submissions_of_the_same_request() {
-    let (mut cluster, leader) = Cluster::at_level_3(|_| {});
+    let (mut cluster, leader) = RaftTestCluster::at_level_3(|_| {});
     cluster.append(
         leader,
         vec![
@@ -129,8 +129,8 @@ fn conditions_see_earlier_submissions_of_the_same_request() {
 
 #[test]
 fn refusal_that_rests_on_an_uncommitted_operation_is_never_final() {
-    let (mut cluster, leader) = Cluster::at_level_3(|_| {});
-    cluster.cut_off.insert(leader);
+    let (mut cluster, leader) = RaftTestCluster::at_level_3(|_| {});
+    cluster.isolated.insert(leader);
     let first = with_key(submission(1, &["a"], &[]), 1, 1);
     cluster.append(
         leader,
@@ -142,7 +142,7 @@ fn refusal_that_rests_on_an_uncommitted_operation_is_never_final() {
     );
     assert_eq!((cluster.outcome(2), cluster.outcome(3)), (None, None));
     let next = cluster.elect();
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(Duration::from_secs(5));
     for request in [2, 3] {
         assert!(matches!(
@@ -160,19 +160,19 @@ fn refusal_that_rests_on_an_uncommitted_operation_is_never_final() {
 
 #[test]
 fn refusal_waits_until_a_quorum_confirms_the_leader() {
-    let (mut cluster, leader) = Cluster::at_level_3(|config| config.lease_reads = false);
+    let (mut cluster, leader) = RaftTestCluster::at_level_3(|config| config.lease_reads = false);
     cluster.append(leader, vec![submission(1, &["a"], &[])]);
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.append(leader, vec![submission(2, &["a"], &[("a", 0)])]);
     assert_eq!(cluster.outcome(2), None);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(Duration::from_secs(1));
     assert_eq!(cluster.outcome(2), Some(Err(failed("a", 1))));
 }
 
 #[test]
 fn duplicates_are_found_before_conditions_are_checked() {
-    let (mut cluster, leader) = Cluster::at_level_3(|config| config.recent_bytes_max = 0);
+    let (mut cluster, leader) = RaftTestCluster::at_level_3(|config| config.recent_bytes_max = 0);
     let session = Some(SessionStamp {
         client_id: "shop".into(),
         sequence: 1,
@@ -207,7 +207,7 @@ fn duplicates_are_found_before_conditions_are_checked() {
     .map(Err);
     assert_eq!(outcomes, [Ok(1), reused[0].clone(), Ok(3), reused[1].clone()]);
     assert_eq!(
-        cluster.answers[&5], cluster.answers[&2],
+        cluster.responses[&5], cluster.responses[&2],
         "a repeated key has the first time"
     );
 }
@@ -264,26 +264,28 @@ fn replicator_decides_conditions_below_the_floor() {
 }
 
 /// Six operations, of which the table has evicted most.
-fn evicted() -> (Cluster, u64) {
-    let (mut cluster, leader) = Cluster::at_level_3(|_| {});
+fn evicted() -> (RaftTestCluster, u64) {
+    let (mut cluster, leader) = RaftTestCluster::at_level_3(|_| {});
     cluster.raft(leader).set_subjects_max(2);
     for (subject, id) in ["a", "b", "c", "d", "e", "f"].into_iter().zip(1..) {
         cluster.append(leader, vec![submission(id, &[subject], &[(subject, id - 1)])]);
     }
-    assert!(cluster.asked.lookups.is_empty() && cluster.members[&leader].condition_counts().0 <= 2);
+    assert!(
+        cluster.replicator_requests.lookups.is_empty() && cluster.members[&leader].condition_counts().0 <= 2
+    );
     (cluster, leader)
 }
 
 #[test]
 fn append_needs_level_3() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.append(leader, vec![submission(1, &["a"], &[])]);
     assert_eq!(
         cluster.outcome(1),
         Some(Err(ProposalRejection::FeatureUnavailable(
             FeatureLevel::ATTRIBUTES,
-            raftlog_raft::feature::Holdback::NoReplicator(1)
+            raftlog_raft::feature::FeatureLevelBlocker::NoReplicator(1)
         )))
     );
 }

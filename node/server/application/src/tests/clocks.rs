@@ -10,19 +10,19 @@ const DAY: u64 = 24 * 3_600 * SECOND;
 const YEAR: u64 = 365 * DAY;
 const TODAY: u64 = 56 * YEAR;
 
-fn set_clock(cluster: &mut Cluster, n: u64, micros: u64) {
+fn set_clock(cluster: &mut RaftTestCluster, n: u64, micros: u64) {
     let now = cluster.now;
     cluster.raft(n).set_wall_clock(now, UnixMicros(micros + now.0));
 }
 
-fn set_clocks(cluster: &mut Cluster, micros: u64) {
+fn set_clocks(cluster: &mut RaftTestCluster, micros: u64) {
     for n in 1..=cluster.voters {
         set_clock(cluster, n, micros);
     }
 }
 
 /// Lets time pass, while every clock shows `micros` and is reported again and again.
-fn run_with_clocks(cluster: &mut Cluster, micros: u64, seconds: u64) {
+fn run_with_clocks(cluster: &mut RaftTestCluster, micros: u64, seconds: u64) {
     for _ in 0..seconds {
         set_clocks(cluster, micros);
         cluster.run(Duration::from_secs(1));
@@ -30,47 +30,47 @@ fn run_with_clocks(cluster: &mut Cluster, micros: u64, seconds: u64) {
 }
 
 /// A cluster without operations whose clocks show `micros`, and its leader.
-fn started(voters: u64, micros: u64) -> (Cluster, u64) {
-    let mut cluster = Cluster::new(voters).with_replicators();
+fn started(voters: u64, micros: u64) -> (RaftTestCluster, u64) {
+    let mut cluster = RaftTestCluster::new(voters).with_replicators();
     set_clocks(&mut cluster, micros);
     let leader = cluster.elect();
     run_with_clocks(&mut cluster, micros, 2);
     (cluster, leader)
 }
 
-fn restart(cluster: &mut Cluster, n: u64, micros: u64) {
+fn restart(cluster: &mut RaftTestCluster, n: u64, micros: u64) {
     cluster.restart(n);
     set_clock(cluster, n, micros);
     cluster.connect_replicator(n, Some(FeatureLevel::LATEST));
 }
 
-fn settled_leader(cluster: &mut Cluster) -> u64 {
+fn settled_leader(cluster: &mut RaftTestCluster) -> u64 {
     cluster.run(Duration::from_secs(10));
     cluster.elect()
 }
 
 /// The index that a submission with the key 1 gets.
-fn use_key(cluster: &mut Cluster, leader: u64, request: RequestId) -> u64 {
+fn use_key(cluster: &mut RaftTestCluster, leader: u64, request: RequestId) -> u64 {
     cluster.append(leader, vec![with_key(submission(request, &["a"], &[]), 1, 1)]);
     cluster.index_of(request)
 }
 
-fn seconds_ahead(cluster: &Cluster, leader: u64) -> i64 {
+fn seconds_ahead(cluster: &RaftTestCluster, leader: u64) -> i64 {
     cluster.members[&leader].log_time_offset(cluster.now).unwrap() / 1_000_000
 }
 
 /// How far the time of a new operation is from the monotonic clock.
-fn next_time(cluster: &mut Cluster, leader: u64, request: RequestId) -> u64 {
+fn next_time(cluster: &mut RaftTestCluster, leader: u64, request: RequestId) -> u64 {
     cluster.run(Duration::from_secs(2));
     cluster.submit(leader, request);
-    cluster.answers[&request].as_ref().unwrap().time.0 - cluster.now.0
+    cluster.responses[&request].as_ref().unwrap().time.0 - cluster.now.0
 }
 
 #[test]
 fn one_wrong_clock_of_three_moves_no_time() {
     for wrong in 1..=3 {
         for clock in [TODAY - YEAR, TODAY + YEAR] {
-            let mut cluster = Cluster::new(3).with_replicators();
+            let mut cluster = RaftTestCluster::new(3).with_replicators();
             for n in 1..=3 {
                 set_clock(&mut cluster, n, if n == wrong { clock } else { TODAY });
             }
@@ -151,7 +151,7 @@ fn jump_that_lasts_is_followed_and_expires_no_key_on_any_member() {
         run_with_clocks(&mut cluster, TODAY + step, 4);
         assert_eq!(next_time(&mut cluster, leader, 3), TODAY + step);
         assert_eq!(use_key(&mut cluster, leader, 4), first);
-        cluster.cut_off.insert(leader);
+        cluster.isolated.insert(leader);
         let next = settled_leader(&mut cluster);
         assert_eq!(next_time(&mut cluster, next, 5), TODAY + step);
         assert_eq!(use_key(&mut cluster, next, 6), first);
@@ -200,7 +200,7 @@ fn clocks_that_were_ahead_from_the_start_leave_no_trace_if_no_operation_has_used
 
 #[test]
 fn correction_of_a_clock_that_never_agreed_with_the_other_is_no_jump() {
-    let mut cluster = Cluster::new(2).with_replicators();
+    let mut cluster = RaftTestCluster::new(2).with_replicators();
     set_clock(&mut cluster, 1, TODAY);
     set_clock(&mut cluster, 2, TODAY - 2 * DAY);
     let leader = cluster.elect();

@@ -2,7 +2,7 @@
 
 use super::*;
 
-impl Cluster {
+impl RaftTestCluster {
     /// Reports that a member's replicator has executed `through`; returns whether the member appends a mark.
     fn mark(&mut self, n: u64, through: u64) -> bool {
         let now = self.now;
@@ -22,7 +22,7 @@ impl Cluster {
 
 #[test]
 fn mark_counts_once_committed_and_covers_committed_operations_only() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let follower = cluster.followers(leader)[0];
     for request in 1..=3 {
@@ -35,13 +35,13 @@ fn mark_counts_once_committed_and_covers_committed_operations_only() {
     assert!(!cluster.mark(leader, 1));
     assert_eq!(cluster.marks(), [2; 3]);
     // Only one mark is uncommitted at a time.
-    cluster.cut_off = cluster.followers(leader).into_iter().collect();
+    cluster.isolated = cluster.followers(leader).into_iter().collect();
     assert!(cluster.mark(leader, 3));
     assert_eq!(cluster.members[&leader].execution_mark(), OperationIndex(2));
     assert!(cluster.members[&leader].is_marking_execution());
     cluster.submit(leader, 4);
     assert!(!cluster.mark(leader, 3));
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(SECOND);
     assert_eq!(cluster.marks(), [3; 3]);
     assert!(cluster.mark(leader, 4));
@@ -49,14 +49,14 @@ fn mark_counts_once_committed_and_covers_committed_operations_only() {
 
 #[test]
 fn next_leader_continues_after_the_committed_mark() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let old = cluster.elect();
     for request in 1..=3 {
         cluster.submit(old, request);
     }
     assert!(cluster.mark(old, 1));
     // The partitioned leader's mark is truncated.
-    cluster.cut_off.insert(old);
+    cluster.isolated.insert(old);
     let term = cluster.members[&old].term();
     assert!(cluster.mark(old, 3) && cluster.members[&old].is_marking_execution());
     let new = cluster.elect();
@@ -72,7 +72,7 @@ fn next_leader_continues_after_the_committed_mark() {
         ),
         (vec![1; 3], true)
     );
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(5 * SECOND);
     let replicated_state = cluster.members[&old].log().replicated_state();
     assert_eq!(replicated_state.executed_through, OperationIndex(1), "rewound");
@@ -86,7 +86,7 @@ fn next_leader_continues_after_the_committed_mark() {
 
 #[test]
 fn leader_executes_only_after_a_commit_and_not_during_a_transfer() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     assert!(cluster.members[&leader].executes_in().is_some());

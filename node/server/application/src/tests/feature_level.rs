@@ -9,12 +9,12 @@ const REHEARSED: FeatureLevel = FeatureLevel::REHEARSED;
 
 #[test]
 fn leader_raises_the_level_once_all_members_support_it() {
-    let mut cluster = Cluster::of_versions(3, &[1, 2]);
+    let mut cluster = RaftTestCluster::of_versions(3, &[1, 2]);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     cluster.run(10 * SECOND);
     assert_eq!(cluster.levels(), [FIRST; 3], "member 3 runs the older version");
-    cluster.install_version(3, Supports::REHEARSAL);
+    cluster.install_version(3, FeatureLevelRange::REHEARSAL);
     cluster.run(5 * SECOND);
     let leader = cluster.elect();
     cluster.submit(leader, 2);
@@ -51,7 +51,7 @@ fn leader_raises_the_level_once_all_members_support_it() {
 
 #[test]
 fn level_is_rewound_with_its_entry() {
-    let mut cluster = Cluster::of_versions(3, &[1, 2, 3]);
+    let mut cluster = RaftTestCluster::of_versions(3, &[1, 2, 3]);
     cluster.lost = |message| match &message.body {
         ReplicaMessageBody::AppendEntries(append) => append
             .entries
@@ -60,7 +60,7 @@ fn level_is_rewound_with_its_entry() {
         _ => false,
     };
     let old = cluster.elect();
-    cluster.cut_off.insert(old);
+    cluster.isolated.insert(old);
     let raft = &cluster.members[&old];
     assert_eq!(
         (raft.feature_level(), raft.committed_feature_level()),
@@ -68,17 +68,17 @@ fn level_is_rewound_with_its_entry() {
     );
     cluster.submit(old, 2);
     assert!(
-        matches!(cluster.answers[&2], Err(ProposalRejection::NotAppended(_))),
+        matches!(cluster.responses[&2], Err(ProposalRejection::NotAppended(_))),
         "the older version could not read an entry of the new level"
     );
     // The other members continue with the older version.
     for n in cluster.followers(old) {
-        cluster.install_version(n, Supports::UNSTATED);
+        cluster.install_version(n, FeatureLevelRange::UNSTATED);
     }
     cluster.lost = |_| false;
     let new = cluster.elect();
     cluster.submit(new, 1);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(5 * SECOND);
     assert_eq!(cluster.members[&old].feature_level(), FIRST);
     assert_eq!(

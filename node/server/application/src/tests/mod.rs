@@ -1,4 +1,4 @@
-//! Tests of this application in a [`Cluster`] of a few members. The scenarios of consensus alone are in `raftlog-raft`.
+//! Tests of this application in a [`RaftTestCluster`] of a few members. The scenarios of consensus alone are in `raftlog-raft`.
 
 mod append;
 mod clocks;
@@ -16,9 +16,9 @@ mod trace_contexts;
 use std::time::Duration;
 
 use raftlog_raft::durability::HardState;
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{LogIndex, NodeNumber, OperationIndex, RequestId, Term};
-use raftlog_raft::{Config, RoleName};
+use raftlog_raft::{RaftConfig, RaftRole};
 use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
@@ -30,7 +30,7 @@ use crate::proposal::{
     SubjectLookupId,
 };
 use crate::replicated_state::ReplicatedState;
-use cluster::{Cluster, SECOND, configuration, id, listed};
+use cluster::{RaftTestCluster, SECOND, configuration, id, voter_config};
 
 /// The requests of members to their replicators. A test cluster has no replicators, so the test responds to them.
 #[derive(Default)]
@@ -42,7 +42,7 @@ struct PendingReplicatorRequests {
 }
 
 fn new_replica(
-    config: Config,
+    config: RaftConfig,
     hard_state: HardState,
     log: ReplicaLog,
     random: ChaCha8Rng,
@@ -51,11 +51,11 @@ fn new_replica(
     RaftReplica::new(config, hard_state, log, random, now)
 }
 
-fn execute_effect(cluster: &mut Cluster, n: u64, effect: ProposalEffect) {
+fn execute_effect(cluster: &mut RaftTestCluster, n: u64, effect: ProposalEffect) {
     match effect {
-        ProposalEffect::Respond(id, result) => cluster.record_answer(id, result),
-        ProposalEffect::LookUpSubjects { id, .. } => cluster.asked.lookups.push(id),
-        ProposalEffect::HashFirstCopy { id, first } => cluster.asked.hashes.push((id, first.0)),
+        ProposalEffect::Respond(id, result) => cluster.record_response(id, result),
+        ProposalEffect::LookUpSubjects { id, .. } => cluster.replicator_requests.lookups.push(id),
+        ProposalEffect::HashFirstCopy { id, first } => cluster.replicator_requests.hashes.push((id, first.0)),
         ProposalEffect::ReadFirstCopy { id, at } => {
             let now = cluster.now;
             let entry = cluster.disks[&n].entry(at).cloned();
@@ -65,7 +65,7 @@ fn execute_effect(cluster: &mut Cluster, n: u64, effect: ProposalEffect) {
     }
 }
 
-impl Cluster {
+impl RaftTestCluster {
     fn submit(&mut self, n: u64, request: RequestId) {
         self.submit_as(n, request, "op", None);
     }

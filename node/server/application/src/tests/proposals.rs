@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn rejected_operation_ends_its_stream() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = RaftTestCluster::new(1);
     let leader = cluster.elect();
     let mut submit = |request, data: &'static str| {
         let operation = PlainOperation {
@@ -16,7 +16,7 @@ fn rejected_operation_ends_its_stream() {
             .raft(leader)
             .submit(now, plain(request, Some(5), operation));
         cluster.flush(leader);
-        cluster.answers[&request].clone()
+        cluster.responses[&request].clone()
     };
     assert!(submit(1, "a").is_ok());
     assert!(matches!(
@@ -28,19 +28,19 @@ fn rejected_operation_ends_its_stream() {
 
 #[test]
 fn uncommitted_bytes_are_bounded() {
-    let mut cluster = Cluster::with(3, |config| config.uncommitted_bytes_max = 500);
+    let mut cluster = RaftTestCluster::with(3, |config| config.uncommitted_bytes_max = 500);
     let leader = cluster.elect();
-    cluster.cut_off.extend(&cluster.followers(leader));
+    cluster.isolated.extend(&cluster.followers(leader));
     for request in 1..=20 {
         cluster.submit(leader, request);
     }
-    assert_eq!(cluster.answers[&20], Err(ProposalRejection::Backpressure));
+    assert_eq!(cluster.responses[&20], Err(ProposalRejection::Backpressure));
     assert!(cluster.members[&leader].log().uncommitted_bytes() < 700);
 }
 
 #[test]
 fn entries_that_wait_for_the_leaders_disk_are_bounded() {
-    let mut cluster = Cluster::with(3, |config| {
+    let mut cluster = RaftTestCluster::with(3, |config| {
         config.uncommitted_bytes_max = 1_000;
         config.recent_bytes_max = 1_000;
     });
@@ -49,22 +49,22 @@ fn entries_that_wait_for_the_leaders_disk_are_bounded() {
     for request in 1..=100 {
         cluster.submit(leader, request);
     }
-    assert!(cluster.answers[&1].is_ok());
-    assert_eq!(cluster.answers[&100], Err(ProposalRejection::Backpressure));
+    assert!(cluster.responses[&1].is_ok());
+    assert_eq!(cluster.responses[&100], Err(ProposalRejection::Backpressure));
     assert!(cluster.members[&leader].log().recent_bytes() < 2_200);
     cluster.resume_disk(leader);
     cluster.submit(leader, 101);
-    assert!(cluster.answers[&101].is_ok());
+    assert!(cluster.responses[&101].is_ok());
 }
 
 #[test]
 fn leader_rejects_proposals_while_its_disk_is_full() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = RaftTestCluster::new(1);
     let leader = cluster.elect();
     let now = cluster.now;
     cluster.raft(leader).set_disk_full(now, true);
     cluster.submit(leader, 1);
-    assert_eq!(cluster.answers[&1], Err(ProposalRejection::DiskFull));
+    assert_eq!(cluster.responses[&1], Err(ProposalRejection::DiskFull));
     cluster.raft(leader).set_disk_full(now, false);
     cluster.submit(leader, 2);
     assert_eq!(cluster.index_of(2), 1);
@@ -72,12 +72,12 @@ fn leader_rejects_proposals_while_its_disk_is_full() {
 
 #[test]
 fn leader_rejects_proposals_while_its_log_is_full() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = RaftTestCluster::new(1);
     let leader = cluster.elect();
     let now = cluster.now;
     cluster.raft(leader).set_log_full(now, true);
     cluster.submit(leader, 1);
-    assert_eq!(cluster.answers[&1], Err(ProposalRejection::LogFull));
+    assert_eq!(cluster.responses[&1], Err(ProposalRejection::LogFull));
     cluster.raft(leader).set_log_full(now, false);
     cluster.submit(leader, 2);
     assert_eq!(cluster.index_of(2), 1);

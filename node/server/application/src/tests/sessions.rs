@@ -12,7 +12,7 @@ fn t6_3_session_of_a_newer_leader_is_not_reported_as_expired() {
         ),
         (true, ProposalRejection::SessionExpired),
     ] {
-        let mut cluster = Cluster::with(3, |config| config.lease_reads = lease_reads);
+        let mut cluster = RaftTestCluster::with(3, |config| config.lease_reads = lease_reads);
         let leader = cluster.elect();
         let term = cluster.members[&leader].term();
         for (request, opened, expected) in [
@@ -24,7 +24,7 @@ fn t6_3_session_of_a_newer_leader_is_not_reported_as_expired() {
                 ..stamp(1)
             };
             cluster.submit_as(leader, request, "op", Some(session));
-            assert_eq!(cluster.answers[&request], Err(expected), "lease {lease_reads}");
+            assert_eq!(cluster.responses[&request], Err(expected), "lease {lease_reads}");
         }
     }
 }
@@ -39,12 +39,12 @@ fn stamp(sequence: u64) -> SessionStamp {
 
 #[test]
 fn t6_3_sequence_is_appended_once_even_across_leaders() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.submit_as(leader, 1, "a", Some(stamp(1)));
     cluster.submit_as(leader, 2, "a", Some(stamp(1)));
     assert_eq!((cluster.index_of(1), cluster.index_of(2)), (1, 1));
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     let next = cluster.elect();
     cluster.submit_as(next, 3, "a", Some(stamp(1)));
     cluster.submit_as(next, 4, "b", Some(stamp(2)));
@@ -55,7 +55,7 @@ fn t6_3_sequence_is_appended_once_even_across_leaders() {
 #[test]
 fn t6_3_late_sequence_is_appended_once_even_across_leaders() {
     for recent_bytes_max in [usize::MAX, 0] {
-        let mut cluster = Cluster::with(3, |config| config.recent_bytes_max = recent_bytes_max);
+        let mut cluster = RaftTestCluster::with(3, |config| config.recent_bytes_max = recent_bytes_max);
         let mut leader = cluster.elect();
         for sequence in (1..=1_100).filter(|&sequence| sequence != 7) {
             cluster.submit_as(leader, sequence, "op", Some(stamp(sequence)));
@@ -69,26 +69,26 @@ fn t6_3_late_sequence_is_appended_once_even_across_leaders() {
                 (1_100, 7)
             );
             assert_eq!(
-                cluster.answers[&(request + 2)],
+                cluster.responses[&(request + 2)],
                 Err(ProposalRejection::SequenceReused(OperationIndex(1_100)))
             );
-            cluster.cut_off.insert(leader);
+            cluster.isolated.insert(leader);
             leader = cluster.elect();
-            cluster.cut_off.clear();
+            cluster.isolated.clear();
         }
     }
 }
 
 #[test]
 fn t6_3_duplicate_waits_for_the_first_copy() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
-    cluster.cut_off.extend(&followers);
+    cluster.isolated.extend(&followers);
     cluster.submit_as(leader, 1, "a", Some(stamp(1)));
     cluster.submit_as(leader, 2, "a", Some(stamp(1)));
-    assert!(cluster.answers.is_empty());
-    cluster.cut_off.clear();
+    assert!(cluster.responses.is_empty());
+    cluster.isolated.clear();
     cluster.run(Duration::from_secs(2));
     assert_eq!((cluster.index_of(1), cluster.index_of(2)), (1, 1));
 }
@@ -98,7 +98,7 @@ fn t6_3_duplicate_waits_for_the_first_copy() {
 #[test]
 fn sequence_of_another_operation_is_refused() {
     for recent_bytes_max in [usize::MAX, 0] {
-        let mut cluster = Cluster::with(1, |config| config.recent_bytes_max = recent_bytes_max);
+        let mut cluster = RaftTestCluster::with(1, |config| config.recent_bytes_max = recent_bytes_max);
         let leader = cluster.elect();
         cluster.submit_as(leader, 1, "a", Some(stamp(0)));
         cluster.submit_as(leader, 2, "b", Some(stamp(1)));
@@ -106,7 +106,7 @@ fn sequence_of_another_operation_is_refused() {
         cluster.submit_as(leader, 4, "a", Some(stamp(0)));
         cluster.submit_as(leader, 5, "c", Some(stamp(2)));
         assert_eq!(
-            cluster.answers[&3],
+            cluster.responses[&3],
             Err(ProposalRejection::SequenceReused(OperationIndex(1)))
         );
         assert_eq!((cluster.index_of(4), cluster.index_of(5)), (1, 3));
@@ -117,14 +117,14 @@ fn sequence_of_another_operation_is_refused() {
         };
         cluster.submit_as(leader, 6, "anything", Some(asking));
         assert_eq!(cluster.index_of(6), 2);
-        assert!(cluster.answers[&6].as_ref().unwrap().not_compared);
+        assert!(cluster.responses[&6].as_ref().unwrap().not_compared);
     }
 }
 
 #[test]
 fn stream_ends_at_a_sequence_of_another_operation() {
     for recent_bytes_max in [usize::MAX, 0] {
-        let mut cluster = Cluster::with(1, |config| config.recent_bytes_max = recent_bytes_max);
+        let mut cluster = RaftTestCluster::with(1, |config| config.recent_bytes_max = recent_bytes_max);
         let leader = cluster.elect();
         for (request, data) in [(1, "a"), (2, "b"), (3, "c")] {
             cluster.submit_as(leader, request, data, Some(stamp(request)));
@@ -151,11 +151,11 @@ fn stream_ends_at_a_sequence_of_another_operation() {
             [1, 2, 4, 1]
         );
         assert_eq!(
-            cluster.answers[&22],
+            cluster.responses[&22],
             Err(ProposalRejection::SequenceReused(OperationIndex(3)))
         );
         assert!(matches!(
-            cluster.answers[&23],
+            cluster.responses[&23],
             Err(ProposalRejection::NotAppended(_))
         ));
     }
@@ -163,7 +163,7 @@ fn stream_ends_at_a_sequence_of_another_operation() {
 
 #[test]
 fn proposals_of_a_closed_stream_are_answered() {
-    let mut cluster = Cluster::with(1, |config| config.recent_bytes_max = 0);
+    let mut cluster = RaftTestCluster::with(1, |config| config.recent_bytes_max = 0);
     let leader = cluster.elect();
     cluster.submit_as(leader, 1, "a", Some(stamp(1)));
     let now = cluster.now;
@@ -178,11 +178,11 @@ fn proposals_of_a_closed_stream_are_answered() {
     cluster.raft(leader).stream_closed(1);
     cluster.flush(leader);
     assert_eq!(
-        cluster.answers[&11],
+        cluster.responses[&11],
         Err(ProposalRejection::SequenceReused(OperationIndex(1)))
     );
     assert!(matches!(
-        cluster.answers[&12],
+        cluster.responses[&12],
         Err(ProposalRejection::NotAppended(_))
     ));
     assert!(cluster.members[&leader].streams.is_empty());
@@ -190,7 +190,7 @@ fn proposals_of_a_closed_stream_are_answered() {
 
 #[test]
 fn leader_that_lost_its_leadership_answers_no_repeated_sequence() {
-    let mut cluster = Cluster::with(3, |config| config.recent_bytes_max = 0);
+    let mut cluster = RaftTestCluster::with(3, |config| config.recent_bytes_max = 0);
     let leader = cluster.elect();
     cluster.submit_as(leader, 1, "a", Some(stamp(0)));
     let now = cluster.now;
@@ -208,27 +208,27 @@ fn leader_that_lost_its_leadership_answers_no_repeated_sequence() {
         )),
         "{effects:?}"
     );
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.run(Duration::from_secs(10));
-    assert_ne!(cluster.raft(leader).role(), RoleName::Leader);
+    assert_ne!(cluster.raft(leader).role(), RaftRole::Leader);
     let now = cluster.now;
     cluster.raft(leader).first_copy_read(now, 2, None);
     cluster.flush(leader);
-    assert_eq!(cluster.answers[&2], Err(ProposalRejection::LeadershipLost));
+    assert_eq!(cluster.responses[&2], Err(ProposalRejection::LeadershipLost));
 }
 
 /// Another leader may have committed the operation that the client retries.
 #[test]
 fn sequence_of_an_uncommitted_operation_is_not_reported_as_reused() {
-    let mut cluster = Cluster::with(3, |_| {});
+    let mut cluster = RaftTestCluster::with(3, |_| {});
     let leader = cluster.elect();
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.submit_as(leader, 1, "uncommitted", Some(stamp(0)));
     cluster.submit_as(leader, 2, "other", Some(stamp(0)));
     assert!(
-        matches!(cluster.answers[&2], Err(ProposalRejection::NotAppended(_))),
+        matches!(cluster.responses[&2], Err(ProposalRejection::NotAppended(_))),
         "{:?}",
-        cluster.answers[&2]
+        cluster.responses[&2]
     );
 }
 
@@ -245,7 +245,7 @@ fn stamp_by(name: &str, owner: Option<&str>, sequence: u64) -> SessionStamp {
 fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
     let foreign = Err(ProposalRejection::ForeignSession);
     for name in ["shop".to_owned(), "x".repeat(256)] {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = RaftTestCluster::new(3);
         let mut leader = cluster.elect();
         let steps = [
             (&*name, Some(""), 1, Ok(1)),
@@ -265,13 +265,13 @@ fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
         ];
         for (request, (name, owner, sequence, expected)) in (1..).zip(steps) {
             cluster.submit_as(leader, request, "op", Some(stamp_by(name, owner, sequence)));
-            let response = cluster.answers[&request]
+            let response = cluster.responses[&request]
                 .clone()
                 .map(|committed| committed.operation_index.0);
             assert_eq!(response, expected, "request {request}");
-            cluster.cut_off.insert(leader);
+            cluster.isolated.insert(leader);
             leader = cluster.elect();
-            cluster.cut_off.clear();
+            cluster.isolated.clear();
         }
     }
 }
@@ -284,7 +284,7 @@ fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator
         (Some("other"), Err(reused)),
         (None, Ok(true)),
     ] {
-        let mut cluster = Cluster::new(1);
+        let mut cluster = RaftTestCluster::new(1);
         let leader = cluster.elect();
         cluster.submit_as(leader, 1, "a", Some(stamp(1)));
         cluster.compact(leader);
@@ -298,19 +298,19 @@ fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator
             cluster.raft(leader).submit(now, plain(id, stream, operation));
         }
         cluster.run(Duration::from_secs(1));
-        assert_eq!(cluster.asked.hashes, [(11, 1)]);
-        assert_eq!(cluster.answers.len(), 1, "the stream waits");
+        assert_eq!(cluster.replicator_requests.hashes, [(11, 1)]);
+        assert_eq!(cluster.responses.len(), 1, "the stream waits");
         let now = cluster.now;
         let hash = copy.map(|copy| xxhash_rust::xxh3::xxh3_64(copy.as_bytes()));
         cluster.raft(leader).first_copy_hashed(now, 11, hash);
         cluster.flush(leader);
         cluster.run(Duration::from_secs(1));
-        let response = cluster.answers[&11].clone();
+        let response = cluster.responses[&11].clone();
         assert_eq!(
             response.map(|committed| committed.not_compared),
             expected,
             "{copy:?}"
         );
-        assert_eq!(cluster.answers[&12].is_ok(), expected.is_ok(), "{copy:?}");
+        assert_eq!(cluster.responses[&12].is_ok(), expected.is_ok(), "{copy:?}");
     }
 }

@@ -64,7 +64,7 @@ fn encoded(state: &ReplicatedState) -> Vec<u8> {
     bytes
 }
 
-impl Cluster {
+impl RaftTestCluster {
     fn checkpoint(&mut self, n: u64, name: &str, value: &'static str) -> bool {
         let now = self.now;
         let is_appended = self.raft(n).append_checkpoint(now, &setting(name, value));
@@ -81,17 +81,17 @@ impl Cluster {
 
 #[test]
 fn uncommitted_checkpoint_is_hidden_and_is_undone_by_a_truncation() {
-    let mut cluster = Cluster::new(3).with_replicators();
+    let mut cluster = RaftTestCluster::new(3).with_replicators();
     let old = cluster.elect();
     assert!(cluster.checkpoint(old, "a", "1"));
     assert!(!cluster.checkpoint(cluster.followers(old)[0], "a", "follower"));
-    cluster.cut_off.insert(old);
+    cluster.isolated.insert(old);
     assert!(cluster.checkpoint(old, "a", "lost"));
     assert!(!cluster.checkpoint(old, "b", "1"), "one is uncommitted at a time");
     assert_eq!(cluster.committed_table(old), (table_of(&[("a", "1")]), 1));
     let new = cluster.elect();
     assert!(cluster.checkpoint(new, "b", "2"));
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(5 * SECOND);
     for n in 1..=3 {
         assert_eq!(
@@ -109,7 +109,7 @@ fn checkpoint_needs_level_4() {
         Err(EntryValidationError::Table(LogIndex(2)))
     );
 
-    let mut cluster = Cluster::new(3).with_replicators();
+    let mut cluster = RaftTestCluster::new(3).with_replicators();
     cluster.connect_replicator(2, Some(FeatureLevel::ATTRIBUTES));
     let leader = cluster.elect();
     assert!(!cluster.checkpoint(leader, "a", "1"));
@@ -117,7 +117,7 @@ fn checkpoint_needs_level_4() {
 
 #[test]
 fn no_space_is_spare_if_nearly_full_followers_could_stop_proposals() {
-    let mut cluster = Cluster::new(3).with_replicators();
+    let mut cluster = RaftTestCluster::new(3).with_replicators();
     let leader = cluster.elect();
     let would_skip = Some(LogIndex(0));
     let executes_all = Some(LogIndex::MAX);

@@ -58,8 +58,8 @@ fn in_session(id: RequestId, headers: TestHeaders) -> Proposal {
 }
 
 /// A single member that has committed `first`.
-fn cluster_with(first: Proposal, level: FeatureLevel, place: FirstCopyLocation) -> Cluster {
-    let mut cluster = Cluster::with(1, |config| {
+fn cluster_with(first: Proposal, level: FeatureLevel, place: FirstCopyLocation) -> RaftTestCluster {
+    let mut cluster = RaftTestCluster::with(1, |config| {
         if place == FirstCopyLocation::Disk {
             config.recent_bytes_max = 0;
         }
@@ -81,13 +81,13 @@ fn cluster_with(first: Proposal, level: FeatureLevel, place: FirstCopyLocation) 
 
 /// The outcome of a retry, if the replicator responds with the hash of an operation that has the headers `hashed`.
 fn retry(
-    cluster: &mut Cluster,
+    cluster: &mut RaftTestCluster,
     proposal: Proposal,
     hashed: Option<TestHeaders>,
 ) -> Result<u64, ProposalRejection> {
     let id = proposal.id;
     cluster.append(1, vec![proposal]);
-    if cluster.asked.hashes.pop().is_some() {
+    if cluster.replicator_requests.hashes.pop().is_some() {
         let now = cluster.now;
         let hash = hashed.map(|headers| operations(headers).content_hash());
         cluster.raft(1).first_copy_hashed(now, id, hash);

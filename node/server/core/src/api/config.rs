@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_application::session::SESSIONS_MAX;
 use raftlog_planted::Planted;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::NodeNumber;
 
 /// The settings of a node, which stay the same while it runs.
@@ -32,7 +32,7 @@ pub struct NodeConfig {
     /// As leader, the node serves reads under its leader lease.
     pub lease_reads: bool,
     /// The feature levels that the node supports. Binaries use those of this version.
-    pub supports: Supports,
+    pub supports: FeatureLevelRange,
     /// How long all members have to support a higher feature level before this node raises it as leader.
     pub feature_level_delay: Duration,
     /// How long clients of a new cluster wait for its replicators, so that the first operation has the highest feature level.

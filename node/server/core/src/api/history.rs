@@ -2,7 +2,7 @@
 
 use raftlog_application::replicated_state::ParentCluster;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 
 use crate::history_file::HistoryStart;
 
@@ -13,7 +13,7 @@ pub struct HistoryOffer {
     /// The start of the leader's history.
     pub start: HistoryStart,
     /// The members to copy from.
-    pub configuration: Configuration,
+    pub configuration: MembershipConfig,
     /// The cluster that this cluster was recovered from. The follower's replicator may still belong to it.
     pub parent: Option<ParentCluster>,
     /// The operations up to here were executed before the cluster was restored.
@@ -26,7 +26,7 @@ pub struct HistoryCopyRequest {
     /// Returned with the response.
     pub id: u64,
     /// The member to ask.
-    pub source: Member,
+    pub source: RaftMember,
     /// The first operation.
     pub first: OperationIndex,
     /// The last operation. The response may end earlier.

@@ -12,23 +12,23 @@ use bytes::Bytes;
 use raftlog_application::consensus::ReplicaMessage;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_storage::{DiskError, Op, OpId, Outcome};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::notice::NodeLogNotice;
 
-pub use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
+pub use raftlog_raft::membership::change::{MemberChangeStep, MembershipChange, MembershipChangeRejection};
 
 pub use raftlog_application::proposal::{
     AppendCondition, CommittedProposal, Proposal, ProposalBatch, ProposalRejection, ProposalStreamId,
     SubjectLookupId, SubjectLookupResponse,
 };
 pub use raftlog_application::replicated_state::ParentCluster;
-pub use raftlog_raft::ReadCounts;
-pub use raftlog_raft::effect::ElectedBy;
+pub use raftlog_raft::ReadIndexCounts;
+pub use raftlog_raft::effect::ElectionCause;
 pub use raftlog_raft::ids::RequestId;
-pub use raftlog_raft::membership::Leader;
+pub use raftlog_raft::membership::LeaderInfo;
 pub use raftlog_replicate_log::{
     ExecutorQueryRejection, FromReplicator, LeadershipUpdate, OperationPosition, QueryRejectionKind,
     ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, SnapshotChunk, StateSnapshot,
@@ -123,7 +123,7 @@ pub enum NodeInput {
         /// The cluster's ID.
         cluster_id: ClusterId,
         /// The cluster's initial members.
-        bootstrap: Vec<Member>,
+        bootstrap: Vec<RaftMember>,
         /// The cluster's feature level.
         level: FeatureLevel,
     },
@@ -161,7 +161,7 @@ pub enum NodeInput {
         /// The member that the request is for.
         to_member: MemberId,
         /// The initial members.
-        members: Vec<Member>,
+        members: Vec<RaftMember>,
     },
     /// The response to [`NodeOutput::ProbePeer`].
     PeerReport {
@@ -225,7 +225,7 @@ pub enum PeerFormationState {
         /// The members of its current configuration.
         member_ids: Vec<MemberId>,
         /// The configuration that formed the cluster, for a listed member that missed it. Empty if the peer does not report it.
-        bootstrap: Vec<Member>,
+        bootstrap: Vec<RaftMember>,
     },
     /// The peer did not respond.
     Unreachable,
@@ -312,7 +312,7 @@ pub enum NodeOutput {
         /// The request's ID.
         id: RequestId,
         /// The configuration that resulted from the change, or would result from it if it is a dry run.
-        result: Result<Configuration, ChangeRefusal>,
+        result: Result<MembershipConfig, MembershipChangeRejection>,
     },
     /// The response to [`NodeInput::TakeSnapshot`].
     SnapshotTaken {
@@ -361,7 +361,7 @@ pub enum NodeOutput {
         /// The member that the request is for.
         to_member: MemberId,
         /// The initial members.
-        members: Vec<Member>,
+        members: Vec<RaftMember>,
     },
     /// Send this request. [`NodeInput::HistoryCopied`] has to follow, also after a failure.
     CopyHistory(Box<HistoryCopyRequest>),

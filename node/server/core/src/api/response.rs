@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftlog_application::table::ReplicatedTable;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
-use raftlog_raft::membership::Leader;
+use raftlog_raft::membership::LeaderInfo;
 use raftlog_storage::snapshots::Manifest;
 
 use super::{ExecutorQueryRejection, OperationPosition};
@@ -12,7 +12,7 @@ use super::{ExecutorQueryRejection, OperationPosition};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderTransferResponse {
     /// The new leader.
-    pub leader: Leader,
+    pub leader: LeaderInfo,
     /// The new leader's term.
     pub term: Term,
 }
@@ -23,7 +23,7 @@ pub enum LeaderTransferError {
     /// This node does not lead.
     NotLeader {
         /// The leader, if it is known.
-        leader: Option<Leader>,
+        leader: Option<LeaderInfo>,
     },
     /// The target cannot lead, for this reason.
     BadTarget(String),
@@ -76,7 +76,7 @@ pub enum NodeQueryError {
     /// No leader has returned the read index.
     NoLeader {
         /// The leader, if it is known.
-        leader: Option<Leader>,
+        leader: Option<LeaderInfo>,
     },
     /// Too many queries are pending.
     Backpressure,

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use raftlog_application::replicated_state::ParentCluster;
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::ReadCounts;
-use raftlog_raft::effect::ElectedBy;
-use raftlog_raft::feature::{FeatureLevel, Holdback, Supports};
+use raftlog_raft::ReadIndexCounts;
+use raftlog_raft::effect::ElectionCause;
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 
-use super::{HistoryState, Leader, ReplicatorProgress};
+use super::{HistoryState, LeaderInfo, ReplicatorProgress};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -55,10 +55,10 @@ pub struct NodeSoftState {
     pub term: Term,
     pub leader: Option<MemberId>,
     pub leader_is_live: bool,
-    pub elected_by: Option<ElectedBy>,
+    pub elected_by: Option<ElectionCause>,
     pub feature_level: Option<FeatureLevel>,
     pub is_bootstrapping: bool,
-    pub configuration: Arc<Configuration>,
+    pub configuration: Arc<MembershipConfig>,
     pub is_member: bool,
     pub replicator_connected: bool,
     pub machine_health: StateMachineHealth,
@@ -120,7 +120,7 @@ pub struct NodeCoreStatus {
     /// The current term.
     pub term: Term,
     /// The leader of the current term, which may be this node.
-    pub leader: Option<Leader>,
+    pub leader: Option<LeaderInfo>,
     /// The node leads and a majority has responded within the maximum election timeout, or it has heard from its leader within that time.
     pub leader_is_live: bool,
     /// Index of the last committed operation.
@@ -142,9 +142,9 @@ pub struct NodeCoreStatus {
     /// The cluster's feature level, as far as the node knows it to be committed; `None` while it belongs to no cluster.
     pub feature_level: Option<FeatureLevel>,
     /// The feature levels that this version supports.
-    pub supports: Supports,
+    pub supports: FeatureLevelRange,
     /// Why this leader has not raised the feature level to the highest of its version.
-    pub feature_level_blocker: Option<Holdback>,
+    pub feature_level_blocker: Option<FeatureLevelBlocker>,
     /// The cluster is new, and its clients wait a moment for its feature level.
     pub is_bootstrapping: bool,
     /// The first operation with attributes, which may be still to come; 0 until feature level 3 is committed.
@@ -164,11 +164,11 @@ pub struct NodeCoreStatus {
     /// How far the time of this leader's next operation is ahead of the members' wall clocks, in microseconds.
     pub log_time_offset_micros: Option<i64>,
     /// The configuration in force; empty while the node belongs to no cluster.
-    pub configuration: Arc<Configuration>,
+    pub configuration: Arc<MembershipConfig>,
     /// The cluster that this cluster was recovered from, if any.
     pub parent: Option<ParentCluster>,
     /// The configuration that formed the cluster.
-    pub bootstrap: Option<Arc<Configuration>>,
+    pub bootstrap: Option<Arc<MembershipConfig>>,
     /// Whether the committed configuration lists this member.
     pub is_member: bool,
     /// The progress of the other members, if this node leads.
@@ -180,7 +180,7 @@ pub struct NodeCoreStatus {
     /// Whether this member's state machine should serve clients.
     pub machine_health: StateMachineHealth,
     /// How this node became leader; `None` if it does not lead.
-    pub elected_by: Option<ElectedBy>,
+    pub elected_by: Option<ElectionCause>,
     /// Problems with disks.
     pub disks: DiskProblems,
     /// The beginning of the log, and the snapshots.
@@ -192,7 +192,7 @@ pub struct NodeCoreStatus {
     /// The node was removed from its cluster and will start as a new member; or it has done so, and does not form another cluster.
     pub was_removed: bool,
     /// Reads that the node has served as leader.
-    pub reads: ReadCounts,
+    pub reads: ReadIndexCounts,
     /// The client sessions.
     pub sessions: SessionStats,
     /// Bytes of the log's entries in memory.
@@ -342,7 +342,7 @@ pub struct MemberProgress {
     /// The follower responds, and lacks only the latest entries: it can be promoted.
     pub caught_up: bool,
     /// The feature levels that the follower supports, once it has reported them to this leader.
-    pub supports: Option<Supports>,
+    pub supports: Option<FeatureLevelRange>,
     /// The follower's replicator cannot execute operations: it is disconnected, or its executor fails.
     pub execution_fails: bool,
     /// The highest feature level that the follower's replicator supports, while that is connected.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_application::RaftReplica;
-use raftlog_raft::Progress;
+use raftlog_raft::FollowerProgress;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_time::MonotonicTime;
 
@@ -150,7 +150,7 @@ fn observe_member(
     now: MonotonicTime,
     raft: &RaftReplica,
     id: MemberId,
-    progress: &Progress,
+    progress: &FollowerProgress,
     sending: Option<SnapshotSendProgress>,
 ) -> CatchUpObservation {
     match sending {
@@ -170,7 +170,7 @@ fn observe_member(
             phase: CatchUpPhase::Entries,
         }),
         // Either this leader or the member is new, so the member may need the whole log.
-        None if !progress.has_answered() => CatchUpObservation::At(CatchUpPosition {
+        None if !progress.has_responded() => CatchUpObservation::At(CatchUpPosition {
             after: raft.log().base().position.index,
             phase: CatchUpPhase::Snapshot(0),
         }),

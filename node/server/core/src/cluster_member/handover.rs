@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::effect::TransferRefusal;
+use raftlog_raft::effect::LeadershipTransferRejection;
 use raftlog_raft::ids::{NodeNumber, RequestId};
 use raftlog_time::MonotonicTime;
 
@@ -50,7 +50,7 @@ impl ClusterMember {
             self.raft.can_transfer_to(target) || self.replicator.epochs.is_closing(&self.raft);
         match &mut self.handover {
             Some(handover) if handover.request.is_none() => handover.request = request,
-            Some(_) => outputs.push(self.transfer_response(id, Err(TransferRefusal::Busy))),
+            Some(_) => outputs.push(self.transfer_response(id, Err(LeadershipTransferRejection::Busy))),
             None if needs_handover => {
                 self.begin_handover(now, request, outputs);
                 self.poll_handover(now, outputs);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftlog_application::RaftReplica;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::MonotonicTime;
 
 use super::removal::{LoggedConfigVersions, MemberRemovalState};
@@ -13,9 +13,9 @@ use super::removal::{LoggedConfigVersions, MemberRemovalState};
 pub(super) struct MembershipState {
     pub(super) cluster: ClusterId,
     /// The configuration that formed the cluster.
-    pub(super) bootstrap: Arc<Configuration>,
+    pub(super) bootstrap: Arc<MembershipConfig>,
     /// The configuration in force after the last flush, shared with the statuses that the node returns.
-    pub(super) configuration: Arc<Configuration>,
+    pub(super) configuration: Arc<MembershipConfig>,
     /// Some configuration has listed this member. If the committed configuration does not, the member was
     /// removed.
     was_listed: bool,
@@ -26,7 +26,7 @@ impl MembershipState {
     pub(super) fn new(
         raft: &RaftReplica,
         cluster: ClusterId,
-        bootstrap: Configuration,
+        bootstrap: MembershipConfig,
         was_listed: bool,
         removal: MemberRemovalState,
     ) -> Self {

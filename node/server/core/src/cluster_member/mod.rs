@@ -33,7 +33,7 @@ use raftlog_application::entry::LogEntry;
 use raftlog_application::proposal::ProposalEffect;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, RequestId};
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_storage::WalEvent;
 use raftlog_time::MonotonicTime;
 
@@ -82,7 +82,7 @@ pub(super) struct ClusterMember {
 pub(super) struct MemberInitialState {
     pub(super) cluster: ClusterId,
     /// The configuration that formed the cluster.
-    pub(super) bootstrap: Configuration,
+    pub(super) bootstrap: MembershipConfig,
     /// Some configuration in the log has listed this member.
     pub(super) was_listed: bool,
     pub(super) removal: MemberRemovalState,
@@ -140,7 +140,7 @@ impl ClusterMember {
         self.membership.cluster
     }
 
-    pub(super) fn bootstrap(&self) -> &Configuration {
+    pub(super) fn bootstrap(&self) -> &MembershipConfig {
         &self.membership.bootstrap
     }
 

@@ -7,7 +7,7 @@
 use raftlog_application::replicated_state::ParentCluster;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_storage::snapshots::Manifest;
@@ -149,7 +149,7 @@ impl ClusterMember {
     }
 
     /// The members to copy from. The leader comes last, because it has the most other work.
-    pub(super) fn copy_sources(&self) -> Vec<Member> {
+    pub(super) fn copy_sources(&self) -> Vec<RaftMember> {
         let own = self.raft.configuration();
         let configuration = self.offer().map_or(own, |offer| &offer.configuration);
         plant!(self.raft.config().planted, CopiesFromOwnConfiguration, let configuration = own);

@@ -155,7 +155,7 @@ fn has_successor(now: MonotonicTime, raft: &RaftReplica) -> bool {
     raft.progress().any(|(id, follower)| {
         let is_voter = raft.configuration().is_voter(id);
         let is_alive = now < follower.acknowledged.at + raft.config().election_timeout_max;
-        let keeps_up = raft.is_caught_up(now, id) || !follower.has_answered();
+        let keeps_up = raft.is_caught_up(now, id) || !follower.has_responded();
         is_voter && is_alive && keeps_up && !follower.execution.fails && !raft.has_full_log(id)
     })
 }

@@ -13,7 +13,7 @@ use raftlog_raft::ids::{OperationIndex, RequestId, Term};
 use raftlog_time::MonotonicTime;
 
 use crate::api::{
-    ExecutorQueryRejection, Leader, NodeOutput, NodeQueryError, QueryRejectionKind, QueryResult,
+    ExecutorQueryRejection, LeaderInfo, NodeOutput, NodeQueryError, QueryRejectionKind, QueryResult,
     StateMachineQuery, ToReplicator,
 };
 
@@ -83,7 +83,7 @@ impl PendingQueryTracker {
     pub(super) fn read_ready(
         &mut self,
         id: RequestId,
-        index: Result<OperationIndex, Option<Leader>>,
+        index: Result<OperationIndex, Option<LeaderInfo>>,
     ) -> Option<NodeOutput> {
         let query = self.pending.get_mut(&id)?;
         if query.stage != QueryStage::ReadIndex {

@@ -10,9 +10,9 @@ impl ClusterMember {
     pub(super) fn transfer_response(
         &self,
         id: RequestId,
-        result: Result<MemberId, effect::TransferRefusal>,
+        result: Result<MemberId, effect::LeadershipTransferRejection>,
     ) -> NodeOutput {
-        use effect::TransferRefusal as Core;
+        use effect::LeadershipTransferRejection;
         // These texts also appear in the log of a leader that transfers leadership because it stops.
         let failed = |why: &str| Err(LeaderTransferError::Failed(why.to_owned()));
         let result = match result {
@@ -23,12 +23,16 @@ impl ClusterMember {
                 }),
                 None => failed("the new leader is not in the configuration"),
             },
-            Err(Core::NotLeader { leader }) => Err(LeaderTransferError::NotLeader { leader }),
-            Err(Core::NoTarget) => Err(LeaderTransferError::BadTarget(
+            Err(LeadershipTransferRejection::NotLeader { leader }) => {
+                Err(LeaderTransferError::NotLeader { leader })
+            }
+            Err(LeadershipTransferRejection::NoTarget) => Err(LeaderTransferError::BadTarget(
                 "no other voter of that number".to_owned(),
             )),
-            Err(Core::Busy) => failed("another transfer is under way"),
-            Err(Core::TimedOut) => failed("the target did not take over within the minimum election timeout"),
+            Err(LeadershipTransferRejection::Busy) => failed("another transfer is under way"),
+            Err(LeadershipTransferRejection::TimedOut) => {
+                failed("the target did not take over within the minimum election timeout")
+            }
         };
         NodeOutput::Transferred { id, result }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::RoleName;
+use raftlog_raft::RaftRole;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_time::MonotonicTime;
 
@@ -22,18 +22,18 @@ impl ClusterMember {
         let soft_state = NodeSoftState {
             cluster_id: Some(self.membership.cluster),
             role: match raft.role() {
-                RoleName::Follower => NodeRole::Follower,
-                RoleName::PreCandidate => NodeRole::PreCandidate,
-                RoleName::Candidate => NodeRole::Candidate,
-                RoleName::Leader => NodeRole::Leader,
-                RoleName::Learner => NodeRole::Learner,
+                RaftRole::Follower => NodeRole::Follower,
+                RaftRole::PreCandidate => NodeRole::PreCandidate,
+                RaftRole::Candidate => NodeRole::Candidate,
+                RaftRole::Leader => NodeRole::Leader,
+                RaftRole::Learner => NodeRole::Learner,
             },
             term: raft.term(),
             leader: raft.leader(),
             leader_is_live: raft.has_live_leader(now),
             elected_by: raft.elected_by(),
             feature_level: Some(raft.committed_feature_level()),
-            is_bootstrapping: raft.founding_until(now).is_some(),
+            is_bootstrapping: raft.bootstrap_wait_until(now).is_some(),
             configuration: Arc::clone(&self.membership.configuration),
             is_member: raft.committed_configuration().member(raft.id()).is_some(),
             replicator_connected: feed.is_connected(),
@@ -61,7 +61,7 @@ impl ClusterMember {
         let log = self.raft.log();
         status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));
         status.parent = self.parent();
-        status.feature_level_blocker = raft.feature_level_holdback(now);
+        status.feature_level_blocker = raft.feature_level_blocker(now);
         status.attributes_from = log.state().committed_attributes_from();
         status.attributes_hash = log.replicated_state().attributes_hash;
         status.keys = self.key_stats();
@@ -149,7 +149,7 @@ impl ClusterMember {
 
     /// A human-readable reason why this member cannot fully participate.
     fn problem(&self) -> Option<String> {
-        let supports = self.raft.config().supports;
+        let supports = self.raft.config().supported_levels;
         if let Some(Err(why)) = self
             .raft
             .unsupported_feature_level()
@@ -195,7 +195,7 @@ impl ClusterMember {
     }
 
     fn member_progress(&self, now: MonotonicTime) -> Vec<MemberProgress> {
-        let of = |(member_id, progress): (MemberId, &raftlog_raft::Progress)| MemberProgress {
+        let of = |(member_id, progress): (MemberId, &raftlog_raft::FollowerProgress)| MemberProgress {
             member_id,
             node: self.membership.node_of(member_id),
             match_log_index: progress.match_index,

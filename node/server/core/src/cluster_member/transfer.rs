@@ -3,7 +3,7 @@
 use anyhow::{Error, anyhow};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_raft::{Installed, Progress, RoleName};
+use raftlog_raft::{FollowerProgress, RaftRole, SnapshotInstallOutcome};
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
 use raftlog_time::MonotonicTime;
 
@@ -43,7 +43,8 @@ impl ClusterMember {
         if base == LogIndex(0) && store.snapshots.newest().is_none() {
             return outputs.push(self.install_snapshot(member, SnapshotPart::Offer(no_snapshot()), store));
         }
-        let lacks_entries = |(id, progress): (MemberId, &Progress)| id == member && progress.needs_snapshot();
+        let lacks_entries =
+            |(id, progress): (MemberId, &FollowerProgress)| id == member && progress.needs_snapshot();
         let gets_first = self.raft.sends_history_to(member) && self.raft.progress().any(lacks_entries);
         let first = store.snapshots.first().filter(|_| gets_first);
         let sender = &mut self.transfers.sender;
@@ -195,7 +196,7 @@ impl ClusterMember {
         store: &mut NodeStorage,
         outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<bool> {
-        if self.raft.role() == RoleName::Leader {
+        if self.raft.role() == RaftRole::Leader {
             self.transfers.sender.poll(&mut store.snapshots);
         } else {
             self.transfers.sender.stop();
@@ -247,7 +248,7 @@ impl ClusterMember {
         let installed = installed
             .map_err(Error::msg)
             .and_then(|installed| match installed {
-                Installed::LogReplaced if store.wal.last_index() >= position.index => {
+                SnapshotInstallOutcome::LogReplaced if store.wal.last_index() >= position.index => {
                     Err(anyhow!("the log on disk holds another entry {}", position.index))
                 }
                 installed => Ok(installed),
@@ -257,7 +258,7 @@ impl ClusterMember {
             anyhow!("{file} contradicts the log: {why}: the snapshot or the log is corrupt; {REPLACE_MEMBER_ADVICE}")
         })?;
         let node = self.membership.node_of(leader);
-        if installed == Installed::LogReplaced {
+        if installed == SnapshotInstallOutcome::LogReplaced {
             // Later appends reach the disk only together with this compaction.
             store.wal.compact(position.index);
             if self.raft.config().retain_all {
@@ -274,14 +275,17 @@ impl ClusterMember {
         }
         let moved_after = store.history.stored().map(|start| start.position.index);
         let history_after = moved_after.unwrap_or(self.raft.log().base().operation_index);
-        if installed == Installed::LogReplaced && self.raft.config().retain_all && history_after > committed {
+        if installed == SnapshotInstallOutcome::LogReplaced
+            && self.raft.config().retain_all
+            && history_after > committed
+        {
             let first = history_after + 1;
             outputs.push(self.warning(format!(
                 "keeps all operations from index {first} on: no member could send earlier operations"
             )));
         }
         // Consensus no longer reports that it wanted the snapshot, so the size of the log decides.
-        if installed == Installed::Unchanged && self.log_retention.is_nearly_full() {
+        if installed == SnapshotInstallOutcome::Unchanged && self.log_retention.is_nearly_full() {
             outputs.push(self.notice(format!(
                 "keeps a snapshot {} of Leader {node} in the place of its log, as its replicator does not execute",
                 describe_extent(manifest)

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use raftlog_application::consensus::ReplicaPersistRequest;
 use raftlog_application::entry::LogEntry;
-use raftlog_raft::durability::Ticket;
+use raftlog_raft::durability::PersistTicket;
 use raftlog_raft::ids::{LogIndex, MemberId, RequestId};
-use raftlog_raft::log::Base;
-use raftlog_raft::message::Comparison;
+use raftlog_raft::log::LogBase;
+use raftlog_raft::message::RunningHashAtEntry;
 use raftlog_storage::{Append, Wal};
 
 #[derive(Debug)]
@@ -32,11 +32,11 @@ pub(super) enum WalReadPurpose {
     /// To apply them to the replicated state of the snapshot builder.
     BuildSnapshot,
     /// To compare the log with another member's.
-    CompareLogs(MemberId, Comparison),
+    CompareLogs(MemberId, RunningHashAtEntry),
     /// To compare it with the operation of this proposal, which has the same sequence.
     CompareOperations(RequestId),
     /// To compare the log with a snapshot that ends at this entry.
-    CheckSnapshot(Base),
+    CheckSnapshot(LogBase),
 }
 
 /// Entries from `first` through `last`, as many as fit into `bytes_max`, but at least one.
@@ -86,7 +86,7 @@ impl WalIoTracker {
     }
 
     /// Converts a ticket of the log to a ticket of consensus; `None` for an append that consensus did not make.
-    pub(super) fn consensus_ticket(&self, ticket: u64) -> Option<Ticket> {
+    pub(super) fn consensus_ticket(&self, ticket: u64) -> Option<PersistTicket> {
         let ticket = ticket.checked_sub(self.earlier_appends);
         ticket.filter(|&ticket| ticket > 0)
     }

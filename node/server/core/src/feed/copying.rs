@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations};
 use raftlog_time::MonotonicTime;
 
@@ -149,7 +149,7 @@ impl HistoryCopyState {
     pub(super) fn request(
         &mut self,
         now: MonotonicTime,
-        sources: &[Member],
+        sources: &[RaftMember],
         last_id: &mut u64,
         steps: &mut Vec<ReplicatorFeedEffect>,
     ) {

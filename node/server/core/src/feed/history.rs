@@ -4,8 +4,8 @@ use raftlog_application::replicated_state::ParentCluster;
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::log::State as _;
-use raftlog_raft::membership::Member;
+use raftlog_raft::log::RaftLogState as _;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_time::MonotonicTime;
 
@@ -226,7 +226,7 @@ impl ReplicatorFeed {
         &mut self,
         now: MonotonicTime,
         view: ReplicatorFeedContext<'_>,
-        sources: &[Member],
+        sources: &[RaftMember],
         steps: &mut Vec<ReplicatorFeedEffect>,
     ) {
         let ReplicatorFeedState::Copying(copying) = &mut self.state else {

@@ -34,7 +34,7 @@ use raftlog_planted::Planted;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::log::Base;
+use raftlog_raft::log::LogBase;
 
 use super::api::{
     FeedCloseReason, HistoryCopyRequest, LeadershipUpdate, ObservedReplicatorStatus, ReplicatorPosition,
@@ -136,7 +136,7 @@ pub(super) struct ReplicatorFeedContext<'a> {
     /// The newest snapshot: the last entry that it covers, and its contents.
     pub(super) snapshot: Option<(LogIndex, SnapshotContentsInfo)>,
     /// The log on disk begins after this entry, which is at or before the base.
-    pub(super) start: Base,
+    pub(super) start: LogBase,
     /// The snapshot that ends there, if the node keeps its whole log.
     pub(super) first_snapshot: Option<(LogIndex, SnapshotContentsInfo)>,
     /// Operations may wait for later operations and share a message with them.

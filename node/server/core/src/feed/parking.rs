@@ -10,7 +10,7 @@ use std::sync::Arc;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::log::State as _;
+use raftlog_raft::log::RaftLogState as _;
 use raftlog_replicate_log::{CommittedParkedSet, ParkedSetReport};
 
 /// The exchange on one stream.

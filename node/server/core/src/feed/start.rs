@@ -3,7 +3,7 @@
 use raftlog_application::entry::LogEntry;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
-use raftlog_raft::log::Base;
+use raftlog_raft::log::LogBase;
 use raftlog_replicate_log::LogOperation;
 
 use super::feeding::FeedSendWindow;
@@ -262,7 +262,7 @@ fn compare_position(
 }
 
 /// The base or the start of the log, if `operation` is the last operation that it covers.
-fn known_end(operation: OperationIndex, view: ReplicatorFeedContext<'_>) -> Option<Base> {
+fn known_end(operation: OperationIndex, view: ReplicatorFeedContext<'_>) -> Option<LogBase> {
     let ends = [*view.log.base(), view.start];
     ends.into_iter().find(|end| end.operation_index == operation)
 }

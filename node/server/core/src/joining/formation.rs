@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_time::{ExponentialBackoff, MonotonicTime};
 
 use crate::api::PeerFormationState;
@@ -19,7 +19,7 @@ const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct ClusterFormationState {
-    own: Member,
+    own: RaftMember,
     peers: BTreeMap<NodeNumber, String>,
     /// The node has initial peers. Without them it waits to be bootstrapped or added.
     has_peers: bool,
@@ -38,14 +38,14 @@ pub(crate) struct ClusterFormationState {
 pub(crate) enum FormationDecision {
     Wait,
     /// Form a cluster of these members, under a new cluster ID.
-    Form(Vec<Member>),
+    Form(Vec<RaftMember>),
     /// Join this cluster, which lists this member and was formed with these.
-    Join(ClusterId, Vec<Member>),
+    Join(ClusterId, Vec<RaftMember>),
 }
 
 impl ClusterFormationState {
     /// `peers` are the initial voters, including this node. Without any, the node waits to be bootstrapped or added.
-    pub(crate) fn new(own: Member, mut peers: BTreeMap<NodeNumber, String>, now: MonotonicTime) -> Self {
+    pub(crate) fn new(own: RaftMember, mut peers: BTreeMap<NodeNumber, String>, now: MonotonicTime) -> Self {
         let has_peers = !peers.is_empty();
         peers.remove(&own.node);
         Self {
@@ -116,7 +116,7 @@ impl ClusterFormationState {
                     peer_address,
                     client_address,
                 }) if members.iter().all(|member| member.id != *member_id) => {
-                    members.push(Member {
+                    members.push(RaftMember {
                         id: *member_id,
                         node,
                         peer_address: peer_address.clone(),
@@ -221,8 +221,8 @@ impl ClusterFormationState {
 mod tests {
     use super::*;
 
-    fn member(node: NodeNumber) -> Member {
-        Member {
+    fn member(node: NodeNumber) -> RaftMember {
+        RaftMember {
             id: MemberId::new(u64::from(node) * 11).unwrap(),
             node,
             peer_address: format!("node{node}:5002"),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     fn unformed(node: NodeNumber) -> PeerFormationState {
-        let Member {
+        let RaftMember {
             id,
             peer_address,
             client_address,
@@ -250,7 +250,7 @@ mod tests {
     }
 
     fn formed(nodes: &[NodeNumber]) -> PeerFormationState {
-        let bootstrap: Vec<Member> = nodes.iter().map(|&node| member(node)).collect();
+        let bootstrap: Vec<RaftMember> = nodes.iter().map(|&node| member(node)).collect();
         let member_ids = bootstrap.iter().map(|member| member.id).collect();
         PeerFormationState::Formed {
             cluster_id: cluster(),
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn lowest_node_forms_the_cluster_and_listed_members_join_it() {
-        let all: Vec<Member> = (1..=3).map(member).collect();
+        let all: Vec<RaftMember> = (1..=3).map(member).collect();
         let join = FormationDecision::Join(cluster(), all.clone());
         let cases = [
             (

@@ -4,7 +4,7 @@
 pub(super) mod formation;
 
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_time::MonotonicTime;
 
 use super::api::BootstrapRejection;
@@ -27,7 +27,7 @@ pub(super) struct ClusterJoinState {
 #[derive(Debug)]
 pub(super) struct PendingMembership {
     pub(super) cluster: ClusterId,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<RaftMember>,
     /// This node forms the cluster: it bootstraps the other members once its own membership is on disk.
     pub(super) is_founder: bool,
     /// Bootstrap requests that get their response once the membership is on disk.
@@ -36,7 +36,7 @@ pub(super) struct PendingMembership {
 
 impl PendingMembership {
     /// Membership of a cluster that another node has formed.
-    pub(super) fn of_formed(cluster: ClusterId, members: Vec<Member>) -> Self {
+    pub(super) fn of_formed(cluster: ClusterId, members: Vec<RaftMember>) -> Self {
         Self {
             cluster,
             members,
@@ -78,7 +78,7 @@ impl ClusterJoinState {
         own_id: MemberId,
         id: RequestId,
         cluster: ClusterId,
-        members: Vec<Member>,
+        members: Vec<RaftMember>,
     ) -> Result<Option<PendingMembership>, BootstrapRejection> {
         check_members(own_id, &members)?;
         match &mut self.pending {
@@ -98,17 +98,17 @@ impl ClusterJoinState {
 /// Whether two bootstrap requests form the same cluster. The order of the members does not matter.
 pub(super) fn is_same_cluster(
     cluster: ClusterId,
-    members: &[Member],
+    members: &[RaftMember],
     other: ClusterId,
-    others: &[Member],
+    others: &[RaftMember],
 ) -> bool {
-    let sorted = |members: &[Member]| Configuration::new(LogIndex(0), members.to_vec());
+    let sorted = |members: &[RaftMember]| MembershipConfig::new(LogIndex(0), members.to_vec());
     cluster == other && sorted(members) == sorted(others)
 }
 
-fn check_members(own_id: MemberId, members: &[Member]) -> Result<(), BootstrapRejection> {
+fn check_members(own_id: MemberId, members: &[RaftMember]) -> Result<(), BootstrapRejection> {
     let invalid = |why: String| Err(BootstrapRejection::Invalid(why));
-    let configuration = Configuration::new(LogIndex(0), members.to_vec());
+    let configuration = MembershipConfig::new(LogIndex(0), members.to_vec());
     if configuration.members().len() != members.len() {
         return invalid("two members have the same member ID".to_owned());
     }
@@ -133,10 +133,10 @@ fn check_members(own_id: MemberId, members: &[Member]) -> Result<(), BootstrapRe
 mod tests {
     use super::*;
 
-    fn member(id: u64, node: u32) -> Member {
+    fn member(id: u64, node: u32) -> RaftMember {
         let address = format!("node{node}:5001");
         let id = MemberId::new(id).unwrap();
-        Member {
+        RaftMember {
             id,
             node,
             peer_address: address.clone(),
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn bootstrap_refuses_invalid_lists_of_members() {
         let own_id = MemberId::new(1).unwrap();
-        let learner = Member {
+        let learner = RaftMember {
             voter: false,
             ..member(1, 1)
         };

@@ -5,7 +5,7 @@
 
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{Corruption, Snapshots};
@@ -22,7 +22,7 @@ pub(super) fn find(
     snapshots: &Snapshots,
     compacted: LogIndex,
     corruptions: &[Corruption],
-    supports: Supports,
+    supports: FeatureLevelRange,
 ) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
     let mut why = corruptions
         .iter()
@@ -65,7 +65,7 @@ pub(super) fn find_later(
     disk: &mut dyn Disk,
     snapshots: &Snapshots,
     log: &mut ReplicaLog,
-    supports: Supports,
+    supports: FeatureLevelRange,
 ) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
     let Some(newest) = snapshots.newest() else {
         return Ok(None);

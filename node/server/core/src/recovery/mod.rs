@@ -11,10 +11,10 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::session::SessionTable;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::durability::HardState;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::log::Base;
-use raftlog_raft::membership::Configuration;
+use raftlog_raft::log::LogBase;
+use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::snapshots::{Corruption, Snapshots};
@@ -39,7 +39,7 @@ pub(super) struct RecoveredNodeState {
     pub(super) log: ReplicaLog,
     pub(super) hard_state: HardState,
     /// See [`NodeStorage::history_start`].
-    pub(super) history_start: Base,
+    pub(super) history_start: LogBase,
     /// Some configuration of this log lists this member.
     pub(super) was_listed: bool,
     /// Acknowledged entries may be missing at the end.
@@ -58,7 +58,7 @@ pub(super) struct RecoveredNodeState {
 impl RecoveredNodeState {
     /// The empty log of a node that has just become a member. Its first batch was one append.
     pub(super) fn new_member(
-        bootstrap: Configuration,
+        bootstrap: MembershipConfig,
         bounds: NodeLimits,
         log_budget: &LogSizeBudget,
         store: &NodeStorage,
@@ -67,7 +67,7 @@ impl RecoveredNodeState {
         Self {
             log: ReplicaLog::new(replicated_state.clone(), bounds.recent_bytes_max),
             hard_state: HardState::default(),
-            history_start: Base::default(),
+            history_start: LogBase::default(),
             was_listed: false,
             suspect: false,
             appends: 1,
@@ -84,7 +84,7 @@ impl RecoveredNodeState {
 pub(super) struct NodeRecoveryConfig {
     pub(super) limits: NodeLimits,
     /// A directory of any other feature level is rejected and left unchanged.
-    pub(super) supports: Supports,
+    pub(super) supports: FeatureLevelRange,
     /// Whether the node keeps its whole log. `None` for tools, which do not know, and read and keep everything that is there.
     pub(super) retain_all: Option<bool>,
     /// A planted bug, in tests of the simulator.
@@ -133,7 +133,7 @@ pub(super) fn read(
     let retain_all = retain_all == Some(true);
     let (base, replicated_state) = base::find(disk, &snapshots, compacted, &corruptions, supports)?
         .unwrap_or_else(|| {
-            let bootstrap = Configuration::new(LogIndex(0), identity.bootstrap.clone());
+            let bootstrap = MembershipConfig::new(LogIndex(0), identity.bootstrap.clone());
             (
                 LogPosition::default(),
                 initial_replicated_state(bootstrap, bounds),
@@ -210,7 +210,7 @@ pub(super) fn read(
 }
 
 /// The replicated state of a cluster's empty log.
-fn initial_replicated_state(bootstrap: Configuration, bounds: NodeLimits) -> ReplicatedState {
+fn initial_replicated_state(bootstrap: MembershipConfig, bounds: NodeLimits) -> ReplicatedState {
     ReplicatedState {
         sessions: SessionTable::with_limit(bounds.sessions_max),
         ..ReplicatedState::new(bootstrap)

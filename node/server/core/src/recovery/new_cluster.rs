@@ -5,7 +5,7 @@ use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Append, Disk, OpenError};
 
@@ -34,7 +34,7 @@ pub(super) fn begin(
         .iter()
         .find(|member| member.id == identity.member);
     let configuration = match restored {
-        Some(member) => Some(Configuration::new(from.after + 1, vec![member.clone()])),
+        Some(member) => Some(MembershipConfig::new(from.after + 1, vec![member.clone()])),
         None => single_voter(identity, recovered.log.replicated_state(), from.after + 1),
     };
     let Some(configuration) = configuration.filter(|_| last.index == from.after) else {
@@ -82,12 +82,12 @@ pub(crate) fn single_voter(
     identity: &Identity,
     replicated_state: &ReplicatedState,
     version: LogIndex,
-) -> Option<Configuration> {
+) -> Option<MembershipConfig> {
     let listed = replicated_state.configuration.node(identity.node)?;
-    let member = Member {
+    let member = RaftMember {
         id: identity.member,
         voter: true,
         ..listed.clone()
     };
-    Some(Configuration::new(version, vec![member]))
+    Some(MembershipConfig::new(version, vec![member]))
 }

@@ -9,7 +9,7 @@ use anyhow::bail;
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_application::entry::OPERATIONS_MAX;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::log::Base;
+use raftlog_raft::log::LogBase;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::Manifest;
 
@@ -130,11 +130,11 @@ pub(crate) fn position(manifest: &Manifest) -> LogPosition {
 }
 
 /// The base of a log that is compacted up to a snapshot.
-pub(crate) fn base(manifest: &Manifest) -> anyhow::Result<Base> {
+pub(crate) fn base(manifest: &Manifest) -> anyhow::Result<LogBase> {
     let OperationPosition {
         index, running_hash, ..
     } = SnapshotContentsInfo::of(manifest)?.position;
-    Ok(Base {
+    Ok(LogBase {
         position: position(manifest),
         operation_index: index,
         running_hash,

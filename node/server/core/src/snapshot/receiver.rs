@@ -8,9 +8,9 @@ use anyhow::bail;
 use bytes::Bytes;
 use raftlog_application::RaftReplica;
 use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
-use raftlog_raft::RoleName;
-use raftlog_raft::durability::Ticket;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::RaftRole;
+use raftlog_raft::durability::PersistTicket;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_storage::snapshots::{DataLength, Manifest, Refused, SnapshotEvent, Snapshots};
 use raftlog_time::MonotonicTime;
@@ -44,7 +44,7 @@ struct IncomingLeaderSnapshot {
 enum SnapshotInstallStage {
     Receiving,
     /// All data are here. The log is being truncated where it contradicts them.
-    TruncatingLog(Ticket),
+    TruncatingLog(PersistTicket),
     Saving,
     /// The snapshot is on disk. `decoder` has the first `bytes` of its replicated state.
     ReadingReplicatedState {
@@ -141,7 +141,7 @@ impl SnapshotReceiver {
         snapshots: &mut Snapshots,
     ) -> Option<InstallSnapshotStatus> {
         let rejected = |why: String| Some(InstallSnapshotStatus::Rejected(why));
-        if raft.role() == RoleName::Leader {
+        if raft.role() == RaftRole::Leader {
             return rejected("it is the leader".to_owned());
         }
         if !raft.accepts_snapshot(manifest.index) {
@@ -283,7 +283,7 @@ impl SnapshotReceiver {
             }
             SnapshotInstallStage::ReadingReplicatedState {
                 is_reading: false, ..
-            } => self.read_replicated_state(snapshots, raft.config().supports),
+            } => self.read_replicated_state(snapshots, raft.config().supported_levels),
             _ => None,
         }
     }
@@ -354,7 +354,7 @@ impl SnapshotReceiver {
     fn read_replicated_state(
         &mut self,
         snapshots: &mut Snapshots,
-        supports: Supports,
+        supports: FeatureLevelRange,
     ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_mut()?;
         let SnapshotInstallStage::ReadingReplicatedState {

@@ -2,7 +2,7 @@
 
 use raftlog_application::codec::LogDecodeError;
 use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
-use raftlog_raft::feature::{Supports, Unsupported};
+use raftlog_raft::feature::{FeatureLevelRange, UnsupportedFeatureLevel};
 use raftlog_storage::snapshots::{Manifest, Snapshots};
 use raftlog_storage::{Disk, OpenError};
 
@@ -14,7 +14,7 @@ pub(crate) enum ReplicatedStateError {
     /// It is corrupt, or belongs to another snapshot.
     Corrupt(String),
     /// This version does not support its feature level.
-    Unsupported(Unsupported),
+    Unsupported(UnsupportedFeatureLevel),
 }
 
 impl From<anyhow::Error> for ReplicatedStateError {
@@ -24,7 +24,7 @@ impl From<anyhow::Error> for ReplicatedStateError {
 }
 
 /// The error of a directory whose feature level is not supported.
-pub(crate) fn unsupported(directory: &str, why: Unsupported) -> OpenError {
+pub(crate) fn unsupported(directory: &str, why: UnsupportedFeatureLevel) -> OpenError {
     OpenError::Identity(format!("cannot use data directory {directory}: {why}"))
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn unsupported(directory: &str, why: Unsupported) -> OpenError {
 pub(crate) fn decoded(
     manifest: &Manifest,
     decoder: ReplicatedStateDecoder,
-    supports: Supports,
+    supports: FeatureLevelRange,
 ) -> Result<ReplicatedState, ReplicatedStateError> {
     let position = SnapshotContentsInfo::of(manifest)?.position;
     let check_level = |level| supports.check(level).map_err(ReplicatedStateError::Unsupported);
@@ -73,7 +73,7 @@ pub(crate) fn read(
     snapshots: &Snapshots,
     disk: &mut dyn Disk,
     manifest: &Manifest,
-    supports: Supports,
+    supports: FeatureLevelRange,
 ) -> Result<ReplicatedState, OpenError> {
     let corrupt = |problem| OpenError::Corrupt {
         file: snapshots.file(manifest.index),
@@ -102,7 +102,7 @@ pub(crate) fn read(
 #[cfg(test)]
 mod tests {
     use raftlog_raft::ids::{OperationIndex, Term};
-    use raftlog_raft::membership::Configuration;
+    use raftlog_raft::membership::MembershipConfig;
 
     use super::*;
     use crate::api::OperationPosition;
@@ -113,7 +113,7 @@ mod tests {
         let replicated_state = ReplicatedState {
             operation_index: OperationIndex(7),
             running_hash: 11,
-            ..ReplicatedState::new(Configuration::default())
+            ..ReplicatedState::new(MembershipConfig::default())
         };
         let mut bytes = Vec::new();
         replicated_state.encode(&mut bytes);
@@ -132,7 +132,7 @@ mod tests {
             let manifest = manifest(contents, bytes.len() as u64);
             let mut decoder = ReplicatedStateDecoder::new(manifest.index);
             decoder.push(bytes.clone().into());
-            let decoded = decoded(&manifest, decoder, Supports::default());
+            let decoded = decoded(&manifest, decoder, FeatureLevelRange::default());
             assert_eq!(decoded.is_ok(), accepted, "{index}");
         }
     }

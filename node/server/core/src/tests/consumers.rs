@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::table::{ReplicatedTableDelta, TableGroup, TableGroupChange};
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
 use raftlog_replicate_log::EpochCheckpoint;
@@ -22,7 +22,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The settings of a version that stores no leases.
 pub(super) fn at_level_4(config: NodeConfig) -> NodeConfig {
-    let supports = Supports::new(FeatureLevel::FIRST, FeatureLevel::CONSUMERS).unwrap();
+    let supports = FeatureLevelRange::new(FeatureLevel::FIRST, FeatureLevel::CONSUMERS).unwrap();
     NodeConfig { supports, ..config }
 }
 
@@ -365,7 +365,7 @@ fn time_of_the_log_is_sent_ten_times_a_second_only_while_a_consumer_has_a_delay(
 fn time_of_the_log_is_sent_as_soon_as_level_5_is_committed() {
     let mut pod = NodeReplicatorFixture::in_epoch(at_level_4(config(1)));
     pod.config.feature_level_delay = 600 * SECOND;
-    let mut pod = pod.restart_with(Supports::default()).unwrap();
+    let mut pod = pod.restart_with(FeatureLevelRange::default()).unwrap();
     pod.node.run(60 * SECOND);
     assert_controls(&pod.sent_controls_with_times(), &[Begin(1)]);
     pod.node.handle(NodeInput::RaiseFeatureLevel);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::ClusterId;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, OpenError};
@@ -14,7 +14,7 @@ use crate::{FromReplicator, NodeConfig, NodeInput, ReplicatorEvent, ReplicatorPo
 const REJECTION: &str = "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version \
                        that supports level 7";
 
-fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
+fn start(disk: &MemoryDisk, supports: FeatureLevelRange) -> Result<TestNode, OpenError> {
     let config = NodeConfig {
         supports,
         ..config(1)
@@ -41,9 +41,9 @@ fn level(node: &TestNode) -> Option<FeatureLevel> {
 
 #[test]
 fn later_version_raises_the_feature_level_permanently() {
-    let earlier = start(&empty_disk(), Supports::default()).unwrap();
+    let earlier = start(&empty_disk(), FeatureLevelRange::default()).unwrap();
     assert_eq!(level(&earlier), Some(FeatureLevel::FIRST));
-    let later = start(&earlier.disk, Supports::REHEARSAL).unwrap();
+    let later = start(&earlier.disk, FeatureLevelRange::REHEARSAL).unwrap();
     assert_eq!(level(&later), Some(FeatureLevel::REHEARSED));
     let line = "Leader Node 1 raises the cluster's feature level from 1 to 7, as every member supports it";
     assert!(
@@ -51,7 +51,10 @@ fn later_version_raises_the_feature_level_permanently() {
         "{:?}",
         later.notices
     );
-    let rejected = start(&later.disk, Supports::default()).err().unwrap().to_string();
+    let rejected = start(&later.disk, FeatureLevelRange::default())
+        .err()
+        .unwrap()
+        .to_string();
     assert_eq!(
         rejected,
         format!(
@@ -59,17 +62,17 @@ fn later_version_raises_the_feature_level_permanently() {
             later.disk.directory()
         )
     );
-    let again = start(&later.disk, Supports::REHEARSAL).unwrap();
+    let again = start(&later.disk, FeatureLevelRange::REHEARSAL).unwrap();
     assert_eq!(level(&again), Some(FeatureLevel::REHEARSED));
     assert!(!again.notices.iter().any(|notice| notice == line));
 }
 
 #[test]
 fn version_that_dropped_the_level_names_the_version_to_run_first() {
-    let node = start(&empty_disk(), Supports::default()).unwrap();
+    let node = start(&empty_disk(), FeatureLevelRange::default()).unwrap();
     let min = FeatureLevel::REHEARSED;
     let max = FeatureLevel::REHEARSED;
-    let rejected = start(&node.disk, Supports::new(min, max).unwrap());
+    let rejected = start(&node.disk, FeatureLevelRange::new(min, max).unwrap());
     let rejected = rejected.err().unwrap().to_string();
     assert!(
         rejected.contains("first run a version that supports both 1 and 7 on all nodes"),
@@ -91,7 +94,7 @@ fn node_declines_an_invitation_to_a_cluster_of_a_higher_level() {
         }
         node
     };
-    let node = invite(Supports::default());
+    let node = invite(FeatureLevelRange::default());
     let status = node.status();
     let why = format!("cannot join cluster 0000000000000009: {REJECTION}");
     assert_eq!(
@@ -101,6 +104,6 @@ fn node_declines_an_invitation_to_a_cluster_of_a_higher_level() {
     let line = format!("Node 1 {why}");
     let printed = node.notices.iter().filter(|notice| **notice == line);
     assert_eq!(printed.count(), 1, "{:?}", node.notices);
-    let node = invite(Supports::REHEARSAL);
+    let node = invite(FeatureLevelRange::REHEARSAL);
     assert_eq!(node.node.cluster_id(), ClusterId::new(9));
 }

@@ -7,7 +7,7 @@ use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 
@@ -21,8 +21,8 @@ pub(super) struct FollowerFixture {
 }
 
 /// Nodes 2 and 3.
-pub(super) fn others() -> Vec<Member> {
-    let member = |node| Member {
+pub(super) fn others() -> Vec<RaftMember> {
+    let member = |node| RaftMember {
         id: MemberId::new(u64::from(node)).unwrap(),
         node,
         peer_address: format!("node{node}:5001"),
@@ -41,8 +41,8 @@ pub(super) fn invitation(cluster: u64, level: FeatureLevel) -> NodeInput {
 }
 
 impl FollowerFixture {
-    fn new(node: TestNode, bootstrap: Vec<Member>) -> Self {
-        let replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), bootstrap));
+    fn new(node: TestNode, bootstrap: Vec<RaftMember>) -> Self {
+        let replicated_state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), bootstrap));
         let log = ReplicaLog::new(replicated_state, 1 << 20);
         Self { node, log }
     }
@@ -75,7 +75,7 @@ impl FollowerFixture {
     }
 
     /// All three nodes, with this node as a voter.
-    pub(super) fn all(&self) -> Vec<Member> {
+    pub(super) fn all(&self) -> Vec<RaftMember> {
         [others(), vec![self.node.member()]].concat()
     }
 
@@ -104,7 +104,7 @@ impl FollowerFixture {
             entries: vec![entry].into(),
             heartbeat: false,
             minimum_election_timeout: Duration::from_millis(1_500),
-            read_answers: Vec::new(),
+            read_responses: Vec::new(),
             previous_hash: None,
         };
         let message = ReplicaMessage {
@@ -120,9 +120,9 @@ impl FollowerFixture {
     }
 
     /// The leader appends and commits a configuration of these members.
-    pub(super) fn configure(&mut self, members: Vec<Member>) {
+    pub(super) fn configure(&mut self, members: Vec<RaftMember>) {
         let version = self.log.last().index + 1;
-        let configuration = Configuration::new(version, members);
+        let configuration = MembershipConfig::new(version, members);
         self.append(Payload::Configuration(configuration), version);
         self.node.run(Duration::from_millis(100));
     }

@@ -14,7 +14,7 @@ use super::node::{TestExecutionMode, config};
 use super::pair::{LeaderLearnerFixture, compact, pair_config, raft, take_snapshot};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::{
-    Change, FromReplicator, HANDOVER_WAIT_MAX, MembershipChange, NodeConfig, NodeInput, NodeRole,
+    FromReplicator, HANDOVER_WAIT_MAX, MemberChangeStep, MembershipChange, NodeConfig, NodeInput, NodeRole,
     ReplicatorEvent, ToReplicator,
 };
 
@@ -58,14 +58,14 @@ impl LeaderLearnerFixture {
         pair.add_learner();
         pair.run_until(5 * SECOND, Self::is_caught_up);
         pair.run(2 * SECOND);
-        pair.force_change(Change::Promote(pair.learner.id()));
+        pair.force_change(MemberChangeStep::Promote(pair.learner.id()));
         pair.sent_controls(2 * SECOND);
         assert_eq!(pair.learner.status().role, NodeRole::Follower);
         assert_eq!(groups(&pair.learner), names);
         pair
     }
 
-    fn force_change(&mut self, change: Change) {
+    fn force_change(&mut self, change: MemberChangeStep) {
         self.leader.handle(NodeInput::ChangeMembership(MembershipChange {
             id: 1_001,
             expected_version: raft(&self.leader).configuration().version,
@@ -187,7 +187,7 @@ fn checkpoint_that_is_too_late_for_a_failed_transfer_is_stored_after_it() {
 #[test]
 fn leader_that_loses_its_vote_stores_the_last_checkpoint_first() {
     let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
-    pair.force_change(Change::Demote(pair.leader.id()));
+    pair.force_change(MemberChangeStep::Demote(pair.leader.id()));
     assert_controls(&pair.sent_controls(SECOND), &[Handover]);
     pair.leader
         .handle(received(last_checkpoint(1, replace_group("b", 1))));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::RetainedHistory;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::UnixMicros;
@@ -18,8 +18,8 @@ use super::node::{
 use super::pair::raft;
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::{
-    Change, FromReplicator, HistoryState, MembershipChange, NodeConfig, NodeInput, NodeLimits, NodeRole,
-    OfflineMember, ProposalBatch, ProposalRejection, ReplicatorProgress, SnapshotPolicy,
+    FromReplicator, HistoryState, MemberChangeStep, MembershipChange, NodeConfig, NodeInput, NodeLimits,
+    NodeRole, OfflineMember, ProposalBatch, ProposalRejection, ReplicatorProgress, SnapshotPolicy,
 };
 
 const STEP: Duration = Duration::from_millis(20);
@@ -122,7 +122,7 @@ impl HistoryTestCluster {
         self.run(Duration::from_secs(1));
     }
 
-    fn change(&mut self, change: Change) {
+    fn change(&mut self, change: MemberChangeStep) {
         let leader = &mut self.leader().node;
         leader.handle(NodeInput::ChangeMembership(MembershipChange {
             id: 1_000,
@@ -143,18 +143,18 @@ impl HistoryTestCluster {
         });
         pod.node.run(STEP);
         pod.connect();
-        let member = Member {
+        let member = RaftMember {
             voter: false,
             ..pod.node.member()
         };
         self.0.insert(member.node, pod);
-        self.change(Change::AddLearner(member));
+        self.change(MemberChangeStep::AddLearner(member));
     }
 
     fn add_voter(&mut self, pod: NodeReplicatorFixture) {
         let id = pod.node.id();
         self.add_learner(pod);
-        self.change(Change::Promote(id));
+        self.change(MemberChangeStep::Promote(id));
         assert!(self.leader().status().configuration.is_voter(id));
     }
 
@@ -341,7 +341,7 @@ fn nobody_waits_for_a_voter_that_is_being_replaced() {
     let dead = cluster.0.remove(&2).unwrap();
     cluster.add_learner(pod(4, TestRetentionMode::All));
     assert_eq!(cluster.pod(4).status().last_index, OperationIndex(0));
-    cluster.change(Change::AddLearner(Member {
+    cluster.change(MemberChangeStep::AddLearner(RaftMember {
         id: MemberId::new(77).unwrap(),
         voter: false,
         ..dead.node.member()
@@ -388,7 +388,7 @@ fn history_that_began_later_survives_restarts_recovery_and_replacement() {
         cluster.add_voter(pod(node, TestRetentionMode::All));
         cluster.submit(40, 100);
         let old = cluster.pod(node - 1).node.id();
-        cluster.change(Change::Remove(old));
+        cluster.change(MemberChangeStep::Remove(old));
         cluster.0.remove(&(node - 1));
         cluster.assert_history(node, begins);
     }

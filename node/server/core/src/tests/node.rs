@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::entry::PlainOperation;
 use raftlog_planted::Planted;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, OpenError};
 use raftlog_time::MonotonicTime;
@@ -59,7 +59,7 @@ pub(super) fn config(node: NodeNumber) -> NodeConfig {
         heartbeat_interval: Duration::from_secs(1),
         snapshots: SnapshotPolicy::default(),
         lease_reads: true,
-        supports: Supports::default(),
+        supports: FeatureLevelRange::default(),
         limits: NodeLimits::default(),
         planted: Planted::default(),
         feature_level_delay: Duration::ZERO,
@@ -125,7 +125,7 @@ impl TestNode {
     }
 
     /// This node as a voter.
-    pub(super) fn member(&self) -> Member {
+    pub(super) fn member(&self) -> RaftMember {
         own_member(&self.node.config, self.id())
     }
 

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutorStatus, StateMachineOutput};
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_replicate_log::OutputBatch;
 
 use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through, proposal};
 use super::pair::{LeaderLearnerFixture, raft};
 use crate::{
-    Change, FromReplicator, MembershipChange, NodeConfig, NodeInput, ProposalBatch, ReplicatorEvent,
-    ReplicatorProgress, ToReplicator,
+    FromReplicator, MemberChangeStep, MembershipChange, NodeConfig, NodeInput, ProposalBatch,
+    ReplicatorEvent, ReplicatorProgress, ToReplicator,
 };
 
 /// The only voter of its cluster, with one operation.
@@ -124,7 +124,7 @@ fn outputs_wait_for_space_on_the_disk() {
 #[test]
 fn no_output_below_its_feature_level() {
     let mut node = leader(NodeConfig {
-        supports: Supports::UNSTATED,
+        supports: FeatureLevelRange::UNSTATED,
         ..config(1)
     });
     report(&mut node, 1);
@@ -166,7 +166,7 @@ fn leader_that_differs_appends_outputs_only_without_a_successor() {
     pair.leader.handle(NodeInput::ChangeMembership(MembershipChange {
         id: 1_001,
         expected_version: raft(&pair.leader).configuration().version,
-        changes: vec![Change::Promote(pair.learner.id())],
+        changes: vec![MemberChangeStep::Promote(pair.learner.id())],
         force: true,
         dry_run: false,
     }));

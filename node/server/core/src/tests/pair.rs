@@ -7,8 +7,8 @@ use raftlog_application::RaftReplica;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, NodeNumber};
-use raftlog_raft::log::Base;
-use raftlog_raft::membership::Member;
+use raftlog_raft::log::LogBase;
+use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
@@ -22,8 +22,8 @@ use crate::cluster_member::ClusterMember;
 use crate::snapshot::contents::{self, SnapshotContentsInfo, SnapshotOrigin};
 use crate::store::NodeStorage;
 use crate::{
-    Change, MembershipChange, NodeConfig, NodeInput, NodeMembershipPhase, NodeOutput, OperationPosition,
-    ProposalBatch, SnapshotPart, SnapshotPolicy,
+    MemberChangeStep, MembershipChange, NodeConfig, NodeInput, NodeMembershipPhase, NodeOutput,
+    OperationPosition, ProposalBatch, SnapshotPart, SnapshotPolicy,
 };
 
 /// Size of the replicator's state: several chunks of the store and several windows of a transfer.
@@ -140,7 +140,7 @@ pub(super) fn take_snapshot(node: &mut TestNode, byte: u8) -> LogPosition {
 pub(super) fn compact(node: &mut TestNode) {
     let (member, store) = parts(node);
     let oldest = store.snapshots.manifests().next().unwrap();
-    let base: Base = contents::base(oldest).unwrap();
+    let base: LogBase = contents::base(oldest).unwrap();
     store.wal.compact(base.position.index);
     member.raft_mut().compact_to(base);
     node.run(Duration::ZERO);
@@ -187,7 +187,7 @@ impl LeaderLearnerFixture {
             level: FeatureLevel::FIRST,
         });
         self.learner.run(Duration::from_millis(100));
-        let learner = Member {
+        let learner = RaftMember {
             voter: false,
             ..self.learner.member()
         };
@@ -195,7 +195,7 @@ impl LeaderLearnerFixture {
         self.leader.handle(NodeInput::ChangeMembership(MembershipChange {
             id: 1_000,
             expected_version: LogIndex(0),
-            changes: vec![Change::AddLearner(learner)],
+            changes: vec![MemberChangeStep::AddLearner(learner)],
             force: true,
             dry_run: false,
         }));

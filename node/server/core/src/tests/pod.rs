@@ -4,7 +4,7 @@ use raftlog_raft::feature::FeatureLevel;
 use std::time::Duration;
 
 use raftlog_application::entry::{PlainOperation, SessionStamp, running_hash};
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, LogOperation};
 use raftlog_storage::simulated::MemoryDisk;
@@ -289,7 +289,7 @@ impl NodeReplicatorFixture {
         Self::start(self.config, self.node.disk, self.replicator)
     }
 
-    pub(super) fn restart_with(mut self, supports: Supports) -> Result<Self, OpenError> {
+    pub(super) fn restart_with(mut self, supports: FeatureLevelRange) -> Result<Self, OpenError> {
         self.config.supports = supports;
         self.restart()
     }

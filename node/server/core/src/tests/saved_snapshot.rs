@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::ids::{MemberId, OperationIndex};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{CHUNK_BYTES, Saving};
@@ -157,8 +157,8 @@ fn request_is_refused_with_the_reason() {
     );
 }
 
-pub(super) fn member(node: u32) -> Member {
-    Member {
+pub(super) fn member(node: u32) -> RaftMember {
+    RaftMember {
         id: MemberId::new(1).unwrap(),
         node,
         peer_address: "elsewhere:5001".into(),

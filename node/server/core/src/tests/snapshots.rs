@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus};
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::{CHUNK_BYTES, PENDING_BYTES_MAX};
 use raftlog_storage::{Disk as _, Op};
@@ -244,12 +244,16 @@ fn node_refuses_a_compacted_log_without_a_usable_snapshot() {
 fn snapshot_of_an_unsupported_feature_level_does_not_count_as_corrupt() {
     let mut pod = NodeReplicatorFixture::new(10, 10);
     pod.submit_many(5);
-    let mut pod = pod.restart_with(Supports::REHEARSAL).unwrap();
+    let mut pod = pod.restart_with(FeatureLevelRange::REHEARSAL).unwrap();
     pod.submit_many(50);
     assert!(pod.status().retention.first_index > OperationIndex(30));
     let pod = pod.restart().unwrap();
     assert_eq!(pod.status().feature_level, Some(FeatureLevel::REHEARSED));
-    let rejected = pod.restart_with(Supports::default()).err().unwrap().to_string();
+    let rejected = pod
+        .restart_with(FeatureLevelRange::default())
+        .err()
+        .unwrap()
+        .to_string();
     assert!(
         rejected.contains("the cluster is at feature level 7") && !rejected.contains("corrupt"),
         "{rejected}"

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_application::TICK_SUBJECT;
 use raftlog_application::entry::Payload;
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_time::UnixMicros;
 
 use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through};
@@ -143,7 +143,7 @@ fn tick_waits_for_space_on_the_disk() {
 #[test]
 fn no_tick_below_feature_level_3() {
     let mut node = leader(NodeConfig {
-        supports: Supports::UNSTATED,
+        supports: FeatureLevelRange::UNSTATED,
         ..config(1)
     });
     report(&mut node, 1, Some(30 * SECOND));

@@ -2,20 +2,20 @@
 
 mod notice;
 
-use crate::durability::{HardState, Ticket};
+use crate::durability::{HardState, PersistTicket};
 use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId};
-use crate::membership::change::ChangeRefusal;
-use crate::membership::{Configuration, Leader};
-use crate::message::{Comparison, Message};
-pub use notice::{ElectedBy, Notice, Roster};
+use crate::membership::change::MembershipChangeRejection;
+use crate::membership::{LeaderInfo, MembershipConfig};
+use crate::message::{RaftMessage, RunningHashAtEntry};
+pub use notice::{ElectionCause, MembershipSummary, RaftNotice};
 
 /// The reason why a leadership transfer failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TransferRefusal {
+pub enum LeadershipTransferRejection {
     /// This member does not lead.
     NotLeader {
         /// The leader, if known.
-        leader: Option<Leader>,
+        leader: Option<LeaderInfo>,
     },
     /// There is no other voter, or none with that node number.
     NoTarget,
@@ -28,20 +28,20 @@ pub enum TransferRefusal {
 /// An action for the runtime. Effects of one flush may be carried out in any order, as long as effects of one kind keep
 /// theirs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect<E, T, X> {
+pub enum RaftEffect<E, T, X> {
     /// Write to disk and fsync; then report the ticket to [`crate::Raft::persisted`].
-    Persist(Persist<E>),
+    Persist(PersistRequest<E>),
     /// Send a message; it may get lost.
-    Send(Message<E, T>),
+    Send(RaftMessage<E, T>),
     /// An effect of the application.
     Application(X),
     /// Respond to a leadership transfer with the new leader.
-    Transferred(RequestId, Result<MemberId, TransferRefusal>),
+    Transferred(RequestId, Result<MemberId, LeadershipTransferRejection>),
     /// Respond to a membership change with the final configuration, which is committed; to a dry run, with the
     /// configuration that the change would produce.
-    MembershipChanged(RequestId, Result<Configuration, ChangeRefusal>),
+    MembershipChanged(RequestId, Result<MembershipConfig, MembershipChangeRejection>),
     /// Respond to a ReadIndex request: a read is linearizable once this member has committed that operation index. `None` rejects the read:
-    /// no leader is known, the leader has changed or has not answered in time, or too many reads are pending.
+    /// no leader is known, the leader has changed or has not responded in time, or too many reads are pending.
     ReadReady(RequestId, Option<OperationIndex>),
     /// Read entries from disk, at least one; then pass them to [`crate::Raft::entries_read`].
     ReadEntries {
@@ -59,7 +59,7 @@ pub enum Effect<E, T, X> {
         /// The member that asked for the comparison.
         member: MemberId,
         /// Its own running hash at that position.
-        theirs: Comparison,
+        theirs: RunningHashAtEntry,
     },
     /// Send that follower the newest snapshot, unless it is already being sent: entries that the follower lacks have
     /// been compacted. Repeated after every heartbeat for as long as the follower lacks them.
@@ -68,14 +68,14 @@ pub enum Effect<E, T, X> {
         member: MemberId,
     },
     /// Log a notice.
-    Notice(Notice),
+    Notice(RaftNotice),
 }
 
 /// A write to disk, which must be atomic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Persist<E> {
+pub struct PersistRequest<E> {
     /// Number of the write.
-    pub ticket: Ticket,
+    pub ticket: PersistTicket,
     /// Truncate the log from that index on, before appending.
     pub truncate_from: Option<LogIndex>,
     /// Entries to append.

@@ -3,20 +3,20 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::feature::{FeatureLevel, Supports};
+use crate::feature::{FeatureLevel, FeatureLevelRange};
 use crate::ids::{LogIndex, NodeNumber, Term};
-use crate::membership::{Configuration, Member};
+use crate::membership::{MembershipConfig, RaftMember};
 
 /// How a leader was elected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ElectedBy {
+pub enum ElectionCause {
     /// By an election after a timeout.
     Election,
     /// By a leadership transfer from the previous leader.
     Transfer,
 }
 
-impl fmt::Display for ElectedBy {
+impl fmt::Display for ElectionCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Election => "election",
@@ -27,7 +27,7 @@ impl fmt::Display for ElectedBy {
 
 /// An event for the log of the process. [`fmt::Display`] formats its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Notice {
+pub enum RaftNotice {
     /// This member became leader.
     BecameLeader {
         /// Its node number.
@@ -35,7 +35,7 @@ pub enum Notice {
         /// The term.
         term: Term,
         /// How it was elected.
-        by: ElectedBy,
+        by: ElectionCause,
     },
     /// This leader stepped down.
     SteppedDown {
@@ -87,7 +87,7 @@ pub enum Notice {
         /// Its node number.
         node: NodeNumber,
         /// For how long.
-        silent: Duration,
+        stalled_for: Duration,
     },
     /// A stalled disk has completed a write.
     DiskRecovered {
@@ -101,9 +101,9 @@ pub enum Notice {
         /// Its node number.
         node: NodeNumber,
         /// Members before the change.
-        before: Roster,
+        before: MembershipSummary,
         /// Members after the change.
-        after: Roster,
+        after: MembershipSummary,
     },
     /// A member has moved, and this leader changes its addresses in the configuration.
     MemberMoved {
@@ -123,7 +123,7 @@ pub enum Notice {
         /// Version of the configuration.
         version: LogIndex,
         /// Its members.
-        members: Roster,
+        members: MembershipSummary,
     },
     /// All members support a higher feature level, and this leader has appended it.
     FeatureLevelRaised {
@@ -141,11 +141,11 @@ pub enum Notice {
         /// The level of the cluster.
         level: FeatureLevel,
         /// The levels that this member supports.
-        supports: Supports,
+        supports: FeatureLevelRange,
     },
 }
 
-impl fmt::Display for Notice {
+impl fmt::Display for RaftNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BecameLeader { node, term, by } => {
@@ -196,10 +196,10 @@ impl fmt::Display for Notice {
                 write!(f, "Leader Node {node} hands leadership over to Node {target}")?;
                 why.map_or(Ok(()), |why| write!(f, ": {why}"))
             }
-            Self::DiskStalled { node, silent } => {
+            Self::DiskStalled { node, stalled_for } => {
                 write!(
                     f,
-                    "Node {node} waits for its disk, which has completed nothing for {silent:.1?}, and stands in no \
+                    "Node {node} waits for its disk, which has completed nothing for {stalled_for:.1?}, and stands in no \
                      election until it does"
                 )
             }
@@ -261,17 +261,17 @@ impl fmt::Display for Notice {
 
 /// The members of a configuration as node numbers, in ascending order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Roster {
+pub struct MembershipSummary {
     /// The voters.
     pub voters: Vec<NodeNumber>,
     /// The learners.
     pub learners: Vec<NodeNumber>,
 }
 
-impl Roster {
+impl MembershipSummary {
     /// The members of a configuration; of a joint configuration, those after the change.
-    pub fn of(configuration: &Configuration) -> Self {
-        let numbers = |is_listed: fn(&Member) -> bool| {
+    pub fn of(configuration: &MembershipConfig) -> Self {
+        let numbers = |is_listed: fn(&RaftMember) -> bool| {
             let members = configuration
                 .remaining_members()
                 .filter(|member| is_listed(member));
@@ -287,7 +287,7 @@ impl Roster {
 }
 
 /// `voters 1, 2, 3` or `voters 1, 2, 3 and learners 4`.
-impl fmt::Display for Roster {
+impl fmt::Display for MembershipSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |numbers: &[NodeNumber]| {
             let texts: Vec<String> = numbers.iter().map(ToString::to_string).collect();

@@ -1,5 +1,5 @@
 //! The log as consensus sees it: terms and operation indexes of all entries after the base, the latest entries
-//! themselves, and the [`State`] at the end of the log. Older entries are read from disk; a snapshot covers
+//! themselves, and the [`RaftLogState`] at the end of the log. Older entries are read from disk; a snapshot covers
 //! everything up to the base.
 
 mod state;
@@ -9,9 +9,9 @@ mod tests;
 use std::collections::VecDeque;
 
 use crate::ids::{LogIndex, OperationIndex, Term};
-use crate::membership::Configuration;
+use crate::membership::MembershipConfig;
 use crate::message::LogPosition;
-pub use state::{Control, Entry, State};
+pub use state::{ControlPayload, RaftEntry, RaftLogState};
 
 /// After a compaction, the list of spans keeps memory for this multiple of its length, so that it need not grow again at once.
 const SPANS_CAPACITY_FACTOR: usize = 2;
@@ -19,18 +19,18 @@ const SPANS_CAPACITY_FACTOR: usize = 2;
 /// Consecutive entries of one term. All but the first have the same number of operations, so that operation indexes follow from the
 /// position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Span {
+struct EntrySpan {
     first: LogIndex,
     term: Term,
     /// The index of the last operation through the entry `first`. If that entry has no operations, this is the last operation before it.
     operation_index: OperationIndex,
     /// Operations in each later entry; at least 1.
-    width: u64,
+    operations_per_entry: u64,
 }
 
 /// The last entry that a snapshot covers; the log begins after it. The default is the position before the first entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Base {
+pub struct LogBase {
     /// Index and term of the entry.
     pub position: LogPosition,
     /// Index of the last operation through the entry.
@@ -41,11 +41,11 @@ pub struct Base {
 
 /// The in-memory part of the Raft log.
 #[derive(Debug)]
-pub struct Log<S: State> {
+pub struct RaftLog<S: RaftLogState> {
     /// Only committed entries are compacted, so `base <= committed`.
-    base: Base,
+    base: LogBase,
     /// Spans of the entries after the base, so empty exactly if `base == last`. Their terms never go back.
-    spans: Vec<Span>,
+    spans: Vec<EntrySpan>,
     /// The last entry, or the base if there is none. `committed <= last`.
     last: LogPosition,
     /// Cached entries, which end at `last`: all uncommitted entries, because a truncation needs them, and as many committed entries as
@@ -61,7 +61,7 @@ pub struct Log<S: State> {
     uncommitted_bytes: usize,
 }
 
-impl<S: State> Log<S> {
+impl<S: RaftLogState> RaftLog<S> {
     /// An empty log of a new cluster, which caches about `recent_bytes_max` bytes of committed entries.
     pub fn new(replicated: S::Replicated, recent_bytes_max: usize) -> Self {
         Self::after_snapshot(LogPosition::default(), replicated, recent_bytes_max)
@@ -133,7 +133,7 @@ impl<S: State> Log<S> {
     }
 
     /// The entry after which the log begins.
-    pub fn base(&self) -> &Base {
+    pub fn base(&self) -> &LogBase {
         &self.base
     }
 
@@ -152,23 +152,23 @@ impl<S: State> Log<S> {
         &self.state
     }
 
-    /// For changes of what is not replicated.
+    /// The state, for changes to its part that is not replicated.
     pub fn state_mut(&mut self) -> &mut S {
         &mut self.state
     }
 
     /// The base of a log that begins after this log.
-    fn end(&self) -> Base {
+    fn end(&self) -> LogBase {
         S::base(self.state.replicated(), self.last)
     }
 
     /// The latest configuration, which is in force even if uncommitted.
-    pub fn configuration(&self) -> &Configuration {
+    pub fn configuration(&self) -> &MembershipConfig {
         self.state.configuration()
     }
 
     /// The latest committed configuration.
-    pub fn committed_configuration(&self) -> &Configuration {
+    pub fn committed_configuration(&self) -> &MembershipConfig {
         self.state.committed_configuration(self.committed)
     }
 
@@ -204,9 +204,9 @@ impl<S: State> Log<S> {
         Ok(())
     }
 
-    /// Appends an entry that [`State::next_entry`] has created.
+    /// Appends an entry that [`RaftLogState::next_entry`] has created.
     pub fn push(&mut self, entry: S::Entry) {
-        let Base {
+        let LogBase {
             position,
             operation_index,
             ..
@@ -222,13 +222,13 @@ impl<S: State> Log<S> {
         if self
             .spans
             .last()
-            .is_none_or(|span| span.term != position.term || span.width != count)
+            .is_none_or(|span| span.term != position.term || span.operations_per_entry != count)
         {
-            self.spans.push(Span {
+            self.spans.push(EntrySpan {
                 first: position.index,
                 term: position.term,
                 operation_index,
-                width: count.max(1),
+                operations_per_entry: count.max(1),
             });
         }
         self.state.apply(&entry);
@@ -274,7 +274,7 @@ impl<S: State> Log<S> {
         let mut count = 0;
         while self.committed < through {
             count += 1;
-            let weight = self.recent_at(self.committed + 1).map_or(0, Entry::weight);
+            let weight = self.recent_at(self.committed + 1).map_or(0, RaftEntry::weight);
             self.uncommitted_bytes -= weight;
             self.committed += 1;
         }
@@ -297,7 +297,7 @@ impl<S: State> Log<S> {
     }
 
     /// Compacts the log: a snapshot covers everything up to `base`. Does nothing at or below the current base.
-    pub fn compact_to(&mut self, base: Base) {
+    pub fn compact_to(&mut self, base: LogBase) {
         let index = base.position.index;
         if index <= self.base.position.index {
             return;
@@ -331,7 +331,7 @@ impl<S: State> Log<S> {
         if let Some(span) = begun.checked_sub(1).and_then(|at| self.spans.get_mut(at))
             && ends > index
         {
-            span.operation_index += (index + 1 - span.first) * span.width;
+            span.operation_index += (index + 1 - span.first) * span.operations_per_entry;
             span.first = index + 1;
             dropped -= 1;
         }
@@ -341,7 +341,7 @@ impl<S: State> Log<S> {
             .shrink_to(self.spans.len().saturating_mul(SPANS_CAPACITY_FACTOR));
     }
 
-    fn span_of(&self, index: LogIndex) -> Option<&Span> {
+    fn span_of(&self, index: LogIndex) -> Option<&EntrySpan> {
         if index > self.last.index {
             return None;
         }
@@ -373,7 +373,7 @@ impl<S: State> Log<S> {
             self.last.index
         );
         self.span_of(index).map_or(self.base.operation_index, |span| {
-            span.operation_index + (index - span.first) * span.width
+            span.operation_index + (index - span.first) * span.operations_per_entry
         })
     }
 
@@ -399,7 +399,7 @@ impl<S: State> Log<S> {
         let in_previous = next
             .checked_sub(1)
             .and_then(|at| self.spans.get(at))
-            .map(|span| span.first + (operation - span.operation_index).div_ceil(span.width));
+            .map(|span| span.first + (operation - span.operation_index).div_ceil(span.operations_per_entry));
         match (in_previous, self.spans.get(next)) {
             (Some(index), Some(span)) if index >= span.first => Some(span.first),
             (Some(index), _) => Some(index),
@@ -463,7 +463,7 @@ impl<S: State> Log<S> {
         Some(self.cached(first, last, bytes_max)?.cloned().collect())
     }
 
-    /// Like [`Log::entries`], without copies.
+    /// Like [`RaftLog::entries`], without copies.
     pub fn cached(
         &self,
         first: LogIndex,

@@ -4,38 +4,38 @@ use std::fmt::{Debug, Display};
 
 use raftlog_planted::Planted;
 
-use super::Base;
+use super::LogBase;
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, Term};
-use crate::membership::Configuration;
+use crate::membership::MembershipConfig;
 use crate::message::LogPosition;
 
 /// The entries that consensus appends itself.
 #[derive(Debug)]
-pub enum Control {
+pub enum ControlPayload {
     /// Begins a leader's term (Raft 8).
     Noop,
     /// A configuration, which takes effect when it is appended (Raft 6).
-    Configuration(Configuration),
+    Configuration(MembershipConfig),
     /// The level whose rules apply to the later entries.
     FeatureLevel(FeatureLevel),
 }
 
 /// An entry, with any number of the application's operations. Clones share their data.
-pub trait Entry: Clone + Debug {
+pub trait RaftEntry: Clone + Debug {
     /// The content of an entry that is not in a log yet.
-    type Payload: From<Control>;
+    type Payload: From<ControlPayload>;
 
     /// The base of a log that begins after this entry.
-    fn end(&self) -> Base;
+    fn end(&self) -> LogBase;
     /// The number of its operations.
     fn operation_count(&self) -> u64;
     /// Approximate size in memory, in bytes. Limits on entries count this.
     fn weight(&self) -> usize;
-    /// The level of a [`Control::FeatureLevel`].
+    /// The level of a [`ControlPayload::FeatureLevel`].
     fn raised_level(&self) -> Option<FeatureLevel>;
     /// Whether its content leads from `before` to its own hashes. `previous` is the entry before it, if that is in memory.
-    fn is_intact(&self, before: &Base, previous: Option<&Self>) -> bool;
+    fn is_intact(&self, before: &LogBase, previous: Option<&Self>) -> bool;
 
     /// Its index and term.
     fn position(&self) -> LogPosition {
@@ -44,9 +44,9 @@ pub trait Entry: Clone + Debug {
 }
 
 /// The state after the last entry of a log, committed or not. It can undo every uncommitted entry.
-pub trait State: Debug {
+pub trait RaftLogState: Debug {
     /// The entries that change it.
-    type Entry: Entry;
+    type Entry: RaftEntry;
     /// The part that is a function of the log alone, and that a snapshot contains.
     type Replicated;
     /// How an entry fails to continue the log.
@@ -65,7 +65,7 @@ pub trait State: Debug {
         &self,
         index: LogIndex,
         term: Term,
-        payload: <Self::Entry as Entry>::Payload,
+        payload: <Self::Entry as RaftEntry>::Payload,
     ) -> Self::Entry;
     /// Checks that an entry from another member or from disk can be the next.
     fn check(&self, entry: &Self::Entry) -> Result<(), Self::Mismatch>;
@@ -81,11 +81,11 @@ pub trait State: Debug {
     /// Its replicated part.
     fn replicated(&self) -> &Self::Replicated;
     /// The base of a log that begins at `position`, with that state.
-    fn base(replicated: &Self::Replicated, position: LogPosition) -> Base;
+    fn base(replicated: &Self::Replicated, position: LogPosition) -> LogBase;
     /// The latest configuration.
-    fn configuration(&self) -> &Configuration;
+    fn configuration(&self) -> &MembershipConfig;
     /// The latest configuration at the commit index.
-    fn committed_configuration(&self, committed: LogIndex) -> &Configuration;
+    fn committed_configuration(&self, committed: LogIndex) -> &MembershipConfig;
     /// The level for the next entry.
     fn feature_level(&self) -> FeatureLevel;
     /// The level at the commit index.

@@ -6,30 +6,30 @@ use raftlog_planted::Planted;
 use super::*;
 use crate::feature::FeatureLevel;
 
-type Log = super::Log<Counts>;
+type CountingLog = super::RaftLog<CountingLogState>;
 
 /// A number of operations.
-struct Payload(u64);
+struct CountingPayload(u64);
 
-impl Payload {
+impl CountingPayload {
     fn of(kind: u8) -> Self {
         Self((kind > 1).into())
     }
 }
 
-impl From<Control> for Payload {
-    fn from(_: Control) -> Self {
+impl From<ControlPayload> for CountingPayload {
+    fn from(_: ControlPayload) -> Self {
         Self(0)
     }
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Counted(Base, u64);
+struct CountingEntry(LogBase, u64);
 
-impl Entry for Counted {
-    type Payload = Payload;
+impl RaftEntry for CountingEntry {
+    type Payload = CountingPayload;
 
-    fn end(&self) -> Base {
+    fn end(&self) -> LogBase {
         self.0
     }
 
@@ -45,45 +45,50 @@ impl Entry for Counted {
         None
     }
 
-    fn is_intact(&self, _: &Base, _: Option<&Self>) -> bool {
+    fn is_intact(&self, _: &LogBase, _: Option<&Self>) -> bool {
         true
     }
 }
 
 /// The end of the last committed entry, and that of each later entry.
 #[derive(Debug)]
-struct Counts(Vec<Base>, Configuration);
+struct CountingLogState(Vec<LogBase>, MembershipConfig);
 
-impl State for Counts {
-    type Entry = Counted;
-    type Replicated = Base;
+impl RaftLogState for CountingLogState {
+    type Entry = CountingEntry;
+    type Replicated = LogBase;
     type Mismatch = std::convert::Infallible;
 
-    fn new(replicated: Base) -> Self {
-        Self(vec![replicated], Configuration::default())
+    fn new(replicated: LogBase) -> Self {
+        Self(vec![replicated], MembershipConfig::default())
     }
 
-    fn successor(&self, replicated: Base) -> Self {
+    fn successor(&self, replicated: LogBase) -> Self {
         Self::new(replicated)
     }
 
     fn start(&mut self, _: Planted) {}
 
-    fn next_entry(&self, index: LogIndex, term: Term, Payload(count): Payload) -> Counted {
+    fn next_entry(
+        &self,
+        index: LogIndex,
+        term: Term,
+        CountingPayload(count): CountingPayload,
+    ) -> CountingEntry {
         let before = self.replicated();
-        let end = Base {
+        let end = LogBase {
             position: LogPosition { index, term },
             operation_index: before.operation_index + count,
             running_hash: before.running_hash + count * term.0,
         };
-        Counted(end, count)
+        CountingEntry(end, count)
     }
 
-    fn check(&self, _: &Counted) -> Result<(), Self::Mismatch> {
+    fn check(&self, _: &CountingEntry) -> Result<(), Self::Mismatch> {
         Ok(())
     }
 
-    fn apply(&mut self, entry: &Counted) {
+    fn apply(&mut self, entry: &CountingEntry) {
         self.0.push(entry.0);
     }
 
@@ -97,22 +102,22 @@ impl State for Counts {
 
     fn assert_invariants(&self, _: LogIndex, _: LogIndex) {}
 
-    fn replicated(&self) -> &Base {
+    fn replicated(&self) -> &LogBase {
         self.0.last().unwrap()
     }
 
-    fn base(replicated: &Base, position: LogPosition) -> Base {
-        Base {
+    fn base(replicated: &LogBase, position: LogPosition) -> LogBase {
+        LogBase {
             position,
             ..*replicated
         }
     }
 
-    fn configuration(&self) -> &Configuration {
+    fn configuration(&self) -> &MembershipConfig {
         &self.1
     }
 
-    fn committed_configuration(&self, _: LogIndex) -> &Configuration {
+    fn committed_configuration(&self, _: LogIndex) -> &MembershipConfig {
         &self.1
     }
 
@@ -125,12 +130,12 @@ impl State for Counts {
     }
 }
 
-fn log_of(kinds: &[(Term, u8)]) -> Log {
-    let mut log = Log::new(Base::default(), 1 << 20);
+fn log_of(kinds: &[(Term, u8)]) -> CountingLog {
+    let mut log = CountingLog::new(LogBase::default(), 1 << 20);
     for &(term, kind) in kinds {
         log.push(
             log.state()
-                .next_entry(log.last().index + 1, term, Payload::of(kind)),
+                .next_entry(log.last().index + 1, term, CountingPayload::of(kind)),
         );
     }
     log
@@ -150,7 +155,7 @@ fn kinds() -> impl Strategy<Value = Vec<(Term, u8)>> {
 }
 
 /// A log, and a copy of it that is compacted at an index.
-fn compacted(kinds: &[(Term, u8)], at: LogIndex) -> (Log, Log) {
+fn compacted(kinds: &[(Term, u8)], at: LogIndex) -> (CountingLog, CountingLog) {
     let mut whole = log_of(kinds);
     let mut log = log_of(kinds);
     let index = at.min(log.last().index);
@@ -161,7 +166,7 @@ fn compacted(kinds: &[(Term, u8)], at: LogIndex) -> (Log, Log) {
         index,
         term: whole.term_at(index).unwrap(),
     };
-    log.compact_to(Base {
+    log.compact_to(LogBase {
         position,
         operation_index: whole.operation_index_at(index),
         running_hash: hash,
@@ -205,12 +210,12 @@ proptest! {
         let term = whole.last().term;
         for (step, kind) in more {
             for log in [&mut whole, &mut log] {
-                let next = log.state().next_entry(log.last().index + 1, term + step.0, Payload::of(kind));
+                let next = log.state().next_entry(log.last().index + 1, term + step.0, CountingPayload::of(kind));
                 log.push(next);
             }
         }
         prop_assert_eq!((log.last(), log.replicated_state()), (whole.last(), whole.replicated_state()));
-        prop_assert_eq!(log.recent_bytes(), log.recent.iter().map(Entry::weight).sum::<usize>());
+        prop_assert_eq!(log.recent_bytes(), log.recent.iter().map(RaftEntry::weight).sum::<usize>());
         for index in 0..(whole.last().index + 2).0 {
             let inside = index >= base.position.index.0;
             prop_assert_eq!(log.term_at(LogIndex(index)), whole.term_at(LogIndex(index)).filter(|_| inside), "{}", index);
@@ -238,11 +243,11 @@ proptest! {
     fn log_after_a_snapshot_equals_a_compacted_log(kinds in kinds(), at in 0..40u64) {
         let (whole, compacted) = compacted(&kinds, LogIndex(at));
         let base = *compacted.base();
-        let mut replicated_state = Base::default();
+        let mut replicated_state = LogBase::default();
         for index in 1..=base.position.index.0 {
             replicated_state = whole.entry(LogIndex(index)).unwrap().end();
         }
-        let mut log = Log::after_snapshot(base.position, replicated_state, 1 << 20);
+        let mut log = CountingLog::after_snapshot(base.position, replicated_state, 1 << 20);
         prop_assert_eq!(*log.base(), base);
         for index in (base.position.index + 1).through(whole.last().index) {
             prop_assert_eq!(log.append(whole.entry(index).unwrap().clone()), Ok(()));
@@ -266,11 +271,11 @@ proptest! {
 
 #[test]
 fn eviction_bounds_memory_and_keeps_uncommitted_entries() {
-    let mut log = Log::new(Base::default(), 300);
+    let mut log = CountingLog::new(LogBase::default(), 300);
     for _ in 0..10 {
         log.push(
             log.state()
-                .next_entry(log.last().index + 1, Term(1), Payload::of(2)),
+                .next_entry(log.last().index + 1, Term(1), CountingPayload::of(2)),
         );
     }
     log.evict(LogIndex(10));
@@ -326,5 +331,5 @@ fn uncommitted_entries_are_not_compacted() {
         index: LogIndex(2),
         term: Term(1),
     };
-    log.compact_to(Counts::base(log.replicated_state(), position));
+    log.compact_to(CountingLogState::base(log.replicated_state(), position));
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use thiserror::Error;
 
-use super::{Configuration, Leader, Member, OldVoter};
+use super::{LeaderInfo, MembershipConfig, OldVoter, RaftMember};
 use crate::ids::{LogIndex, MemberId, NodeNumber, RequestId};
 
 /// Limit on the members of a configuration, leaving members included.
@@ -12,9 +12,9 @@ pub const MEMBERS_MAX: usize = 64;
 
 /// One change of a member; a request contains several.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
-    /// Adds a learner, which receives the log and has no vote; [`Member::voter`] is ignored.
-    AddLearner(Member),
+pub enum MemberChangeStep {
+    /// Adds a learner, which receives the log and has no vote; [`RaftMember::voter`] is ignored.
+    AddLearner(RaftMember),
     /// Makes a learner a voter.
     Promote(MemberId),
     /// Makes a voter a learner.
@@ -31,7 +31,7 @@ pub struct MembershipChange {
     /// The version of the configuration that the client has seen.
     pub expected_version: LogIndex,
     /// The changes, in order.
-    pub changes: Vec<Change>,
+    pub changes: Vec<MemberChangeStep>,
     /// Skips the checks that new voters have caught up and that a quorum of the new configuration responds. Even then,
     /// a learner that does not hold the current configuration is not promoted: it may not know that it is a member.
     pub force: bool,
@@ -42,18 +42,18 @@ pub struct MembershipChange {
 /// The reason why a change failed. Only with `LeadershipLost` may it have been appended: the client can repeat the
 /// request to find out.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ChangeRefusal {
+pub enum MembershipChangeRejection {
     /// This member does not lead.
     NotLeader {
         /// The leader, if known.
-        leader: Option<Leader>,
+        leader: Option<LeaderInfo>,
     },
     /// The change is not possible now, but may be later.
-    NotNow(&'static str),
+    TemporarilyUnavailable(&'static str),
     /// The current configuration has this version, not the expected version.
-    OtherVersion(LogIndex),
+    VersionMismatch(LogIndex),
     /// The change is invalid, for that reason.
-    Invalid(InvalidChange),
+    Invalid(InvalidMembershipChange),
     /// That learner has not caught up with the log; if forced, it does not hold the current configuration.
     NotCaughtUp(MemberId),
     /// No quorum of the new voters responds to the leader, so that nothing could be committed; not checked if forced.
@@ -69,10 +69,10 @@ pub enum ChangeRefusal {
 
 /// Why changes do not lead to a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum InvalidChange {
+pub enum InvalidMembershipChange {
     /// A new learner has the ID of this member.
     #[error("member {} is Node {} at {} already", .0.id, .0.node, .0.peer_address)]
-    Listed(Member),
+    Listed(RaftMember),
     /// Only members can be promoted or demoted.
     #[error("{0} is not a member: add it as a learner first")]
     Unknown(MemberId),
@@ -87,17 +87,17 @@ pub enum InvalidChange {
     TooMany,
 }
 
-impl Configuration {
+impl MembershipConfig {
     /// The configuration after these changes, with the same version. Changes that are already in effect are no error,
-    /// so that a request can be repeated; if all are, the result equals [`Configuration::leave_joint`].
-    pub fn with_changes(&self, changes: &[Change]) -> Result<Self, InvalidChange> {
+    /// so that a request can be repeated; if all are, the result equals [`MembershipConfig::leave_joint`].
+    pub fn with_changes(&self, changes: &[MemberChangeStep]) -> Result<Self, InvalidMembershipChange> {
         let mut members = self.leave_joint(self.version).members;
         for change in changes {
             match change {
-                Change::AddLearner(member) => add_learner(&mut members, member)?,
-                Change::Promote(id) => listed(&mut members, *id)?.voter = true,
-                Change::Demote(id) => listed(&mut members, *id)?.voter = false,
-                Change::Remove(id) => members.retain(|member| member.id != *id),
+                MemberChangeStep::AddLearner(member) => add_learner(&mut members, member)?,
+                MemberChangeStep::Promote(id) => find_member(&mut members, *id)?.voter = true,
+                MemberChangeStep::Demote(id) => find_member(&mut members, *id)?.voter = false,
+                MemberChangeStep::Remove(id) => members.retain(|member| member.id != *id),
             }
         }
         check(&members)?;
@@ -136,7 +136,7 @@ impl Configuration {
         let leaving = self
             .voters()
             .filter(|member| target.member(member.id).is_none())
-            .map(|member| Member {
+            .map(|member| RaftMember {
                 voter: false,
                 ..member.clone()
             });
@@ -145,49 +145,49 @@ impl Configuration {
     }
 }
 
-fn add_learner(members: &mut Vec<Member>, new: &Member) -> Result<(), InvalidChange> {
+fn add_learner(members: &mut Vec<RaftMember>, new: &RaftMember) -> Result<(), InvalidMembershipChange> {
     match members.iter().find(|member| member.id == new.id) {
         None => {
-            members.push(Member {
+            members.push(RaftMember {
                 voter: false,
                 ..new.clone()
             });
             Ok(())
         }
         Some(known) => {
-            let same = Member {
+            let same = RaftMember {
                 voter: known.voter,
                 ..new.clone()
             };
             if same == *known {
                 Ok(())
             } else {
-                Err(InvalidChange::Listed(known.clone()))
+                Err(InvalidMembershipChange::Listed(known.clone()))
             }
         }
     }
 }
 
-fn listed(members: &mut [Member], id: MemberId) -> Result<&mut Member, InvalidChange> {
+fn find_member(members: &mut [RaftMember], id: MemberId) -> Result<&mut RaftMember, InvalidMembershipChange> {
     let member = members.iter_mut().find(|member| member.id == id);
-    member.ok_or(InvalidChange::Unknown(id))
+    member.ok_or(InvalidMembershipChange::Unknown(id))
 }
 
 /// Rejects invalid member lists. A node that lost its disk is a new learner with the same node number, next to its old
 /// voter.
-fn check(members: &[Member]) -> Result<(), InvalidChange> {
+fn check(members: &[RaftMember]) -> Result<(), InvalidMembershipChange> {
     if !members.iter().any(|member| member.voter) {
-        return Err(InvalidChange::NoVoter);
+        return Err(InvalidMembershipChange::NoVoter);
     }
     let mut seen = BTreeSet::new();
     for member in members {
         if !seen.insert((member.node, member.voter)) {
             let role = if member.voter { "voters" } else { "learners" };
-            return Err(InvalidChange::SameNode(role, member.node));
+            return Err(InvalidMembershipChange::SameNode(role, member.node));
         }
     }
     if members.len() > MEMBERS_MAX / 2 {
-        return Err(InvalidChange::TooMany);
+        return Err(InvalidMembershipChange::TooMany);
     }
     Ok(())
 }
@@ -202,9 +202,9 @@ mod tests {
         MemberId::new(n).unwrap()
     }
 
-    fn member(n: u64, voter: bool) -> Member {
+    fn member(n: u64, voter: bool) -> RaftMember {
         let address = format!("node{n}:5001");
-        Member {
+        RaftMember {
             id: id(n),
             node: u32::try_from(n).unwrap(),
             peer_address: address.clone(),
@@ -214,12 +214,12 @@ mod tests {
     }
 
     /// Voters 1, 2, 3 and learner 4.
-    fn start() -> Configuration {
-        Configuration::new(LogIndex(5), (1..=4).map(|n| member(n, n < 4)).collect())
+    fn start() -> MembershipConfig {
+        MembershipConfig::new(LogIndex(5), (1..=4).map(|n| member(n, n < 4)).collect())
     }
 
-    fn text(of: &Configuration) -> String {
-        let role = |member: &Member| if member.voter { "v" } else { "l" };
+    fn text(of: &MembershipConfig) -> String {
+        let role = |member: &RaftMember| if member.voter { "v" } else { "l" };
         let members: Vec<String> = of
             .members()
             .iter()
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn changes_apply_in_order() {
-        use Change::{AddLearner, Demote, Promote, Remove};
+        use MemberChangeStep::{AddLearner, Demote, Promote, Remove};
         for (changes, expected) in [
             (vec![], "1v 2v 3v 4l"),
             (vec![AddLearner(member(5, true))], "1v 2v 3v 4l 5l"),
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn repeated_changes_are_no_error() {
-        use Change::{AddLearner, Demote, Promote, Remove};
+        use MemberChangeStep::{AddLearner, Demote, Promote, Remove};
         for change in [
             AddLearner(member(4, false)),
             AddLearner(member(1, false)),
@@ -268,12 +268,12 @@ mod tests {
 
     #[test]
     fn invalid_changes_are_rejected() {
-        use Change::{AddLearner, Demote, Promote, Remove};
-        let moved = Member {
+        use MemberChangeStep::{AddLearner, Demote, Promote, Remove};
+        let moved = RaftMember {
             peer_address: "elsewhere:1".into(),
             ..member(4, false)
         };
-        let third_again = |n| Member {
+        let third_again = |n| RaftMember {
             id: id(n),
             ..member(3, false)
         };
@@ -305,7 +305,7 @@ mod tests {
     fn only_listed_members_move_to_other_addresses() {
         let moved = start().with_addresses(id(4), "new:1", "new:2").unwrap();
         assert_eq!((text(&moved), moved.version), (text(&start()), LogIndex(5)));
-        let addresses = |of: &Configuration, n| {
+        let addresses = |of: &MembershipConfig, n| {
             let member = of.member(id(n)).unwrap();
             (member.peer_address.clone(), member.client_address.clone())
         };
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn only_a_change_of_voters_is_joint() {
-        use Change::{AddLearner, Demote, Promote, Remove};
+        use MemberChangeStep::{AddLearner, Demote, Promote, Remove};
         for (change, joint) in [
             (AddLearner(member(5, false)), false),
             (Remove(id(4)), false),
@@ -339,17 +339,17 @@ mod tests {
         }
     }
 
-    fn change() -> impl Strategy<Value = Change> {
+    fn change() -> impl Strategy<Value = MemberChangeStep> {
         (0..4u8, 1..7u64).prop_map(|(kind, n)| match kind {
-            0 => Change::AddLearner(member(n, false)),
-            1 => Change::Promote(id(n)),
-            2 => Change::Demote(id(n)),
-            _ => Change::Remove(id(n)),
+            0 => MemberChangeStep::AddLearner(member(n, false)),
+            1 => MemberChangeStep::Promote(id(n)),
+            2 => MemberChangeStep::Demote(id(n)),
+            _ => MemberChangeStep::Remove(id(n)),
         })
     }
 
     /// Whether every quorum of `first` shares a member with every quorum of `second`.
-    fn quorums_overlap(first: &Configuration, second: &Configuration) -> bool {
+    fn quorums_overlap(first: &MembershipConfig, second: &MembershipConfig) -> bool {
         (0..1u32 << 7).all(|set| {
             let within = |id: MemberId| set & (1 << id.get()) != 0;
             !(first.is_quorum(within) && second.is_quorum(|id| !within(id)))
@@ -378,9 +378,9 @@ mod tests {
     fn quorums_may_be_disjoint_without_a_joint_configuration() {
         let target = start()
             .with_changes(&[
-                Change::Remove(id(1)),
-                Change::Remove(id(2)),
-                Change::Promote(id(4)),
+                MemberChangeStep::Remove(id(1)),
+                MemberChangeStep::Remove(id(2)),
+                MemberChangeStep::Promote(id(4)),
             ])
             .unwrap();
         assert!(

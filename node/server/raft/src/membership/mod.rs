@@ -10,7 +10,7 @@ use crate::ids::{LogIndex, MemberId, NodeNumber};
 
 /// One member of a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct RaftMember {
     /// Its ID.
     pub id: MemberId,
     /// Its node number.
@@ -25,7 +25,7 @@ pub struct Member {
 
 /// The leader, and where clients reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leader {
+pub struct LeaderInfo {
     /// Its member ID.
     pub member_id: MemberId,
     /// Its node number.
@@ -49,19 +49,19 @@ pub struct OldVoter {
 /// the old voters and a majority of the new voters. So quorums of successive configurations always overlap, however
 /// many voters change at once.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Configuration {
+pub struct MembershipConfig {
     /// Log index of its entry; 0 for the configuration of bootstrap.
     pub version: LogIndex,
-    /// In ascending order of ID. A joint configuration also lists leaving members, and [`Member::voter`] states the
+    /// In ascending order of ID. A joint configuration also lists leaving members, and [`RaftMember::voter`] states the
     /// role after the change.
-    members: Vec<Member>,
+    members: Vec<RaftMember>,
     /// In ascending order of ID; empty unless the configuration is joint.
     old_voters: Vec<OldVoter>,
 }
 
-impl Configuration {
+impl MembershipConfig {
     /// A simple configuration. Members may be in any order; of members with the same ID, the first is kept.
-    pub fn new(version: LogIndex, mut members: Vec<Member>) -> Self {
+    pub fn new(version: LogIndex, mut members: Vec<RaftMember>) -> Self {
         members.sort_by_key(|member| member.id);
         members.dedup_by_key(|member| member.id);
         Self {
@@ -73,7 +73,7 @@ impl Configuration {
 
     /// A joint configuration (Raft 6). `None` if there are no old voters, if one of them is not listed as a member, or
     /// if a leaving member is a voter after the change.
-    pub fn joint(version: LogIndex, members: Vec<Member>, mut old_voters: Vec<OldVoter>) -> Option<Self> {
+    pub fn joint(version: LogIndex, members: Vec<RaftMember>, mut old_voters: Vec<OldVoter>) -> Option<Self> {
         old_voters.sort_by_key(|voter| voter.id);
         old_voters.dedup_by_key(|voter| voter.id);
         let mut joint = Self::new(version, members);
@@ -107,24 +107,24 @@ impl Configuration {
     }
 
     /// All members in ascending order of ID, including those that leave with a joint configuration.
-    pub fn members(&self) -> &[Member] {
+    pub fn members(&self) -> &[RaftMember] {
         &self.members
     }
 
     /// The members that remain after a joint configuration.
-    pub fn remaining_members(&self) -> impl Iterator<Item = &Member> {
+    pub fn remaining_members(&self) -> impl Iterator<Item = &RaftMember> {
         self.members.iter().filter(|member| !self.is_leaving(member.id))
     }
 
     /// The voters; in a joint configuration, old and new voters.
-    pub fn voters(&self) -> impl Iterator<Item = &Member> {
+    pub fn voters(&self) -> impl Iterator<Item = &RaftMember> {
         self.members
             .iter()
             .filter(|member| member.voter || self.old_voter(member.id).is_some())
     }
 
     /// The member with that ID.
-    pub fn member(&self, id: MemberId) -> Option<&Member> {
+    pub fn member(&self, id: MemberId) -> Option<&RaftMember> {
         self.members
             .binary_search_by_key(&id, |member| member.id)
             .ok()
@@ -132,8 +132,8 @@ impl Configuration {
     }
 
     /// Where clients reach that member, which leads.
-    pub fn leader(&self, member_id: MemberId) -> Option<Leader> {
-        self.member(member_id).map(|member| Leader {
+    pub fn leader(&self, member_id: MemberId) -> Option<LeaderInfo> {
+        self.member(member_id).map(|member| LeaderInfo {
             member_id,
             node: member.node,
             client_address: member.client_address.clone(),
@@ -142,7 +142,7 @@ impl Configuration {
 
     /// The remaining voter with that node number, or else the learner: a node that lost its disk has two members while
     /// it is replaced.
-    pub fn node(&self, node: NodeNumber) -> Option<&Member> {
+    pub fn node(&self, node: NodeNumber) -> Option<&RaftMember> {
         self.remaining_members()
             .filter(|member| member.node == node)
             .max_by_key(|member| member.voter)
@@ -159,7 +159,7 @@ impl Configuration {
     }
 
     /// The highest value that a quorum has reached, such as the commit index from match indexes; 0 without voters.
-    pub fn quorum_value<T: Ord + Copy + Default>(&self, mut value: impl FnMut(&Member) -> T) -> T {
+    pub fn quorum_value<T: Ord + Copy + Default>(&self, mut value: impl FnMut(&RaftMember) -> T) -> T {
         let new = majority_value(self.members.iter().filter(|member| member.voter).map(&mut value));
         if !self.is_joint() {
             return new;
@@ -190,8 +190,8 @@ fn majority_value<T: Ord + Copy + Default>(values: impl Iterator<Item = T>) -> T
 mod tests {
     use super::*;
 
-    fn cluster(voters: u64, learners: u64) -> Configuration {
-        let member = |id: u64, voter| Member {
+    fn cluster(voters: u64, learners: u64) -> MembershipConfig {
+        let member = |id: u64, voter| RaftMember {
             id: MemberId::new(id).unwrap(),
             node: NodeNumber::try_from(id).unwrap(),
             peer_address: format!("node{id}:5001"),
@@ -202,7 +202,7 @@ mod tests {
             .rev()
             .map(|id| member(id, id <= voters))
             .collect();
-        Configuration::new(LogIndex(0), members)
+        MembershipConfig::new(LogIndex(0), members)
     }
 
     fn id(n: u64) -> MemberId {
@@ -210,9 +210,9 @@ mod tests {
     }
 
     /// Voters 1, 2 and 3 become 3, 4 and 5: 1 leaves, and 2 becomes a learner.
-    fn joint() -> Configuration {
+    fn joint() -> MembershipConfig {
         let all = cluster(5, 0);
-        let members = all.members().iter().map(|member| Member {
+        let members = all.members().iter().map(|member| RaftMember {
             voter: member.id.get() >= 3,
             ..member.clone()
         });
@@ -220,7 +220,7 @@ mod tests {
             id: id(n),
             leaves: n == 1,
         });
-        Configuration::joint(LogIndex(7), members.collect(), old.collect()).unwrap()
+        MembershipConfig::joint(LogIndex(7), members.collect(), old.collect()).unwrap()
     }
 
     #[test]
@@ -287,23 +287,23 @@ mod tests {
             ("an old voter that is not a member", vec![old(5, true)], false),
             ("a leaving voter that still votes", vec![old(1, true)], false),
         ] {
-            let joint = Configuration::joint(LogIndex(1), members(), old_voters);
+            let joint = MembershipConfig::joint(LogIndex(1), members(), old_voters);
             assert_eq!(joint.is_some(), good, "{name}");
         }
     }
 
     #[test]
     fn node_number_resolves_to_the_remaining_voter() {
-        let twice = |voter, other| Member {
+        let twice = |voter, other| RaftMember {
             id: id(other),
             voter,
             ..cluster(3, 0).member(id(3)).unwrap().clone()
         };
         let mut members = cluster(3, 0).members().to_vec();
         members.push(twice(false, 9));
-        let before = Configuration::new(LogIndex(1), members);
+        let before = MembershipConfig::new(LogIndex(1), members);
         assert_eq!(before.node(3).unwrap().id, id(3), "9 is a learner");
-        let members = before.members().iter().map(|member| Member {
+        let members = before.members().iter().map(|member| RaftMember {
             voter: member.id != id(3),
             ..member.clone()
         });
@@ -311,7 +311,7 @@ mod tests {
             id: id(n),
             leaves: n == 3,
         });
-        let during = Configuration::joint(LogIndex(2), members.collect(), old.collect()).unwrap();
+        let during = MembershipConfig::joint(LogIndex(2), members.collect(), old.collect()).unwrap();
         assert_eq!(during.node(3).unwrap().id, id(9), "3 leaves");
     }
 }

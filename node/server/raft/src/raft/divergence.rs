@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use raftlog_time::MonotonicTime;
 
 use super::{message_to, own_node, to_voters};
-use crate::application::{Application, EffectOf};
-use crate::config::Config;
-use crate::effect::Effect;
+use crate::application::{RaftApplication, RaftEffectOf};
+use crate::config::RaftConfig;
+use crate::effect::RaftEffect;
 use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
-use crate::log::{Base, Entry as _, Log};
-use crate::message::{Body, Comparison, LogPosition};
+use crate::log::{LogBase, RaftEntry as _, RaftLog};
+use crate::message::{LogPosition, RaftMessageBody, RunningHashAtEntry};
 
 /// A member's knowledge of damage to its log.
 #[derive(Debug, Default)]
-pub(super) struct Integrity {
+pub(super) struct LogIntegrityState {
     /// Acknowledged entries may be missing. Until the leader has sent them again, this member does not campaign, and
     /// its votes count only if all voters grant theirs.
     pub(super) is_suspect: bool,
@@ -35,11 +35,11 @@ pub(super) struct Integrity {
 }
 
 /// The parts of a member, in any role, that a comparison of hashes needs.
-pub(super) struct Comparer<'a, A: Application> {
-    pub(super) integrity: &'a mut Integrity,
-    pub(super) config: &'a Config,
-    pub(super) log: &'a Log<A::State>,
-    pub(super) effects: &'a mut Vec<EffectOf<A>>,
+pub(super) struct HashComparer<'a, A: RaftApplication> {
+    pub(super) integrity: &'a mut LogIntegrityState,
+    pub(super) config: &'a RaftConfig,
+    pub(super) log: &'a RaftLog<A::State>,
+    pub(super) effects: &'a mut Vec<RaftEffectOf<A>>,
 }
 
 /// The term of messages that compare hashes. Any member may send them in any term, and their receivers ignore the term.
@@ -54,36 +54,36 @@ pub(super) struct DivergenceCheck {
     /// The running hashes of other members.
     hashes: BTreeMap<MemberId, u64>,
     started_at: MonotonicTime,
-    asked_at: MonotonicTime,
+    requested_at: MonotonicTime,
 }
 
-impl<A: Application> Comparer<'_, A> {
+impl<A: RaftApplication> HashComparer<'_, A> {
     /// Starts a comparison at `index`, up to which another member's log may differ. Contradictions repeat until the
     /// corrupt member stops, so one request per heartbeat interval is enough.
     pub(super) fn check_divergence(&mut self, now: MonotonicTime, index: LogIndex) {
         let Some((term, running_hash)) = self.log.term_at(index).zip(self.log.running_hash_at(index)) else {
             return;
         };
-        let comparison = Comparison {
+        let comparison = RunningHashAtEntry {
             position: LogPosition { index, term },
             running_hash,
         };
         self.start_divergence_check(now, comparison);
     }
 
-    fn start_divergence_check(&mut self, now: MonotonicTime, own: Comparison) {
+    fn start_divergence_check(&mut self, now: MonotonicTime, own: RunningHashAtEntry) {
         let interval = self.config.heartbeat_interval;
         let timeout = self.config.election_timeout_max;
         match &mut self.integrity.check {
-            Some(check) if now < check.asked_at + interval => return,
-            Some(check) if now < check.started_at + timeout => check.asked_at = now,
+            Some(check) if now < check.requested_at + interval => return,
+            Some(check) if now < check.started_at + timeout => check.requested_at = now,
             _ => {
                 self.integrity.check = Some(DivergenceCheck {
                     position: own.position,
                     running_hash: own.running_hash,
                     hashes: BTreeMap::new(),
                     started_at: now,
-                    asked_at: now,
+                    requested_at: now,
                 });
             }
         }
@@ -94,7 +94,7 @@ impl<A: Application> Comparer<'_, A> {
         let Some(check) = &self.integrity.check else {
             return;
         };
-        let comparison = Comparison {
+        let comparison = RunningHashAtEntry {
             position: check.position,
             running_hash: check.running_hash,
         };
@@ -102,46 +102,57 @@ impl<A: Application> Comparer<'_, A> {
             self.config,
             self.log,
             NO_TERM,
-            Body::Compare(comparison),
+            RaftMessageBody::CompareHash(comparison),
         ));
     }
 
     /// Handles a request to compare running hashes.
-    pub(super) fn handle_compare(&mut self, now: MonotonicTime, from: MemberId, theirs: Comparison) {
+    pub(super) fn handle_compare_hash(
+        &mut self,
+        now: MonotonicTime,
+        from: MemberId,
+        theirs: RunningHashAtEntry,
+    ) {
         let LogPosition { index, term } = theirs.position;
         if self.log.term_at(index) != Some(term) {
             return;
         }
         match self.log.running_hash_at(index) {
             Some(own) => self.compare(now, from, theirs, own),
-            None => self.effects.push(Effect::ReadHash { member: from, theirs }),
+            None => self.effects.push(RaftEffect::ReadHash { member: from, theirs }),
         }
     }
 
-    /// Answers a request to compare, now that the own `running_hash` at that entry is known.
+    /// Responds to a request to compare, now that the local `running_hash` at that entry is known.
     pub(super) fn compare(
         &mut self,
         now: MonotonicTime,
         from: MemberId,
-        theirs: Comparison,
+        theirs: RunningHashAtEntry,
         running_hash: u64,
     ) {
-        let own = Comparison {
+        let own = RunningHashAtEntry {
             position: theirs.position,
             running_hash,
         };
-        let answer = message_to::<A>(self.config, self.log, from, NO_TERM, Body::Compared(own));
-        self.effects.push(Effect::Send(answer));
+        let response = message_to::<A>(
+            self.config,
+            self.log,
+            from,
+            NO_TERM,
+            RaftMessageBody::CompareHashResponse(own),
+        );
+        self.effects.push(RaftEffect::Send(response));
         if theirs.running_hash == running_hash {
             self.check_entry_after(own);
         } else {
             self.start_divergence_check(now, own);
-            self.handle_compared(from, theirs);
+            self.handle_compare_hash_response(from, theirs);
         }
     }
 
     /// Handles another member's running hash.
-    pub(super) fn handle_compared(&mut self, from: MemberId, theirs: Comparison) {
+    pub(super) fn handle_compare_hash_response(&mut self, from: MemberId, theirs: RunningHashAtEntry) {
         if let Some(check) = &mut self.integrity.check
             && check.position == theirs.position
         {
@@ -200,12 +211,12 @@ impl<A: Application> Comparer<'_, A> {
 
     /// Checks the next entry in memory. The other member has the same hash up to `own`, so it rejected the entry after
     /// it: this member's copy may be corrupt.
-    fn check_entry_after(&mut self, own: Comparison) {
+    fn check_entry_after(&mut self, own: RunningHashAtEntry) {
         let index = own.position.index + 1;
         let Some(entry) = self.log.entry(index) else {
             return;
         };
-        let before = Base {
+        let before = LogBase {
             position: own.position,
             operation_index: self.log.operation_index_at(own.position.index),
             running_hash: own.running_hash,
@@ -214,7 +225,7 @@ impl<A: Application> Comparer<'_, A> {
             return;
         }
         let node = own_node(self.config, self.log.configuration());
-        let Base { operation_index, .. } = entry.end();
+        let LogBase { operation_index, .. } = entry.end();
         self.integrity.corrupt = Some(format!(
             "Node {node} stops, as its memory is damaged: index {operation_index} (log entry {index}) does not match its \
              running hash {:016x}, and a node with the same earlier entries rejects it; restart the node, which then checks its \

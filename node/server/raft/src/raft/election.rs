@@ -6,44 +6,44 @@ use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::leader::LeaderState;
-use super::{Raft, Role, to_voters};
-use crate::application::Application;
-use crate::durability::Ticket;
-use crate::effect::{ElectedBy, Notice};
+use super::{Raft, RoleState, to_voters};
+use crate::application::RaftApplication;
+use crate::durability::PersistTicket;
+use crate::effect::{ElectionCause, RaftNotice};
 use crate::ids::{LogIndex, MemberId, Term};
-use crate::membership::Configuration;
-use crate::message::{Body, RequestVote, VoteAnswer};
+use crate::membership::MembershipConfig;
+use crate::message::{RaftMessageBody, RequestVote, VoteResponse};
 
 /// The votes of a pre-vote or an election.
 #[derive(Debug)]
-pub(super) struct Votes {
-    answers: BTreeMap<MemberId, VoteAnswer>,
-    elected_by: ElectedBy,
+pub(super) struct VoteTracker {
+    responses: BTreeMap<MemberId, VoteResponse>,
+    elected_by: ElectionCause,
     /// The write that persists the candidate's own vote, which counts only then.
-    own_vote: Ticket,
+    own_vote: PersistTicket,
 }
 
-impl Votes {
+impl VoteTracker {
     /// Whether the votes elect the candidate in that configuration. The log is committed through `commit`.
     ///
     /// A vote of a member that may have lost the end of its log (`GrantedIfAll`) counts only if all other voters grant
     /// theirs. Every entry that was committed with its acknowledgement is then also held by a voter with an intact log.
     /// This fails if the corrupt voters form a quorum by themselves, or if the configuration may not be the latest.
-    fn is_won(&self, voters: &Configuration, commit: LogIndex) -> bool {
-        let says = |id, answer| self.answers.get(&id) == Some(&answer);
-        if voters.is_quorum(|id| says(id, VoteAnswer::Granted)) {
+    fn is_won(&self, voters: &MembershipConfig, commit: LogIndex) -> bool {
+        let says = |id, response| self.responses.get(&id) == Some(&response);
+        if voters.is_quorum(|id| says(id, VoteResponse::Granted)) {
             return true;
         }
-        let may_lack_entries = |id| says(id, VoteAnswer::GrantedIfAll);
+        let may_lack_entries = |id| says(id, VoteResponse::GrantedIfAll);
         let all = voters
             .voters()
-            .all(|voter| may_lack_entries(voter.id) || says(voter.id, VoteAnswer::Granted));
+            .all(|voter| may_lack_entries(voter.id) || says(voter.id, VoteResponse::Granted));
         let is_settled = !voters.is_joint() && voters.version <= commit;
         all && is_settled && !voters.is_quorum(may_lack_entries)
     }
 }
 
-impl<A: Application> Raft<A> {
+impl<A: RaftApplication> Raft<A> {
     /// Starts a pre-vote after an election timeout: asks whether an election could be won, so that a member that was
     /// partitioned does not disrupt the others with a higher term (thesis 9.6). A leader must not call this.
     pub(crate) fn start_pre_vote(&mut self, now: MonotonicTime) {
@@ -52,17 +52,17 @@ impl<A: Application> Raft<A> {
         if self.disk_stalled() {
             // With a stalled disk this member could not lead. A candidate still waits for its own vote: if all disks
             // are slow, one of them has to win.
-            if !matches!(self.role, Role::Candidate(_)) {
+            if !matches!(self.role, RoleState::Candidate(_)) {
                 self.become_follower(None);
             }
             return;
         }
-        let votes = Votes {
-            answers: BTreeMap::from([(self.config.id, VoteAnswer::Granted)]),
-            elected_by: ElectedBy::Election,
+        let votes = VoteTracker {
+            responses: BTreeMap::from([(self.config.id, VoteResponse::Granted)]),
+            elected_by: ElectionCause::Election,
             own_vote: 0,
         };
-        self.role = Role::PreCandidate(votes);
+        self.role = RoleState::PreCandidate(votes);
         if !self.tally_pre_votes(now) {
             let request = RequestVote {
                 pre_vote: true,
@@ -74,20 +74,20 @@ impl<A: Application> Raft<A> {
     }
 
     /// Starts an election in a new term. A leader must not call this.
-    pub(crate) fn start_election(&mut self, now: MonotonicTime, elected_by: ElectedBy) {
+    pub(crate) fn start_election(&mut self, now: MonotonicTime, elected_by: ElectionCause) {
         self.timer.reset(now, &self.config);
         self.term += 1;
         self.voted_for = Some(self.config.id);
         self.unwritten.hard_state_changed = true;
         self.leader = None;
         let own_vote = self.durability.next();
-        self.role = Role::Candidate(Votes {
-            answers: BTreeMap::new(),
+        self.role = RoleState::Candidate(VoteTracker {
+            responses: BTreeMap::new(),
             elected_by,
             own_vote,
         });
-        let transfer = elected_by == ElectedBy::Transfer;
-        self.notice(Notice::CampaignStarted {
+        let transfer = elected_by == ElectionCause::Transfer;
+        self.notice(RaftNotice::CampaignStarted {
             node: self.own_node(),
             term: self.term,
             transfer,
@@ -105,7 +105,7 @@ impl<A: Application> Raft<A> {
             &self.config,
             &self.log,
             term,
-            Body::RequestVote(request),
+            RaftMessageBody::RequestVote(request),
         ));
     }
 
@@ -125,9 +125,9 @@ impl<A: Application> Raft<A> {
         let up_to_date = self.log.is_up_to_date(request.last);
         plant!(self.config.planted, NotUpToDate, let up_to_date = true);
         let granted = if self.integrity.is_suspect {
-            VoteAnswer::GrantedIfAll
+            VoteResponse::GrantedIfAll
         } else {
-            VoteAnswer::Granted
+            VoteResponse::Granted
         };
         if request.pre_vote && up_to_date {
             // A candidate of an earlier version reads any other term than its own as a rejection, which is right for a
@@ -137,9 +137,9 @@ impl<A: Application> Raft<A> {
             } else {
                 term
             };
-            let vote = Body::Vote {
+            let vote = RaftMessageBody::Vote {
                 pre_vote: true,
-                answer: granted,
+                response: granted,
             };
             return self.send(from, term, vote);
         }
@@ -160,9 +160,9 @@ impl<A: Application> Raft<A> {
         self.voted_for = Some(from);
         self.unwritten.hard_state_changed = true;
         self.timer.reset(now, &self.config);
-        let vote = Body::Vote {
+        let vote = RaftMessageBody::Vote {
             pre_vote: false,
-            answer: granted,
+            response: granted,
         };
         plant!(self.config.planted, VoteNotPersisted, {
             self.unwritten.hard_state_changed = false;
@@ -172,9 +172,9 @@ impl<A: Application> Raft<A> {
     }
 
     fn reject_vote(&mut self, from: MemberId, request: RequestVote) {
-        let vote = Body::Vote {
+        let vote = RaftMessageBody::Vote {
             pre_vote: request.pre_vote,
-            answer: VoteAnswer::Refused,
+            response: VoteResponse::Rejected,
         };
         self.send(from, self.term, vote);
     }
@@ -190,10 +190,10 @@ impl<A: Application> Raft<A> {
         from: MemberId,
         term: Term,
         pre_vote: bool,
-        answer: VoteAnswer,
+        response: VoteResponse,
     ) {
         // A granted pre-vote carries the requested term, in which no member is yet.
-        let is_granted = answer == VoteAnswer::Granted;
+        let is_granted = response == VoteResponse::Granted;
         if !(pre_vote && is_granted) {
             self.observe_term(now, term);
         }
@@ -203,12 +203,12 @@ impl<A: Application> Raft<A> {
         let is_for_this_election = !pre_vote && term == self.term;
         plant!(self.config.planted, StaleResponseCounted, let is_for_this_election = true);
         match &mut self.role {
-            Role::PreCandidate(votes) if pre_vote && (term == self.term + 1 || !is_granted) => {
-                votes.answers.insert(from, answer);
+            RoleState::PreCandidate(votes) if pre_vote && (term == self.term + 1 || !is_granted) => {
+                votes.responses.insert(from, response);
                 self.tally_pre_votes(now);
             }
-            Role::Candidate(votes) if is_for_this_election => {
-                votes.answers.insert(from, answer);
+            RoleState::Candidate(votes) if is_for_this_election => {
+                votes.responses.insert(from, response);
                 self.tally_votes(now);
             }
             _ => {}
@@ -217,22 +217,22 @@ impl<A: Application> Raft<A> {
 
     /// Starts the election if the pre-vote is won; returns whether it is.
     fn tally_pre_votes(&mut self, now: MonotonicTime) -> bool {
-        let Role::PreCandidate(votes) = &self.role else {
+        let RoleState::PreCandidate(votes) = &self.role else {
             return false;
         };
         let won = votes.is_won(&self.deciding_configuration(), self.log.committed());
         if won {
-            self.start_election(now, ElectedBy::Election);
+            self.start_election(now, ElectionCause::Election);
         }
         won
     }
 
     pub(super) fn own_vote_persisted(&mut self, now: MonotonicTime) {
         let me = self.config.id;
-        if let Role::Candidate(votes) = &mut self.role
+        if let RoleState::Candidate(votes) = &mut self.role
             && self.durability.is_done(votes.own_vote)
         {
-            let earlier = votes.answers.insert(me, VoteAnswer::Granted);
+            let earlier = votes.responses.insert(me, VoteResponse::Granted);
             if earlier.is_none() {
                 self.tally_votes(now);
             }
@@ -240,26 +240,26 @@ impl<A: Application> Raft<A> {
     }
 
     fn tally_votes(&mut self, now: MonotonicTime) {
-        let Role::Candidate(votes) = &self.role else {
+        let RoleState::Candidate(votes) = &self.role else {
             return;
         };
         let won = votes.is_won(&self.deciding_configuration(), self.log.committed());
         if won {
             // Other votes may be a quorum already, but a leader's own disk has to work as well.
-            if votes.answers.contains_key(&self.config.id) {
+            if votes.responses.contains_key(&self.config.id) {
                 let elected_by = votes.elected_by;
                 self.become_leader(now, elected_by);
             }
         } else if !self
             .configuration()
-            .is_quorum(|id| votes.answers.get(&id) != Some(&VoteAnswer::Refused))
+            .is_quorum(|id| votes.responses.get(&id) != Some(&VoteResponse::Rejected))
         {
             // The outstanding votes cannot make a quorum any more.
             self.become_follower(None);
         }
     }
 
-    fn become_leader(&mut self, now: MonotonicTime, by: ElectedBy) {
+    fn become_leader(&mut self, now: MonotonicTime, by: ElectionCause) {
         let others = self
             .configuration()
             .members()
@@ -273,12 +273,12 @@ impl<A: Application> Raft<A> {
             now,
             now + self.config.heartbeat_interval,
         );
-        self.role = Role::Leader(Box::new(leader_state));
+        self.role = RoleState::Leader(Box::new(leader_state));
         self.leader = Some(self.config.id);
         self.integrity.rejection = None;
         self.reject_own_reads();
         self.finish_transfer(self.config.id);
-        self.notice(Notice::BecameLeader {
+        self.notice(RaftNotice::BecameLeader {
             node: self.own_node(),
             term: self.term,
             by,
@@ -290,31 +290,31 @@ impl<A: Application> Raft<A> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::Member;
-    use VoteAnswer::{Granted, GrantedIfAll, Refused};
+    use crate::membership::RaftMember;
+    use VoteResponse::{Granted, GrantedIfAll, Rejected};
 
     fn id(n: u64) -> MemberId {
         MemberId::new(n).unwrap()
     }
 
-    fn voters(count: u64) -> Configuration {
-        let member = |n| Member {
+    fn voters(count: u64) -> MembershipConfig {
+        let member = |n| RaftMember {
             id: id(n),
             node: u32::try_from(n).unwrap(),
             peer_address: String::new(),
             client_address: String::new(),
             voter: true,
         };
-        Configuration::new(LogIndex(0), (1..=count).map(member).collect())
+        MembershipConfig::new(LogIndex(0), (1..=count).map(member).collect())
     }
 
     #[test]
     fn conditional_vote_counts_only_if_all_voters_grant() {
-        for (count, answers, won) in [
+        for (count, responses, won) in [
             (3, &[Granted, Granted][..], true),
-            (3, &[Granted, Refused, Granted], true),
+            (3, &[Granted, Rejected, Granted], true),
             (3, &[Granted, GrantedIfAll], false),
-            (3, &[Granted, GrantedIfAll, Refused], false),
+            (3, &[Granted, GrantedIfAll, Rejected], false),
             (3, &[Granted, GrantedIfAll, Granted], true),
             // No intact log may hold an entry that only the two corrupt voters acknowledged.
             (3, &[Granted, GrantedIfAll, GrantedIfAll], false),
@@ -323,27 +323,27 @@ mod tests {
             (5, &[Granted, GrantedIfAll, GrantedIfAll, Granted], false),
             (5, &[Granted, GrantedIfAll, GrantedIfAll, Granted, Granted], true),
         ] {
-            let votes = Votes {
-                answers: (1..).map(id).zip(answers.iter().copied()).collect(),
-                elected_by: ElectedBy::Election,
+            let votes = VoteTracker {
+                responses: (1..).map(id).zip(responses.iter().copied()).collect(),
+                elected_by: ElectionCause::Election,
                 own_vote: 0,
             };
             assert_eq!(
                 votes.is_won(&voters(count), LogIndex(0)),
                 won,
-                "{count} voters: {answers:?}"
+                "{count} voters: {responses:?}"
             );
         }
     }
 
     #[test]
     fn conditional_vote_needs_the_latest_configuration() {
-        let votes = Votes {
-            answers: BTreeMap::from([(id(1), Granted), (id(2), GrantedIfAll)]),
-            elected_by: ElectedBy::Election,
+        let votes = VoteTracker {
+            responses: BTreeMap::from([(id(1), Granted), (id(2), GrantedIfAll)]),
+            elected_by: ElectionCause::Election,
             own_vote: 0,
         };
-        let new = Configuration::new(LogIndex(7), voters(2).members().to_vec());
+        let new = MembershipConfig::new(LogIndex(7), voters(2).members().to_vec());
         assert!(!votes.is_won(&new, LogIndex(6)), "not known to be committed");
         assert!(votes.is_won(&new, LogIndex(7)));
     }

@@ -6,17 +6,19 @@ use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
-use super::{Raft, Role};
-use crate::application::Application;
+use super::{Raft, RoleState};
+use crate::application::RaftApplication;
 use crate::config::ELECTION_TIMEOUT_MAX;
-use crate::effect::Notice;
+use crate::effect::RaftNotice;
 use crate::ids::{LogIndex, MemberId, Term};
-use crate::log::{Entry as _, State};
-use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict, LogPosition, NO_ROUND};
+use crate::log::{RaftEntry as _, RaftLogState};
+use crate::message::{
+    AppendEntries, AppendEntriesResponse, LogConflict, LogPosition, NO_ROUND, RaftMessageBody,
+};
 
-/// Why no leader can have sent an entry. `M` is the [`State::Mismatch`].
+/// Why an entry is invalid: no correct leader can have sent it. `M` is the [`RaftLogState::Mismatch`].
 #[derive(Debug, Error)]
-enum Rejection<M> {
+enum EntryRejection<M> {
     #[error("entry {index} has running hash {theirs:016x} there and {own:016x} here")]
     Hash { index: LogIndex, theirs: u64, own: u64 },
     #[error("entry {0} of term {1} after {2}")]
@@ -29,7 +31,8 @@ enum Rejection<M> {
     State(M),
 }
 
-type Checked<A> = Result<(), Rejection<<<A as Application>::State as State>::Mismatch>>;
+type EntryCheckResult<A> =
+    Result<(), EntryRejection<<<A as RaftApplication>::State as RaftLogState>::Mismatch>>;
 
 /// The state of a follower or learner. It begins anew with each leader.
 #[derive(Debug)]
@@ -54,7 +57,7 @@ impl FollowerState {
     }
 }
 
-impl<A: Application> Raft<A> {
+impl<A: RaftApplication> Raft<A> {
     pub(super) fn handle_append_entries(
         &mut self,
         now: MonotonicTime,
@@ -79,15 +82,15 @@ impl<A: Application> Raft<A> {
             entries,
             commit,
             round,
-            read_answers,
+            read_responses,
             ..
         } = request;
-        for answer in read_answers {
-            self.handle_read_answer(answer);
+        for answer in read_responses {
+            self.handle_read_response(answer);
         }
         if self.log.term_at(previous.index) != Some(previous.term) && previous.index > self.log.committed() {
             let hint = self.log.agreement_hint(previous.index, previous.term);
-            let conflict = Conflict {
+            let conflict = LogConflict {
                 previous: previous.index,
                 hint,
             };
@@ -124,7 +127,7 @@ impl<A: Application> Raft<A> {
         let is_persisted = verified <= self.durability.persisted();
         let may_acknowledge_round = self.may_acknowledge_round();
         let complete = commit <= verified && self.log.term_at(commit) == Some(self.term);
-        let Role::Follower(follower_state) = &mut self.role else {
+        let RoleState::Follower(follower_state) = &mut self.role else {
             return;
         };
         if complete {
@@ -147,14 +150,14 @@ impl<A: Application> Raft<A> {
             self.integrity.rejection = None;
             self.levels.unsupported = None;
             self.become_follower(Some(leader));
-            self.notice(Notice::FollowsLeader {
+            self.notice(RaftNotice::FollowsLeader {
                 node: self.own_node(),
                 leader: self.node_of(leader),
                 term: self.term,
             });
             self.finish_transfer(leader);
             self.reject_own_reads();
-        } else if !matches!(self.role, Role::Follower(_)) {
+        } else if !matches!(self.role, RoleState::Follower(_)) {
             self.become_follower(Some(leader));
         }
         self.timer.leader_heard_at = Some(now);
@@ -202,13 +205,13 @@ impl<A: Application> Raft<A> {
     }
 
     /// Compares running hashes at an entry that this member and the leader both hold.
-    fn check_hash(&self, position: LogPosition, theirs: Option<u64>) -> Checked<A> {
+    fn check_hash(&self, position: LogPosition, theirs: Option<u64>) -> EntryCheckResult<A> {
         plant!(self.config.planted, HashNotCompared, return Ok(()));
         let LogPosition { index, term } = position;
         let holds_entry = self.log.term_at(index) == Some(term);
         let own = self.log.running_hash_at(index).filter(|_| holds_entry);
         match own.zip(theirs) {
-            Some((own, theirs)) if own != theirs => Err(Rejection::Hash { index, theirs, own }),
+            Some((own, theirs)) if own != theirs => Err(EntryRejection::Hash { index, theirs, own }),
             _ => Ok(()),
         }
     }
@@ -220,7 +223,7 @@ impl<A: Application> Raft<A> {
         if self.integrity.rejection.as_ref() != Some(&why) {
             let node = self.own_node();
             let leader = self.node_of(from);
-            self.notice(Notice::EntriesRejected {
+            self.notice(RaftNotice::EntriesRejected {
                 node,
                 leader,
                 why: why.clone(),
@@ -229,10 +232,10 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    fn append_entry(&mut self, verified: LogIndex, entry: A::Entry) -> Checked<A> {
+    fn append_entry(&mut self, verified: LogIndex, entry: A::Entry) -> EntryCheckResult<A> {
         let LogPosition { index, term } = entry.position();
         if index != verified + 1 || term > self.term {
-            return Err(Rejection::Order(index, term, verified));
+            return Err(EntryRejection::Order(index, term, verified));
         }
         if index <= self.log.base().position.index {
             // The entry is committed and compacted.
@@ -243,10 +246,10 @@ impl<A: Application> Raft<A> {
             return self.check_hash(LogPosition { index, term }, Some(entry.end().running_hash));
         }
         if index <= self.log.committed() {
-            return Err(Rejection::Committed(index));
+            return Err(EntryRejection::Committed(index));
         }
         if term < self.log.term_at(verified).unwrap_or(Term(0)) {
-            return Err(Rejection::Term(index, term));
+            return Err(EntryRejection::Term(index, term));
         }
         if held.is_some() {
             self.truncate(index);
@@ -256,7 +259,7 @@ impl<A: Application> Raft<A> {
             self.unwritten.entries.push(entry);
             return Ok(());
         });
-        self.log.append(entry.clone()).map_err(Rejection::State)?;
+        self.log.append(entry.clone()).map_err(EntryRejection::State)?;
         self.unwritten.entries.push(entry);
         Ok(())
     }
@@ -282,7 +285,7 @@ impl<A: Application> Raft<A> {
                     .map_or(from, |earlier| earlier.min(from)),
             );
         }
-        if let Role::Follower(follower_state) = &mut self.role {
+        if let RoleState::Follower(follower_state) = &mut self.role {
             follower_state.verified = follower_state.verified.min(from - 1);
         }
     }
@@ -296,14 +299,14 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    fn respond(&mut self, to: MemberId, round: u64, conflict: Option<Conflict>) {
+    fn respond(&mut self, to: MemberId, round: u64, conflict: Option<LogConflict>) {
         let response = self.response(round, conflict);
-        self.send(to, self.term, Body::AppendEntriesResponse(response));
+        self.send(to, self.term, RaftMessageBody::AppendEntriesResponse(response));
     }
 
-    pub(super) fn response(&self, round: u64, conflict: Option<Conflict>) -> AppendEntriesResponse {
+    pub(super) fn response(&self, round: u64, conflict: Option<LogConflict>) -> AppendEntriesResponse {
         let verified = match &self.role {
-            Role::Follower(follower_state) => follower_state.verified,
+            RoleState::Follower(follower_state) => follower_state.verified,
             _ => LogIndex(0),
         };
         let on_disk = self.durability.persisted();
@@ -316,7 +319,7 @@ impl<A: Application> Raft<A> {
             read_requests: Vec::new(),
             full: self.health.full,
             reserved_bytes: self.config.reserved_bytes,
-            supports: self.config.supports,
+            supports: self.config.supported_levels,
             wants_snapshot_after: self.health.wants_snapshot_after,
             history_after: self.history_after(),
             execution_fails: self.health.execution_fails_since.is_some(),
@@ -331,7 +334,7 @@ impl<A: Application> Raft<A> {
     /// that log on disk again. Its own commit index is not enough: it may predate the corruption, or follow the leader's in
     /// steps while entries are sent again.
     pub(super) fn clear_suspicion(&mut self) {
-        if let Role::Follower(follower_state) = &self.role
+        if let RoleState::Follower(follower_state) = &self.role
             && follower_state
                 .complete_at
                 .is_some_and(|at| at <= self.durability.persisted())
@@ -344,7 +347,7 @@ impl<A: Application> Raft<A> {
     /// later leader's log.
     pub(super) fn acknowledge_snapshot(&mut self) {
         let commit = self.log.committed();
-        if let Role::Follower(follower_state) = &mut self.role {
+        if let RoleState::Follower(follower_state) = &mut self.role {
             follower_state.verified = follower_state.verified.max(commit);
             follower_state.pending_round.get_or_insert(NO_ROUND);
         }
@@ -353,7 +356,7 @@ impl<A: Application> Raft<A> {
 
     /// Sends the leader this follower's state without being asked.
     pub(super) fn report_to_leader(&mut self) {
-        if let (Some(leader), Role::Follower(_)) = (self.leader, &self.role) {
+        if let (Some(leader), RoleState::Follower(_)) = (self.leader, &self.role) {
             self.respond(leader, NO_ROUND, None);
         }
     }
@@ -363,7 +366,7 @@ impl<A: Application> Raft<A> {
         let Some(leader) = self.leader.filter(|_| self.may_acknowledge_round()) else {
             return;
         };
-        let Role::Follower(follower_state) = &mut self.role else {
+        let RoleState::Follower(follower_state) = &mut self.role else {
             return;
         };
         let Some(round) = follower_state.pending_round else {

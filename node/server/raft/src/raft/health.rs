@@ -6,27 +6,26 @@ use raftlog_time::MonotonicTime;
 
 use crate::feature::FeatureLevel;
 use crate::ids::LogIndex;
-use crate::message::Full;
+use crate::message::StorageFullStatus;
 
-/// A leader whose replicator has not executed for this long hands over. A restart of the replicator, or a few failed
-/// attempts, take less. Meanwhile the other replicators reach the same operation, and the leader learns whether they fail
-/// at it, too.
+/// A leader whose replicator has not executed for this long transfers leadership. A restart of the replicator, or a few failed attempts,
+/// take less. Meanwhile the other replicators reach the same operation, and the leader learns whether they fail at it, too.
 pub(super) const EXECUTION_FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After leadership was transferred, or an attempt at that, it does not move because of execution for this long.
-pub(super) const EXECUTION_HANDOVER_INTERVAL: Duration = Duration::from_mins(1);
+pub(super) const EXECUTION_TRANSFER_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Health {
-    pub(super) full: Full,
+pub(super) struct LocalMemberHealth {
+    pub(super) full: StorageFullStatus,
     /// A snapshot that ends after this entry would free space in the log.
     pub(super) wants_snapshot_after: Option<LogIndex>,
     /// Since when the disk has completed no write, once that exceeds the minimum election timeout.
     pub(super) stalled_since: Option<MonotonicTime>,
     /// Since when the replicator cannot execute operations.
     pub(super) execution_fails_since: Option<MonotonicTime>,
-    /// Set while this member is unfit to lead. It is the earliest time of its next attempt to hand over.
-    pub(super) unfit_handover: Option<MonotonicTime>,
+    /// Set while this member is unfit to lead. It is the earliest time of its next attempt to transfer leadership.
+    pub(super) next_unfit_transfer: Option<MonotonicTime>,
     /// The highest feature level that the replicator supports, while it is connected.
     pub(super) replicator_level: Option<FeatureLevel>,
     pub(super) has_executor: bool,
@@ -38,18 +37,18 @@ pub(super) struct Health {
 
 /// The resource that has no space for further entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shortage {
+pub enum SpaceShortage {
     /// A disk is full.
     Disk,
     /// A log has reached its limit and cannot be compacted yet.
     Log,
 }
 
-impl Full {
-    pub(super) fn shortage(self) -> Option<Shortage> {
+impl StorageFullStatus {
+    pub(super) fn shortage(self) -> Option<SpaceShortage> {
         match self {
-            Self { disk: true, .. } => Some(Shortage::Disk),
-            Self { log: true, .. } => Some(Shortage::Log),
+            Self { disk: true, .. } => Some(SpaceShortage::Disk),
+            Self { log: true, .. } => Some(SpaceShortage::Log),
             _ => None,
         }
     }

@@ -1,9 +1,9 @@
 //! Members that keep their whole log, which is called their *history*. Snapshots still move the base of their [`Log`](crate::log::Log), but
 //! the entries before it stay on disk. A leader sends them to followers that keep their whole log as well, instead of its latest snapshot.
 //!
-//! A log that was compacted before its member began to keep everything follows a snapshot. Only a follower that has nothing to lose
-//! starts from such a snapshot, and only if no voter may have older entries: the leader hands over to that voter, or waits for it
-//! as long as the cluster can commit without the follower.
+//! A log that was compacted before its member began to keep everything follows a snapshot. Only a follower that has nothing to lose starts
+//! from such a snapshot, and only if no voter may have older entries: the leader transfers leadership to that voter, or waits for it as
+//! long as the cluster can commit without the follower.
 //!
 //! A member may also have *moved* its history to the application. Its log on disk then begins later than its history, and a follower gets
 //! the operations in between from the application, before it installs a snapshot.
@@ -13,43 +13,43 @@ use std::time::Duration;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::progress::Progress;
-use super::{Raft, Role};
-use crate::application::Application;
+use super::progress::FollowerProgress;
+use super::{Raft, RoleState};
+use crate::application::RaftApplication;
 use crate::ids::{LogIndex, MemberId, OperationIndex};
-use crate::log::Base;
-use crate::membership::Member;
+use crate::log::LogBase;
+use crate::membership::RaftMember;
 use crate::message::LogPosition;
 
 const LACKS_HISTORY: &str = "another member needs older entries than it has";
-/// The minimum time between two attempts to hand over, each of which holds up proposals.
-const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
+/// The minimum time between two attempts to transfer leadership, each of which blocks proposals.
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-pub(super) struct History {
+pub(super) struct HistoryRetentionState {
     /// The log on disk begins after this entry, which is at or before the base. Only used with `retain_all`.
-    pub(super) start: Base,
+    pub(super) start: LogBase,
     /// The history begins after this entry, if it has moved to the application.
     moved_after: Option<LogIndex>,
-    /// The last leader was of a version that hands over to a member with older entries.
-    pub(super) leader_hands_over: bool,
-    next_handover: MonotonicTime,
+    /// The last leader was of a version that transfers leadership to a member with older entries.
+    pub(super) leader_transfers_for_history: bool,
+    next_transfer: MonotonicTime,
 }
 
-impl History {
-    pub(super) fn new(start: Base) -> Self {
+impl HistoryRetentionState {
+    pub(super) fn new(start: LogBase) -> Self {
         Self {
             start,
             moved_after: None,
-            leader_hands_over: false,
-            next_handover: MonotonicTime(0),
+            leader_transfers_for_history: false,
+            next_transfer: MonotonicTime(0),
         }
     }
 }
 
-impl<A: Application> Raft<A> {
+impl<A: RaftApplication> Raft<A> {
     /// The entry after which the log on disk begins.
-    pub fn history_start(&self) -> &Base {
+    pub fn history_start(&self) -> &LogBase {
         if self.config.retain_all {
             &self.history.start
         } else {
@@ -58,7 +58,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Reports after which entry a whole log begins: before the first, or at the end of a snapshot that stays.
-    pub fn set_history_start(&mut self, start: Base) {
+    pub fn set_history_start(&mut self, start: LogBase) {
         let base = *self.log.base();
         let start = std::cmp::min_by_key(start, base, |base| base.position.index);
         if self.history.start != start {
@@ -90,14 +90,16 @@ impl<A: Application> Raft<A> {
     pub fn sends_history_to(&self, member: MemberId) -> bool {
         self.config.retain_all
             && self.history.moved_after.is_none()
-            && self.leading().is_some_and(|leading| leading.retains_all(member))
+            && self
+                .leader_view()
+                .is_some_and(|leading| leading.retains_all(member))
     }
 
     /// Followers whose next entry this leader no longer sends need a snapshot.
     pub(super) fn require_snapshots(&mut self) {
         let base = self.log.base().position.index;
         let start = self.history_start().position.index;
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         for progress in leader_state.peers.values_mut() {
@@ -108,7 +110,7 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    /// Whether this member keeps its whole log, and must refuse a snapshot that ends at `position`, because it would lose entries or
+    /// Whether this member keeps its whole log, and must reject a snapshot that ends at `position`, because it would lose entries or
     /// never get them.
     pub fn leaves_gap(&self, position: LogPosition) -> bool {
         let Some(start) = self.history_after() else {
@@ -117,7 +119,7 @@ impl<A: Application> Raft<A> {
 
         let has_nothing =
             self.log.committed() == start || self.log.committed_operations() == OperationIndex(0);
-        !(self.holds(position) || has_nothing && self.history.leader_hands_over)
+        !(self.holds(position) || has_nothing && self.history.leader_transfers_for_history)
     }
 
     /// Whether the log has reached this committed entry, so that a snapshot which ends there skips nothing.
@@ -132,7 +134,7 @@ impl<A: Application> Raft<A> {
         let peers = &self.leader_state()?.peers;
         let configuration = self.configuration();
         // A new leader gives its followers this long for their first response.
-        let takes_entries = |progress: &Progress| {
+        let takes_entries = |progress: &FollowerProgress| {
             !progress.needs_snapshot() && now < progress.acknowledged.at + self.config.election_timeout_max
         };
         let can_commit =
@@ -141,23 +143,23 @@ impl<A: Application> Raft<A> {
     }
 
     /// Finds a voter for a follower that keeps its whole log and needs older entries than this leader has. That is the voter with the
-    /// oldest entries, or one that may have some because it has not answered yet. Voters that the follower or any learner replaces do not
+    /// oldest entries, or one that may have some because it has not responded yet. Voters that the follower or any learner replaces do not
     /// count.
     fn voter_with_history_for(&self, member: MemberId) -> Option<MemberId> {
         let peers = &self.leader_state()?.peers;
         let own = self.own_history_after();
-        let needs_history = |progress: &&Progress| {
+        let needs_history = |progress: &&FollowerProgress| {
             progress.needs_snapshot() && progress.reported.history_after.is_some_and(|after| after < own)
         };
         peers.get(&member).filter(needs_history)?;
         let node = self.node_of(member);
-        let may_have_more = |progress: &Progress| match progress.reported.history_after {
+        let may_have_more = |progress: &FollowerProgress| match progress.reported.history_after {
             Some(after) => after < own && !progress.needs_snapshot(),
             None => progress.reported.supports.is_none(),
         };
         let configuration = self.configuration();
-        let is_replaced = |voter: &Member| {
-            let replaces = |other: &Member| other.node == voter.node && !configuration.is_voter(other.id);
+        let is_replaced = |voter: &RaftMember| {
+            let replaces = |other: &RaftMember| other.node == voter.node && !configuration.is_voter(other.id);
             voter.node == node || configuration.members().iter().any(replaces)
         };
         configuration
@@ -174,10 +176,10 @@ impl<A: Application> Raft<A> {
             .map(|(&id, _)| id)
     }
 
-    /// Hands over to a voter that has entries which a follower needs, unless that voter would have to hand over again.
-    pub(super) fn hand_over_for_history(&mut self, now: MonotonicTime) {
-        let is_due = now >= self.history.next_handover && !self.is_transferring();
-        let Some(leading) = self.leading().filter(|_| is_due) else {
+    /// Transfers leadership to a voter that has entries which a follower needs, unless that voter would have to transfer leadership again.
+    pub(super) fn transfer_leadership_for_history(&mut self, now: MonotonicTime) {
+        let is_due = now >= self.history.next_transfer && !self.is_transferring();
+        let Some(leading) = self.leader_view().filter(|_| is_due) else {
             return;
         };
         let can_lead = |&id: &MemberId| {
@@ -189,7 +191,7 @@ impl<A: Application> Raft<A> {
             .progress()
             .find_map(|(id, _)| self.voter_with_history_for(id).filter(can_lead));
         if let Some(target) = target {
-            self.history.next_handover = now + HANDOVER_INTERVAL;
+            self.history.next_transfer = now + TRANSFER_INTERVAL;
             self.plan_transfer(now, target, LACKS_HISTORY);
         }
     }

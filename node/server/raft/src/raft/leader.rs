@@ -7,39 +7,39 @@ use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::follower::FollowerState;
-use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_HANDOVER_INTERVAL, Health};
-use super::reads::LeaderReads;
+use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_TRANSFER_INTERVAL, LocalMemberHealth};
+use super::reads::LeaderReadIndexQueue;
 use super::transfer::PlannedTransfer;
-use super::{Progress, Raft, Role};
-use crate::application::Application;
-use crate::config::Config;
-use crate::effect::{Effect, ElectedBy, Notice};
+use super::{FollowerProgress, Raft, RoleState};
+use crate::application::RaftApplication;
+use crate::config::RaftConfig;
+use crate::effect::{ElectionCause, RaftEffect, RaftNotice};
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId, Term};
-use crate::log::{Control, Log, State};
-use crate::membership::Configuration;
-use crate::membership::change::ChangeRefusal;
-use crate::message::Full;
+use crate::log::{ControlPayload, RaftLog, RaftLogState};
+use crate::membership::MembershipConfig;
+use crate::membership::change::MembershipChangeRejection;
+use crate::message::StorageFullStatus;
 
 #[derive(Debug)]
 pub(super) struct LeaderState {
-    pub(super) elected_by: ElectedBy,
+    pub(super) elected_by: ElectionCause,
     /// The progress of every other member, learners included. The leader itself has no record. A removed member keeps its record until it
     /// has been sent the commit of its removal, or has stopped responding.
-    pub(super) peers: BTreeMap<MemberId, Progress>,
+    pub(super) peers: BTreeMap<MemberId, FollowerProgress>,
     pub(super) heartbeat_due: MonotonicTime,
     /// Members that have reported a full disk or log.
-    pub(super) full_members: BTreeMap<MemberId, Full>,
+    pub(super) full_members: BTreeMap<MemberId, StorageFullStatus>,
     /// The smallest reserve of another voter for a full disk, as a weight of entries. It is `usize::MAX` while no voter has reported a
     /// reserve.
     pub(super) smallest_reserve: usize,
     /// The weight of the committed entries that a quorum of members with space still lacks, because full members have acknowledged them
     /// first. It is `usize::MAX` if those entries are no longer all in memory, so that their weight is unknown.
     pub(super) claimed_reserve: usize,
-    /// The earliest time at which this leader hands over because its replicator does not execute.
-    pub(super) next_execution_handover: MonotonicTime,
-    /// The earliest time at which this leader hands over because its replicator is away.
-    pub(super) next_replicator_handover: MonotonicTime,
+    /// The earliest time at which this leader transfers leadership because its replicator does not execute.
+    pub(super) next_execution_transfer: MonotonicTime,
+    /// The earliest time at which this leader transfers leadership because its replicator is unavailable.
+    pub(super) next_replicator_transfer: MonotonicTime,
     pub(super) planned_transfer: Option<PlannedTransfer>,
     /// The number of the last round that was sent. A round's number is its send time in microseconds, or the previous number plus one if
     /// that is higher. Before the first round, this is the time of the election.
@@ -50,14 +50,14 @@ pub(super) struct LeaderState {
     pub(super) sent_timeout_now: bool,
     /// Requests that wait for the open membership change.
     pub(super) pending_changes: Vec<RequestId>,
-    pub(super) reads: LeaderReads,
+    pub(super) reads: LeaderReadIndexQueue,
     /// Set while all members support a higher feature level.
-    pub(super) raising: Option<Raising>,
+    pub(super) raising: Option<PlannedFeatureLevelRaise>,
 }
 
 /// A planned raise of the feature level. It exists while all members support a higher level.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Raising {
+pub(super) struct PlannedFeatureLevelRaise {
     /// The level that the delay is for.
     pub(super) level: FeatureLevel,
     /// The end of the delay.
@@ -68,30 +68,30 @@ pub(super) struct Raising {
     pub(super) round: Option<u64>,
 }
 
-/// A read-only view of a leader, which answers questions about its followers. The modules `lease`, `reserves`, `watchdog` and
-/// `feature_level` add methods to it.
-pub(super) struct Leading<'a, S: State> {
+/// A read-only view of a leader, for queries about its followers. The modules `lease`, `reserves`, `watchdog` and `feature_level` add
+/// methods to it.
+pub(super) struct LeaderView<'a, S: RaftLogState> {
     pub(super) state: &'a LeaderState,
-    pub(super) config: &'a Config,
-    pub(super) log: &'a Log<S>,
+    pub(super) config: &'a RaftConfig,
+    pub(super) log: &'a RaftLog<S>,
     pub(super) term: Term,
-    pub(super) health: &'a Health,
+    pub(super) health: &'a LocalMemberHealth,
     /// The target of a transfer in progress.
     pub(super) successor: Option<MemberId>,
 }
 
-impl<'a, S: State> Leading<'a, S> {
-    pub(super) fn peer(&self, id: MemberId) -> Option<&'a Progress> {
+impl<'a, S: RaftLogState> LeaderView<'a, S> {
+    pub(super) fn peer(&self, id: MemberId) -> Option<&'a FollowerProgress> {
         self.state.peers.get(&id)
     }
 
     /// The resources that this follower has reported as full.
-    pub(super) fn full(&self, id: MemberId) -> Full {
+    pub(super) fn full(&self, id: MemberId) -> StorageFullStatus {
         self.state.full_members.get(&id).copied().unwrap_or_default()
     }
 
     /// Whether that follower has responded within the maximum election timeout.
-    pub(super) fn responds(&self, now: MonotonicTime, id: MemberId) -> bool {
+    pub(super) fn is_responsive(&self, now: MonotonicTime, id: MemberId) -> bool {
         self.peer(id)
             .is_some_and(|progress| progress.is_responsive(now, self.config.election_timeout_max))
     }
@@ -99,14 +99,14 @@ impl<'a, S: State> Leading<'a, S> {
     /// Whether that follower holds the log, except for the latest entries.
     pub(super) fn is_caught_up(&self, now: MonotonicTime, id: MemberId) -> bool {
         let within = self.config.election_timeout_min;
-        self.responds(now, id)
+        self.is_responsive(now, id)
             && self
                 .peer(id)
                 .is_some_and(|progress| progress.is_caught_up(now, within))
     }
 
     pub(super) fn can_execute(&self, id: MemberId) -> bool {
-        self.peer(id).is_some_and(Progress::can_execute)
+        self.peer(id).is_some_and(FollowerProgress::can_execute)
     }
 
     /// Whether that follower has reported that it keeps its whole log.
@@ -120,55 +120,57 @@ impl LeaderState {
     pub(super) fn new(
         others: impl Iterator<Item = MemberId>,
         last: LogIndex,
-        elected_by: ElectedBy,
+        elected_by: ElectionCause,
         now: MonotonicTime,
         heartbeat_due: MonotonicTime,
     ) -> Self {
         Self {
             elected_by,
-            peers: others.map(|id| (id, Progress::new(last, now))).collect(),
+            peers: others.map(|id| (id, FollowerProgress::new(last, now))).collect(),
             heartbeat_due,
             full_members: BTreeMap::new(),
             smallest_reserve: usize::MAX,
             claimed_reserve: 0,
-            next_execution_handover: now
+            next_execution_transfer: now
                 + match elected_by {
-                    ElectedBy::Election => EXECUTION_FAILURE_TIMEOUT,
-                    ElectedBy::Transfer => EXECUTION_HANDOVER_INTERVAL,
+                    ElectionCause::Election => EXECUTION_FAILURE_TIMEOUT,
+                    ElectionCause::Transfer => EXECUTION_TRANSFER_INTERVAL,
                 },
-            next_replicator_handover: now,
+            next_replicator_transfer: now,
             planned_transfer: None,
             round: now.0,
             rounds_ahead: 0,
             sent_timeout_now: false,
             pending_changes: Vec::new(),
-            reads: LeaderReads::default(),
+            reads: LeaderReadIndexQueue::default(),
             raising: None,
         }
     }
 
     /// The highest value that a quorum has reached. The leader's is `own`.
-    pub(super) fn of_quorum<T: Ord + Copy + Default>(
+    pub(super) fn quorum_value<T: Ord + Copy + Default>(
         &self,
-        voters: &Configuration,
+        voters: &MembershipConfig,
         own: T,
-        value: impl Fn(&Progress) -> T,
+        value: impl Fn(&FollowerProgress) -> T,
     ) -> T {
         voters.quorum_value(|member| self.peers.get(&member.id).map_or(own, &value))
     }
 
     /// The latest round that a quorum has acknowledged.
-    pub(super) fn round_of_quorum(&self, voters: &Configuration) -> u64 {
-        self.of_quorum(voters, u64::MAX, |progress| progress.acknowledged.round)
+    pub(super) fn round_of_quorum(&self, voters: &MembershipConfig) -> u64 {
+        self.quorum_value(voters, u64::MAX, |progress| progress.acknowledged.round)
     }
 
     pub(super) fn request_heartbeats(&mut self) {
-        self.peers.values_mut().for_each(Progress::request_heartbeat);
+        self.peers
+            .values_mut()
+            .for_each(FollowerProgress::request_heartbeat);
     }
 
     /// Has the next flush send a message to every follower. Returns a number that only that round and later rounds reach.
     pub(super) fn request_round(&mut self) -> u64 {
-        self.peers.values_mut().for_each(Progress::request_round);
+        self.peers.values_mut().for_each(FollowerProgress::request_round);
         self.round + 1
     }
 
@@ -192,13 +194,13 @@ impl LeaderState {
         self.rounds_ahead = self.rounds_ahead.max(round.saturating_sub(now.0));
     }
 
-    /// A lower bound on the send time of a round; [`Time`] 0 for [`NO_ROUND`](crate::message::NO_ROUND).
+    /// A lower bound on the send time of a round; [`MonotonicTime`] 0 for [`NO_ROUND`](crate::message::NO_ROUND).
     pub(super) fn sent_at(&self, round: u64) -> MonotonicTime {
         MonotonicTime(round.saturating_sub(self.rounds_ahead))
     }
 }
 
-impl<A: Application> Raft<A> {
+impl<A: RaftApplication> Raft<A> {
     /// Whether the leader has committed an entry of its own term, and with it all earlier entries (Raft 5.4.2).
     pub fn term_has_commit(&self) -> bool {
         self.log.has_commit_in(self.term)
@@ -214,7 +216,7 @@ impl<A: Application> Raft<A> {
         let Some(leader_state) = self.leader_state() else {
             return MonotonicTime::NEVER;
         };
-        let heard = leader_state.of_quorum(self.configuration(), MonotonicTime::NEVER, |progress| {
+        let heard = leader_state.quorum_value(self.configuration(), MonotonicTime::NEVER, |progress| {
             progress.acknowledged.at
         });
         heard + self.config.election_timeout_max
@@ -222,23 +224,25 @@ impl<A: Application> Raft<A> {
 
     /// Steps down, and ends everything that waits for this leader.
     pub(super) fn step_down(&mut self, now: MonotonicTime, why: &'static str) {
-        let follower_state = Role::Follower(FollowerState::new(self.log.committed()));
-        let Role::Leader(leader_state) = mem::replace(&mut self.role, follower_state) else {
+        let follower_state = RoleState::Follower(FollowerState::new(self.log.committed()));
+        let RoleState::Leader(leader_state) = mem::replace(&mut self.role, follower_state) else {
             return;
         };
         self.leader = None;
-        self.notice(Notice::SteppedDown {
+        self.notice(RaftNotice::SteppedDown {
             node: self.own_node(),
             term: self.term,
             why,
         });
         self.application.stepped_down(why, &self.log, &mut self.effects);
         for id in leader_state.pending_changes {
-            self.effects
-                .push(Effect::MembershipChanged(id, Err(ChangeRefusal::LeadershipLost)));
+            self.effects.push(RaftEffect::MembershipChanged(
+                id,
+                Err(MembershipChangeRejection::LeadershipLost),
+            ));
         }
         for id in leader_state.reads.into_local() {
-            self.effects.push(Effect::ReadReady(id, None));
+            self.effects.push(RaftEffect::ReadReady(id, None));
         }
         self.timer.reset(now, &self.config);
     }
@@ -247,9 +251,9 @@ impl<A: Application> Raft<A> {
     pub(super) fn append_noop(&mut self) {
         // A cluster with operations is not new any more: an earlier leader may have served clients for any length of time.
         if self.log.operation_index_at(self.log.last().index) > OperationIndex(0) {
-            self.levels.founding = None;
+            self.levels.bootstrap_until = None;
         }
-        self.append_control(Control::Noop);
+        self.append_control(ControlPayload::Noop);
     }
 
     /// Advances the commit index to the highest entry that a quorum has on disk, if it is of the current term (Raft
@@ -260,7 +264,7 @@ impl<A: Application> Raft<A> {
         };
         let own = self.durability.persisted();
         plant!(self.config.planted, OwnDiskNotAwaited, let own = self.log.last().index);
-        let reached = leader_state.of_quorum(&self.deciding_configuration(), own, |progress| {
+        let reached = leader_state.quorum_value(&self.deciding_configuration(), own, |progress| {
             progress.match_index
         });
         let of_this_term = self.log.term_at(reached) == Some(self.term);
@@ -269,7 +273,7 @@ impl<A: Application> Raft<A> {
             return;
         }
         let before = self.log.committed();
-        if let Role::Leader(leader_state) = &mut self.role {
+        if let RoleState::Leader(leader_state) = &mut self.role {
             for progress in leader_state.peers.values_mut() {
                 progress.pacing.is_outside_quorum = progress.match_index < reached;
             }

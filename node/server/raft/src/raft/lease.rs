@@ -13,10 +13,10 @@
 
 use raftlog_time::MonotonicTime;
 
-use super::leader::Leading;
-use crate::log::State;
+use super::leader::LeaderView;
+use crate::log::RaftLogState;
 
-impl<S: State> Leading<'_, S> {
+impl<S: RaftLogState> LeaderView<'_, S> {
     /// When the lease ends; `None` if this leader has not had a lease, or may not use it.
     pub(super) fn lease_end(&self) -> Option<MonotonicTime> {
         // Before the term's first commit, the leader's commit index may be too low.
@@ -26,7 +26,7 @@ impl<S: State> Leading<'_, S> {
         // The leader itself votes for no other candidate while it leads.
         let since = self
             .state
-            .of_quorum(self.log.configuration(), MonotonicTime::NEVER, |progress| {
+            .quorum_value(self.log.configuration(), MonotonicTime::NEVER, |progress| {
                 self.state.sent_at(progress.acknowledged.round)
             });
         let is_acknowledged = since > MonotonicTime(0);

@@ -6,52 +6,58 @@ use std::collections::BTreeSet;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::{Progress, Raft, Role};
-use crate::application::Application;
-use crate::effect::{Effect, Notice, Roster};
+use super::{FollowerProgress, Raft, RoleState};
+use crate::application::RaftApplication;
+use crate::effect::{MembershipSummary, RaftEffect, RaftNotice};
 use crate::ids::{LogIndex, MemberId, RequestId};
-use crate::log::Control;
-use crate::membership::Configuration;
-use crate::membership::change::{ChangeRefusal, MembershipChange};
+use crate::log::ControlPayload;
+use crate::membership::MembershipConfig;
+use crate::membership::change::{MembershipChange, MembershipChangeRejection};
 
 /// Limit on requests that wait for one change; they are repetitions of the same request.
 const WAITING_MAX: usize = 64;
 
 /// How to handle a requested change.
-enum Plan {
+enum MembershipChangePlan {
     /// The change is already in effect.
     Done,
     /// Change the committed, simple configuration to this configuration.
-    Change(Configuration),
+    Change(MembershipConfig),
     /// The same change is already in progress.
     Wait,
 }
 
-impl<A: Application> Raft<A> {
-    /// Starts a membership change. The response is [`Effect::MembershipChanged`], once the last configuration of the
+impl<A: RaftApplication> Raft<A> {
+    /// Starts a membership change. The response is [`RaftEffect::MembershipChanged`], once the last configuration of the
     /// change is committed.
     pub fn change_membership(&mut self, now: MonotonicTime, change: &MembershipChange) {
         self.expire(now);
         let id = change.id;
         let target = match self.plan(now, change) {
-            Err(refusal) => Err(refusal),
-            Ok(Plan::Wait) if !change.dry_run => return self.wait_for_change(id),
-            Ok(Plan::Wait | Plan::Done) => Ok(self.configuration().leave_joint(self.configuration().version)),
-            Ok(Plan::Change(target)) if change.dry_run => Ok(target),
-            Ok(Plan::Change(target)) => return self.begin_change(now, id, &target),
+            Err(rejection) => Err(rejection),
+            Ok(MembershipChangePlan::Wait) if !change.dry_run => return self.wait_for_change(id),
+            Ok(MembershipChangePlan::Wait | MembershipChangePlan::Done) => {
+                Ok(self.configuration().leave_joint(self.configuration().version))
+            }
+            Ok(MembershipChangePlan::Change(target)) if change.dry_run => Ok(target),
+            Ok(MembershipChangePlan::Change(target)) => return self.begin_change(now, id, &target),
         };
-        self.effects.push(Effect::MembershipChanged(id, target));
+        self.effects.push(RaftEffect::MembershipChanged(id, target));
     }
 
-    fn plan(&self, now: MonotonicTime, change: &MembershipChange) -> Result<Plan, ChangeRefusal> {
-        let Some(leading) = self.leading() else {
-            return Err(ChangeRefusal::NotLeader {
+    fn plan(
+        &self,
+        now: MonotonicTime,
+        change: &MembershipChange,
+    ) -> Result<MembershipChangePlan, MembershipChangeRejection> {
+        let Some(leading) = self.leader_view() else {
+            return Err(MembershipChangeRejection::NotLeader {
                 leader: self.known_leader(),
             });
         };
         if !self.term_has_commit() {
             // A change that an earlier leader began may still turn out to be committed or not (thesis 4.1).
-            return Err(ChangeRefusal::NotNow(
+            return Err(MembershipChangeRejection::TemporarilyUnavailable(
                 "the leader has not committed anything in its term yet",
             ));
         }
@@ -59,28 +65,38 @@ impl<A: Application> Raft<A> {
         let open = self.is_changing();
         let target = configuration.with_changes(&change.changes);
         if target.as_ref() == Ok(&configuration.leave_joint(configuration.version)) {
-            return Ok(if open { Plan::Wait } else { Plan::Done });
+            return Ok(if open {
+                MembershipChangePlan::Wait
+            } else {
+                MembershipChangePlan::Done
+            });
         }
         plant!(self.config.planted, ChangeDuringChange, let open = false);
         if open {
-            return Err(ChangeRefusal::NotNow("another change is in progress"));
+            return Err(MembershipChangeRejection::TemporarilyUnavailable(
+                "another change is in progress",
+            ));
         }
         if self.is_transferring() {
-            return Err(ChangeRefusal::NotNow("leadership is being handed over"));
+            return Err(MembershipChangeRejection::TemporarilyUnavailable(
+                "leadership is being handed over",
+            ));
         }
         if change.expected_version != configuration.version {
-            return Err(ChangeRefusal::OtherVersion(configuration.version));
+            return Err(MembershipChangeRejection::VersionMismatch(configuration.version));
         }
-        let target = target.map_err(ChangeRefusal::Invalid)?;
+        let target = target.map_err(MembershipChangeRejection::Invalid)?;
         // A dry run with `force` also judges learners that the client has not added yet.
         if !(change.force && change.dry_run) {
             self.check_new_voters(&target, |id| self.holds_configuration(id))?;
         }
         if !change.force {
             self.check_new_voters(&target, |id| leading.is_caught_up(now, id))?;
-            check_quorum(&target, |id| id == self.config.id || leading.responds(now, id))?;
+            check_quorum(&target, |id| {
+                id == self.config.id || leading.is_responsive(now, id)
+            })?;
         }
-        Ok(Plan::Change(target))
+        Ok(MembershipChangePlan::Change(target))
     }
 
     /// Whether a change of the configuration is not complete yet.
@@ -106,7 +122,7 @@ impl<A: Application> Raft<A> {
             .configuration()
             .with_addresses(id, peer_address, client_address);
         if let Some(target) = target {
-            self.notice(Notice::MemberMoved {
+            self.notice(RaftNotice::MemberMoved {
                 node: self.own_node(),
                 member: self.node_of(id),
                 peer_address: peer_address.to_owned(),
@@ -121,30 +137,30 @@ impl<A: Application> Raft<A> {
     /// that need it (thesis 4.2.1).
     fn check_new_voters(
         &self,
-        target: &Configuration,
+        target: &MembershipConfig,
         is_ready: impl Fn(MemberId) -> bool,
-    ) -> Result<(), ChangeRefusal> {
+    ) -> Result<(), MembershipChangeRejection> {
         let missing = target
             .voters()
             .map(|member| member.id)
             .filter(|&id| !self.configuration().is_voter(id))
             .find(|&id| !is_ready(id));
-        missing.map_or(Ok(()), |id| Err(ChangeRefusal::NotCaughtUp(id)))
+        missing.map_or(Ok(()), |id| Err(MembershipChangeRejection::NotCaughtUp(id)))
     }
 
     /// Whether that member has the current configuration on disk. A member that does not know that it belongs to the
     /// cluster may reject all candidates, or discard its ID at its next start because an earlier configuration removed
     /// it. If a quorum needed its vote, the cluster could never elect a leader again.
     fn holds_configuration(&self, id: MemberId) -> bool {
-        let progress = self.leading().and_then(|leading| leading.peer(id));
+        let progress = self.leader_view().and_then(|leading| leading.peer(id));
         progress.is_some_and(|progress| progress.match_index >= self.configuration().version)
     }
 
-    fn begin_change(&mut self, now: MonotonicTime, id: RequestId, target: &Configuration) {
-        self.notice(Notice::MembershipChangeStarted {
+    fn begin_change(&mut self, now: MonotonicTime, id: RequestId, target: &MembershipConfig) {
+        self.notice(RaftNotice::MembershipChangeStarted {
             node: self.own_node(),
-            before: Roster::of(self.configuration()),
-            after: Roster::of(target),
+            before: MembershipSummary::of(self.configuration()),
+            after: MembershipSummary::of(target),
         });
         let next = self.configuration().next_toward(target, self.next_index());
         self.append_configuration(now, next);
@@ -152,14 +168,16 @@ impl<A: Application> Raft<A> {
     }
 
     fn wait_for_change(&mut self, id: RequestId) {
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         if leader_state.pending_changes.len() < WAITING_MAX {
             leader_state.pending_changes.push(id);
         } else {
-            let busy = ChangeRefusal::NotNow("too many requests wait for the change in progress");
-            self.effects.push(Effect::MembershipChanged(id, Err(busy)));
+            let busy = MembershipChangeRejection::TemporarilyUnavailable(
+                "too many requests wait for the change in progress",
+            );
+            self.effects.push(RaftEffect::MembershipChanged(id, Err(busy)));
         }
     }
 
@@ -168,15 +186,15 @@ impl<A: Application> Raft<A> {
     }
 
     /// Appends a configuration, which takes effect at once: new members receive the log from now on.
-    fn append_configuration(&mut self, now: MonotonicTime, configuration: Configuration) {
+    fn append_configuration(&mut self, now: MonotonicTime, configuration: MembershipConfig) {
         let members: Vec<MemberId> = configuration.members().iter().map(|member| member.id).collect();
-        let last = self.append_control(Control::Configuration(configuration));
+        let last = self.append_control(ControlPayload::Configuration(configuration));
         let me = self.config.id;
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         for id in members.into_iter().filter(|&id| id != me) {
-            let new = || Progress::new(last, now);
+            let new = || FollowerProgress::new(last, now);
             leader_state.peers.entry(id).or_insert_with(new);
         }
     }
@@ -210,19 +228,19 @@ impl<A: Application> Raft<A> {
     }
 
     fn finish_change(&mut self) {
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         let waiting = std::mem::take(&mut leader_state.pending_changes);
         let configuration = self.configuration().clone();
-        self.notice(Notice::MembershipChangeCommitted {
+        self.notice(RaftNotice::MembershipChangeCommitted {
             node: self.own_node(),
             version: configuration.version,
-            members: Roster::of(&configuration),
+            members: MembershipSummary::of(&configuration),
         });
         for id in waiting {
             self.effects
-                .push(Effect::MembershipChanged(id, Ok(configuration.clone())));
+                .push(RaftEffect::MembershipChanged(id, Ok(configuration.clone())));
         }
     }
 
@@ -245,7 +263,7 @@ impl<A: Application> Raft<A> {
             .iter()
             .map(|member| member.id)
             .collect();
-        if let Role::Leader(leader_state) = &mut self.role {
+        if let RoleState::Leader(leader_state) = &mut self.role {
             leader_state.peers.retain(|id, progress| {
                 let is_notified = version <= commit
                     && progress.match_index >= version
@@ -257,11 +275,14 @@ impl<A: Application> Raft<A> {
 }
 
 /// Checks that the voters for which `counts` holds are a quorum of `target`.
-fn check_quorum(target: &Configuration, counts: impl Fn(MemberId) -> bool) -> Result<(), ChangeRefusal> {
+fn check_quorum(
+    target: &MembershipConfig,
+    counts: impl Fn(MemberId) -> bool,
+) -> Result<(), MembershipChangeRejection> {
     if target.is_quorum(&counts) {
         return Ok(());
     }
-    Err(ChangeRefusal::WouldLoseQuorum {
+    Err(MembershipChangeRejection::WouldLoseQuorum {
         responsive: target.voters().filter(|member| counts(member.id)).count(),
         voters: target.voters().count(),
     })

@@ -26,30 +26,30 @@ use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
-use crate::application::{Application, EffectOf, MessageOf};
-use crate::config::Config;
-use crate::durability::{Durability, HardState, Ticket};
-use crate::effect::{Effect, ElectedBy, Notice, Persist};
+use crate::application::{RaftApplication, RaftEffectOf, RaftMessageOf};
+use crate::config::RaftConfig;
+use crate::durability::{DurabilityTracker, HardState, PersistTicket};
+use crate::effect::{ElectionCause, PersistRequest, RaftEffect, RaftNotice};
 use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
-use crate::load::Load;
-use crate::log::{Log, State as _};
-use crate::membership::{Configuration, Leader};
-use crate::message::{Body, Comparison, Message};
-use divergence::{Comparer, Integrity};
-use election::Votes;
-use feature_level::Levels;
+use crate::load::WriteLoadMeter;
+use crate::log::{RaftLog, RaftLogState as _};
+use crate::membership::{LeaderInfo, MembershipConfig};
+use crate::message::{RaftMessage, RaftMessageBody, RunningHashAtEntry};
+use divergence::{HashComparer, LogIntegrityState};
+use election::VoteTracker;
+use feature_level::FeatureLevelState;
 use follower::FollowerState;
-use health::Health;
-pub use health::Shortage;
-use history::History;
-use leader::{LeaderState, Leading};
-pub use progress::{Acknowledged, ExecutionReports, Progress, Reported};
-pub use proposals::Capacity;
-use reads::OwnReads;
-pub use reads::ReadCounts;
-pub use snapshot::{Installed, SnapshotConflict};
+use health::LocalMemberHealth;
+pub use health::SpaceShortage;
+use history::HistoryRetentionState;
+use leader::{LeaderState, LeaderView};
+pub use progress::{AcknowledgedRound, FollowerExecutionHealth, FollowerProgress, FollowerReport};
+pub use proposals::ProposalCapacity;
+use reads::LocalReadIndexState;
+pub use reads::ReadIndexCounts;
+pub use snapshot::{SnapshotConflict, SnapshotInstallOutcome};
 use timer::ElectionTimer;
-use transfer::Transfer;
+use transfer::LeadershipTransfer;
 
 /// Limit on terms in messages. Elections never reach it; a message with a higher term is invalid, and accepting it
 /// would leave no term to campaign in.
@@ -57,45 +57,45 @@ const TERM_MAX: Term = Term(u64::MAX / 2);
 
 /// The Raft state machine of one member.
 #[derive(Debug)]
-pub struct Raft<A: Application> {
-    config: Config,
+pub struct Raft<A: RaftApplication> {
+    config: RaftConfig,
     /// The highest term that this member has seen, so at least the term of every entry in `log`.
     term: Term,
     voted_for: Option<MemberId>,
-    role: Role,
+    role: RoleState,
     /// The leader of this term, once known.
     leader: Option<MemberId>,
     timer: ElectionTimer,
-    /// The log's commit index may be ahead of the own disk, because other members can form the quorum.
-    log: Log<A::State>,
-    history: History,
+    /// The log's commit index may be ahead of the local disk, because other members can form the quorum.
+    log: RaftLog<A::State>,
+    history: HistoryRetentionState,
     /// The writes in progress. No entry counts as persisted that `log` does not have.
-    durability: Durability,
-    unwritten: Unwritten<A>,
-    health: Health,
-    integrity: Integrity,
-    levels: Levels,
-    load: Load,
-    reads: OwnReads,
-    transfer: Option<Transfer>,
+    durability: DurabilityTracker,
+    unwritten: UnwrittenChanges<A>,
+    health: LocalMemberHealth,
+    integrity: LogIntegrityState,
+    levels: FeatureLevelState,
+    load: WriteLoadMeter,
+    reads: LocalReadIndexState,
+    transfer: Option<LeadershipTransfer>,
     application: A,
     /// The effects that the next flush returns.
-    effects: Vec<EffectOf<A>>,
+    effects: Vec<RaftEffectOf<A>>,
 }
 
 /// The changes that the next flush writes, and the messages that wait for a write.
 #[derive(Debug)]
-struct Unwritten<A: Application> {
+struct UnwrittenChanges<A: RaftApplication> {
     truncate_from: Option<LogIndex>,
     entries: Vec<A::Entry>,
     hard_state_changed: bool,
     /// The commit index in the last write that was issued, which may not be on disk yet. It is at most that of the log.
     persisted_commit: LogIndex,
     /// Messages that wait for a write, in order.
-    messages: VecDeque<(Ticket, MessageOf<A>)>,
+    messages: VecDeque<(PersistTicket, RaftMessageOf<A>)>,
 }
 
-impl<A: Application> Unwritten<A> {
+impl<A: RaftApplication> UnwrittenChanges<A> {
     fn is_empty(&self) -> bool {
         self.truncate_from.is_none() && self.entries.is_empty() && !self.hard_state_changed
     }
@@ -103,16 +103,16 @@ impl<A: Application> Unwritten<A> {
 
 /// The role of a member, with the state that belongs to it.
 #[derive(Debug)]
-enum Role {
+enum RoleState {
     Follower(FollowerState),
-    PreCandidate(Votes),
-    Candidate(Votes),
+    PreCandidate(VoteTracker),
+    Candidate(VoteTracker),
     Leader(Box<LeaderState>),
 }
 
 /// The role of a member, for status reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RoleName {
+pub enum RaftRole {
     /// A voter that follows a leader or waits for a leader.
     Follower,
     /// A voter that asks whether it would win an election (pre-vote).
@@ -125,13 +125,13 @@ pub enum RoleName {
     Learner,
 }
 
-impl<A: Application> Raft<A> {
+impl<A: RaftApplication> Raft<A> {
     /// Starts a member from its disk, which holds everything in `log` and `hard_state`.
     pub fn new(
-        config: Config,
+        config: RaftConfig,
         application: A,
         hard_state: HardState,
-        mut log: Log<A::State>,
+        mut log: RaftLog<A::State>,
         random: ChaCha8Rng,
         now: MonotonicTime,
     ) -> Self {
@@ -153,23 +153,23 @@ impl<A: Application> Raft<A> {
         Self {
             term,
             voted_for: hard_state.voted_for.filter(|_| hard_state.term == term),
-            role: Role::Follower(FollowerState::new(log.committed())),
+            role: RoleState::Follower(FollowerState::new(log.committed())),
             leader: None,
             timer,
-            history: History::new(*log.base()),
-            durability: Durability::new(log.last().index),
-            unwritten: Unwritten {
+            history: HistoryRetentionState::new(*log.base()),
+            durability: DurabilityTracker::new(log.last().index),
+            unwritten: UnwrittenChanges {
                 truncate_from: None,
                 entries: Vec::new(),
                 hard_state_changed: false,
                 persisted_commit: log.committed(),
                 messages: VecDeque::new(),
             },
-            health: Health::default(),
-            integrity: Integrity::default(),
-            levels: Levels::new(&config, &log, now),
-            load: Load::default(),
-            reads: OwnReads::default(),
+            health: LocalMemberHealth::default(),
+            integrity: LogIntegrityState::default(),
+            levels: FeatureLevelState::new(&config, &log, now),
+            load: WriteLoadMeter::default(),
+            reads: LocalReadIndexState::default(),
             transfer: None,
             application,
             effects: Vec::new(),
@@ -184,7 +184,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Its settings.
-    pub fn config(&self) -> &Config {
+    pub fn config(&self) -> &RaftConfig {
         &self.config
     }
 
@@ -194,13 +194,13 @@ impl<A: Application> Raft<A> {
     }
 
     /// Its log.
-    pub fn log(&self) -> &Log<A::State> {
+    pub fn log(&self) -> &RaftLog<A::State> {
         &self.log
     }
 
     /// For tests that simulate corruption or eviction.
     #[cfg(test)]
-    pub(crate) fn log_mut(&mut self) -> &mut Log<A::State> {
+    pub(crate) fn log_mut(&mut self) -> &mut RaftLog<A::State> {
         &mut self.log
     }
 
@@ -220,7 +220,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// The leader with its address, if the configuration lists it.
-    pub fn known_leader(&self) -> Option<Leader> {
+    pub fn known_leader(&self) -> Option<LeaderInfo> {
         self.configuration().leader(self.leader?)
     }
 
@@ -230,17 +230,17 @@ impl<A: Application> Raft<A> {
     }
 
     /// The latest committed configuration.
-    pub fn committed_configuration(&self) -> &Configuration {
+    pub fn committed_configuration(&self) -> &MembershipConfig {
         self.log.committed_configuration()
     }
 
     /// The latest configuration in the log, which is in force even if uncommitted.
-    pub fn configuration(&self) -> &Configuration {
+    pub fn configuration(&self) -> &MembershipConfig {
         self.log.configuration()
     }
 
-    /// Counts of the reads that this member has answered as leader.
-    pub fn read_counts(&self) -> ReadCounts {
+    /// Counts of the reads that this member has served as leader.
+    pub fn read_counts(&self) -> ReadIndexCounts {
         self.reads.counts
     }
 
@@ -250,24 +250,24 @@ impl<A: Application> Raft<A> {
     }
 
     /// Its role.
-    pub fn role(&self) -> RoleName {
+    pub fn role(&self) -> RaftRole {
         match &self.role {
-            Role::Follower(_) if self.is_voter() => RoleName::Follower,
-            Role::Follower(_) => RoleName::Learner,
-            Role::PreCandidate(_) => RoleName::PreCandidate,
-            Role::Candidate(_) => RoleName::Candidate,
-            Role::Leader(_) => RoleName::Leader,
+            RoleState::Follower(_) if self.is_voter() => RaftRole::Follower,
+            RoleState::Follower(_) => RaftRole::Learner,
+            RoleState::PreCandidate(_) => RaftRole::PreCandidate,
+            RoleState::Candidate(_) => RaftRole::Candidate,
+            RoleState::Leader(_) => RaftRole::Leader,
         }
     }
 
     /// How this leader was elected; `None` if the member does not lead.
-    pub fn elected_by(&self) -> Option<ElectedBy> {
+    pub fn elected_by(&self) -> Option<ElectionCause> {
         self.leader_state().map(|leader_state| leader_state.elected_by)
     }
 
     /// The leader's progress records of the other members, in ascending order of ID; empty if this member does not
     /// lead.
-    pub fn progress(&self) -> impl Iterator<Item = (MemberId, &Progress)> {
+    pub fn progress(&self) -> impl Iterator<Item = (MemberId, &FollowerProgress)> {
         self.leader_state()
             .into_iter()
             .flat_map(|leader_state| leader_state.peers.iter().map(|(&id, progress)| (id, progress)))
@@ -289,31 +289,31 @@ impl<A: Application> Raft<A> {
 
     /// Whether this member leads and holds a lease at `now`, so that no other member can have been elected yet.
     pub fn has_lease(&self, now: MonotonicTime) -> bool {
-        let end = self.leading().and_then(|leading| leading.lease_end());
+        let end = self.leader_view().and_then(|leading| leading.lease_end());
         end.is_some_and(|end| now < end)
     }
 
     /// Whether that member holds this leader's log, except for the latest entries.
     pub fn is_caught_up(&self, now: MonotonicTime, id: MemberId) -> bool {
-        self.leading()
+        self.leader_view()
             .is_some_and(|leading| leading.is_caught_up(now, id))
     }
 
     /// Whether that member has reported to this leader that its log is full.
     pub fn has_full_log(&self, id: MemberId) -> bool {
-        self.leading().is_some_and(|leading| leading.full(id).log)
+        self.leader_view().is_some_and(|leading| leading.full(id).log)
     }
 
     /// Whether this leader or every quorum has a full disk, so that new entries use up the space for elections.
     pub fn writes_into_reserves(&self) -> bool {
-        self.leading()
+        self.leader_view()
             .is_some_and(|leading| leading.writes_into_reserves())
     }
 
     /// When [`Raft::tick`] is due.
     pub fn deadline(&self) -> MonotonicTime {
         let by_role = match &self.role {
-            Role::Leader(leader_state) => leader_state
+            RoleState::Leader(leader_state) => leader_state
                 .heartbeat_due
                 .min(leader_state.commit_notice_due(self.log.committed()))
                 .min(self.quorum_deadline())
@@ -327,7 +327,7 @@ impl<A: Application> Raft<A> {
             .map_or(MonotonicTime::NEVER, |transfer| transfer.deadline);
         let read = self
             .reads
-            .asked
+            .pending
             .values()
             .copied()
             .min()
@@ -342,13 +342,13 @@ impl<A: Application> Raft<A> {
         self.expire(now);
         let heartbeat_interval = self.config.heartbeat_interval;
         match &mut self.role {
-            Role::Leader(leader_state) => {
+            RoleState::Leader(leader_state) => {
                 if now >= leader_state.heartbeat_due {
                     leader_state.heartbeat_due = now + heartbeat_interval;
                     leader_state.request_heartbeats();
                     self.drop_removed_members(now);
                     self.find_smallest_reserve();
-                    self.hand_over_if_impaired(now);
+                    self.transfer_leadership_if_impaired(now);
                     self.raise_feature_level(now);
                 }
             }
@@ -372,7 +372,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Handles a message. The runtime has rejected messages for other members and from other clusters.
-    pub fn message(&mut self, now: MonotonicTime, message: MessageOf<A>) {
+    pub fn message(&mut self, now: MonotonicTime, message: RaftMessageOf<A>) {
         self.expire(now);
         assert_eq!(
             message.to, self.config.id,
@@ -386,14 +386,17 @@ impl<A: Application> Raft<A> {
         let from = message.from;
         let term = message.term;
         match message.body {
-            Body::RequestVote(request) => self.handle_request_vote(now, from, term, request),
-            Body::Vote { pre_vote, answer } => self.handle_vote(now, from, term, pre_vote, answer),
-            Body::AppendEntries(request) => {
-                // Versions that attach nothing know nothing of whole logs either.
-                self.history.leader_hands_over = message.attachment.is_some();
+            RaftMessageBody::RequestVote(request) => self.handle_request_vote(now, from, term, request),
+            RaftMessageBody::Vote {
+                pre_vote,
+                response: answer,
+            } => self.handle_vote(now, from, term, pre_vote, answer),
+            RaftMessageBody::AppendEntries(request) => {
+                // Versions that send no attachment do not support keeping the whole log either.
+                self.history.leader_transfers_for_history = message.attachment.is_some();
                 self.handle_append_entries(now, from, term, request);
             }
-            Body::AppendEntriesResponse(response) => {
+            RaftMessageBody::AppendEntriesResponse(response) => {
                 self.observe_term(now, term);
                 let of_this_term = term == self.term;
                 plant!(self.config.planted, StaleResponseCounted, let of_this_term = true);
@@ -401,14 +404,16 @@ impl<A: Application> Raft<A> {
                     self.handle_append_entries_response(now, from, response);
                 }
             }
-            Body::TimeoutNow => self.handle_timeout_now(now, from, term),
-            Body::Compare(theirs) => self.comparer().handle_compare(now, from, theirs),
-            Body::Compared(theirs) => self.comparer().handle_compared(from, theirs),
+            RaftMessageBody::TimeoutNow => self.handle_timeout_now(now, from, term),
+            RaftMessageBody::CompareHash(theirs) => self.comparer().handle_compare_hash(now, from, theirs),
+            RaftMessageBody::CompareHashResponse(theirs) => {
+                self.comparer().handle_compare_hash_response(from, theirs)
+            }
         }
     }
 
     /// All writes through that ticket are on disk.
-    pub fn persisted(&mut self, now: MonotonicTime, ticket: Ticket) {
+    pub fn persisted(&mut self, now: MonotonicTime, ticket: PersistTicket) {
         self.durability.complete(ticket, now);
         self.end_disk_stall(now);
         self.expire(now);
@@ -417,60 +422,60 @@ impl<A: Application> Raft<A> {
             .messages
             .pop_front_if(|(ticket, _)| self.durability.is_done(*ticket))
         {
-            self.effects.push(Effect::Send(message));
+            self.effects.push(RaftEffect::Send(message));
         }
         match &self.role {
-            Role::Follower(_) => {
+            RoleState::Follower(_) => {
                 self.acknowledge_persisted();
                 self.clear_suspicion();
             }
-            Role::Candidate(_) => self.own_vote_persisted(now),
-            Role::Leader(_) => {
+            RoleState::Candidate(_) => self.own_vote_persisted(now),
+            RoleState::Leader(_) => {
                 self.advance_commit(now);
                 self.count_claims_on_reserves(now);
             }
-            Role::PreCandidate(_) => {}
+            RoleState::PreCandidate(_) => {}
         }
         self.log.evict(self.durability.persisted());
     }
 
-    /// Reports whether the disk is full. A leader with a full disk hands over to a member with free space, and rejects
-    /// proposals until then.
+    /// Reports whether the disk is full. A leader with a full disk transfers leadership to a member with free space, and rejects proposals
+    /// until then.
     pub fn set_disk_full(&mut self, now: MonotonicTime, full: bool) {
         self.expire(now);
         self.health.full.disk = full;
-        self.hand_over_if_impaired(now);
+        self.transfer_leadership_if_impaired(now);
     }
 
-    /// Reports whether the log has reached its limit and cannot be compacted. A leader with a full log hands over to a
-    /// member with free space, and rejects proposals until then.
+    /// Reports whether the log has reached its limit and cannot be compacted. A leader with a full log transfers leadership to a member
+    /// with free space, and rejects proposals until then.
     pub fn set_log_full(&mut self, now: MonotonicTime, full: bool) {
         self.expire(now);
         self.health.full.log = full;
-        self.hand_over_if_impaired(now);
+        self.transfer_leadership_if_impaired(now);
     }
 
-    /// Reports whether the own replicator must execute every operation. While this member responds with a full log, its leader then rejects
-    /// proposals instead of leaving the member behind, even if a quorum has space.
+    /// Reports whether the local replicator must execute every operation. While this member responds with a full log, its leader then
+    /// rejects proposals instead of leaving the member behind, even if a quorum has space.
     pub fn set_executes_all(&mut self, executes_all: bool) {
         self.health.full.executes_all = executes_all;
     }
 
-    /// Reports whether the own replicator has an executor. Consensus only passes that on to the leader.
+    /// Reports whether the local replicator has an executor. Consensus only passes that on to the leader.
     pub fn set_has_executor(&mut self, has_executor: bool) {
         self.health.has_executor = has_executor;
     }
 
-    /// Reports since when the own replicator cannot execute operations; `None` while it can. After a while, a leader hands
-    /// over to a member whose replicator can. A time in the future postpones that, and counts as a failure already.
+    /// Reports since when the local replicator cannot execute operations; `None` while it can. After a while, a leader transfers leadership
+    /// to a member whose replicator can. A time in the future postpones that, and counts as a failure already.
     pub fn set_execution_failure(&mut self, since: Option<MonotonicTime>) {
         self.health.execution_fails_since = since;
     }
 
-    /// Reports whether the failure of execution is known to be this member's own. A leader then hands over at once, without the usual
-    /// delays that keep leadership from going round in circles.
+    /// Reports whether the failure of execution is known to be this member's own. A leader then transfers leadership at once, without the
+    /// usual delays that keep leadership from going round in circles.
     pub fn set_unfit_to_lead(&mut self, now: MonotonicTime, is_unfit: bool) {
-        self.health.unfit_handover = is_unfit.then(|| self.health.unfit_handover.unwrap_or(now));
+        self.health.next_unfit_transfer = is_unfit.then(|| self.health.next_unfit_transfer.unwrap_or(now));
     }
 
     /// Whether the log has reached its limit.
@@ -500,9 +505,9 @@ impl<A: Application> Raft<A> {
         self.integrity.corrupt.as_deref()
     }
 
-    /// Takes the running hash that was read from disk for [`Effect::ReadHash`]. `member` has asked for the comparison and sent `theirs`,
+    /// Takes the running hash that was read from disk for [`RaftEffect::ReadHash`]. `member` has asked for the comparison and sent `theirs`,
     /// and `own` is the hash that was read.
-    pub fn hash_read(&mut self, now: MonotonicTime, member: MemberId, theirs: Comparison, own: u64) {
+    pub fn hash_read(&mut self, now: MonotonicTime, member: MemberId, theirs: RunningHashAtEntry, own: u64) {
         self.expire(now);
         // The log may have been truncated meanwhile.
         if self.log.term_at(theirs.position.index) == Some(theirs.position.term) {
@@ -511,7 +516,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Returns the effects of all events since the last flush. The more events, the larger the batches.
-    pub fn flush(&mut self, now: MonotonicTime) -> Vec<EffectOf<A>> {
+    pub fn flush(&mut self, now: MonotonicTime) -> Vec<RaftEffectOf<A>> {
         let last = self.log.operation_index_at(self.log.last().index);
         self.load.observe(now, last);
         self.broadcast(now);
@@ -519,7 +524,7 @@ impl<A: Application> Raft<A> {
         self.assert_invariants();
         let attachment = self.application.attachment(now, self.log.state());
         for effect in &mut self.effects {
-            if let Effect::Send(message) = effect {
+            if let RaftEffect::Send(message) = effect {
                 message.attachment = attachment;
             }
         }
@@ -527,7 +532,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Checks the invariants before any effect leaves, in production too: a member that stops does less harm than one that sends or stores
-    /// a wrong state. No message and no file can break these; handlers refuse input that would.
+    /// a wrong state. No message and no file can break these; handlers reject input that would.
     fn assert_invariants(&self) {
         let last = self.log.last();
         self.log.assert_invariants();
@@ -562,7 +567,7 @@ impl<A: Application> Raft<A> {
             self.unwritten.hard_state_changed || self.log.committed() != self.unwritten.persisted_commit;
         self.unwritten.hard_state_changed = false;
         self.unwritten.persisted_commit = self.log.committed();
-        self.effects.push(Effect::Persist(Persist {
+        self.effects.push(RaftEffect::Persist(PersistRequest {
             ticket,
             truncate_from: self.unwritten.truncate_from.take(),
             entries: std::mem::take(&mut self.unwritten.entries),
@@ -594,21 +599,21 @@ impl<A: Application> Raft<A> {
     }
 
     fn become_follower(&mut self, leader: Option<MemberId>) {
-        self.role = Role::Follower(FollowerState::new(self.log.committed()));
+        self.role = RoleState::Follower(FollowerState::new(self.log.committed()));
         self.leader = leader;
     }
 
-    fn notice(&mut self, notice: Notice) {
-        self.effects.push(Effect::Notice(notice));
+    fn notice(&mut self, notice: RaftNotice) {
+        self.effects.push(RaftEffect::Notice(notice));
     }
 
-    fn send(&mut self, to: MemberId, term: Term, body: Body<A::Entry>) {
+    fn send(&mut self, to: MemberId, term: Term, body: RaftMessageBody<A::Entry>) {
         let message = message_to::<A>(&self.config, &self.log, to, term, body);
-        self.effects.push(Effect::Send(message));
+        self.effects.push(RaftEffect::Send(message));
     }
 
     /// Sends a message after the next write has reached the disk.
-    fn send_persisted(&mut self, to: MemberId, body: Body<A::Entry>) {
+    fn send_persisted(&mut self, to: MemberId, body: RaftMessageBody<A::Entry>) {
         let message = message_to::<A>(&self.config, &self.log, to, self.term, body);
         self.unwritten
             .messages
@@ -616,7 +621,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// The configuration whose quorums elect and commit.
-    fn deciding_configuration(&self) -> Cow<'_, Configuration> {
+    fn deciding_configuration(&self) -> Cow<'_, MembershipConfig> {
         let configuration = self.configuration();
         plant!(
             self.config.planted,
@@ -639,18 +644,18 @@ impl<A: Application> Raft<A> {
 
     /// Whether this member leads.
     pub fn is_leader(&self) -> bool {
-        matches!(self.role, Role::Leader(_))
+        matches!(self.role, RoleState::Leader(_))
     }
 
     fn leader_state(&self) -> Option<&LeaderState> {
         match &self.role {
-            Role::Leader(leader_state) => Some(leader_state),
+            RoleState::Leader(leader_state) => Some(leader_state),
             _ => None,
         }
     }
 
-    fn leading(&self) -> Option<Leading<'_, A::State>> {
-        Some(Leading {
+    fn leader_view(&self) -> Option<LeaderView<'_, A::State>> {
+        Some(LeaderView {
             state: self.leader_state()?,
             config: &self.config,
             log: &self.log,
@@ -660,8 +665,8 @@ impl<A: Application> Raft<A> {
         })
     }
 
-    fn comparer(&mut self) -> Comparer<'_, A> {
-        Comparer {
+    fn comparer(&mut self) -> HashComparer<'_, A> {
+        HashComparer {
             integrity: &mut self.integrity,
             config: &self.config,
             log: &self.log,
@@ -679,21 +684,21 @@ impl<A: Application> Raft<A> {
     }
 }
 
-fn own_node(config: &Config, configuration: &Configuration) -> NodeNumber {
+fn own_node(config: &RaftConfig, configuration: &MembershipConfig) -> NodeNumber {
     configuration
         .member(config.id)
         .map_or(config.node, |member| member.node)
 }
 
 /// Creates a message of this member. The flush adds the attachment.
-fn message_to<A: Application>(
-    config: &Config,
-    log: &Log<A::State>,
+fn message_to<A: RaftApplication>(
+    config: &RaftConfig,
+    log: &RaftLog<A::State>,
     to: MemberId,
     term: Term,
-    body: Body<A::Entry>,
-) -> MessageOf<A> {
-    Message {
+    body: RaftMessageBody<A::Entry>,
+) -> RaftMessageOf<A> {
+    RaftMessage {
         from: config.id,
         to,
         term,
@@ -704,12 +709,12 @@ fn message_to<A: Application>(
 }
 
 /// The effects that send `body` to every other voter.
-fn to_voters<A: Application>(
-    config: &Config,
-    log: &Log<A::State>,
+fn to_voters<A: RaftApplication>(
+    config: &RaftConfig,
+    log: &RaftLog<A::State>,
     term: Term,
-    body: Body<A::Entry>,
-) -> impl Iterator<Item = EffectOf<A>> {
+    body: RaftMessageBody<A::Entry>,
+) -> impl Iterator<Item = RaftEffectOf<A>> {
     let others = log.configuration().voters().filter(|voter| voter.id != config.id);
-    others.map(move |voter| Effect::Send(message_to::<A>(config, log, voter.id, term, body.clone())))
+    others.map(move |voter| RaftEffect::Send(message_to::<A>(config, log, voter.id, term, body.clone())))
 }

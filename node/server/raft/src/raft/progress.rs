@@ -9,10 +9,10 @@ use std::time::Duration;
 use raftlog_time::MonotonicTime;
 
 use super::health::EXECUTION_FAILURE_TIMEOUT;
-use crate::feature::{FeatureLevel, Supports};
+use crate::feature::{FeatureLevel, FeatureLevelRange};
 use crate::ids::{LogIndex, OperationIndex};
-use crate::log::{Base, Log, State};
-use crate::message::{LogPosition, NO_ROUND, READS_MAX, ReadAnswer};
+use crate::log::{LogBase, RaftLog, RaftLogState};
+use crate::message::{LogPosition, NO_ROUND, READS_MAX, ReadIndexResponse};
 
 /// The window of a follower whose connection keeps breaking does not shrink below this many bytes.
 const WINDOW_BYTES_MIN: usize = 64 << 10;
@@ -23,7 +23,7 @@ const WINDOW_FACTOR: usize = 2;
 
 /// The leader's progress record of one follower.
 #[derive(Debug)]
-pub struct Progress {
+pub struct FollowerProgress {
     /// Match index: the follower's log equals the leader's up to here, and is on disk.
     ///
     /// It goes back only when the connection breaks, because the follower may have lost its disk meanwhile. `match_index < next_index`,
@@ -34,23 +34,23 @@ pub struct Progress {
     ///
     /// While pipelining, it moves past each batch when that is sent. While probing, only a response moves it.
     pub(super) next_index: LogIndex,
-    mode: Mode,
-    in_flight: InFlight,
+    mode: ReplicationMode,
+    in_flight: InFlightEntries,
     /// The latest round that the follower has acknowledged.
-    pub acknowledged: Acknowledged,
+    pub acknowledged: AcknowledgedRound,
     /// The follower's description of itself.
-    pub reported: Reported,
+    pub reported: FollowerReport,
     /// The health of the follower's replicator.
-    pub execution: ExecutionReports,
-    pub(super) from_disk: FromDisk,
-    pub(super) pacing: Pacing,
-    pub(super) outbox: Outbox,
-    catch_up: CatchUp,
+    pub execution: FollowerExecutionHealth,
+    pub(super) from_disk: FollowerDiskReadState,
+    pub(super) pacing: ReplicationPacing,
+    pub(super) outbox: FollowerOutbox,
+    catch_up: FollowerCatchUp,
 }
 
 /// How the leader sends to a follower. etcd's raft calls these modes `StateReplicate`, `StateProbe` and `StateSnapshot`.
 #[derive(Debug, Clone, Copy)]
-enum Mode {
+enum ReplicationMode {
     /// The logs are taken to match before the next index, so the leader sends batches without waiting for responses.
     Pipelining,
     /// The leader searches for the last common entry, one probe at a time.
@@ -67,26 +67,26 @@ enum Mode {
 
 /// The entries that were sent to a follower and are not on its disk yet. There are none unless the leader is pipelining.
 #[derive(Debug)]
-struct InFlight {
+struct InFlightEntries {
     /// In the order of the log. All end after the match index and before the next index.
-    batches: VecDeque<Batch>,
+    batches: VecDeque<InFlightEntryBatch>,
     /// The sum of the bytes of `batches`.
     bytes: usize,
-    /// The window: a limit on `bytes` besides that of the [`Config`](crate::Config), and at least [`WINDOW_BYTES_MIN`]. A slow link may
+    /// The window: a limit on `bytes` besides that of the [`RaftConfig`](crate::RaftConfig), and at least [`WINDOW_BYTES_MIN`]. A slow link may
     /// break before a large batch has passed, and each time the batch would have to be sent from its beginning.
     window_bytes: usize,
 }
 
 /// The entries of one message.
 #[derive(Debug, Clone, Copy)]
-struct Batch {
+struct InFlightEntryBatch {
     last: LogIndex,
     bytes: usize,
 }
 
 /// The latest round that a follower has acknowledged. Neither field ever decreases.
 #[derive(Debug, Clone, Copy)]
-pub struct Acknowledged {
+pub struct AcknowledgedRound {
     /// [`NO_ROUND`] until the follower has acknowledged a round of this leader.
     pub(super) round: u64,
     /// The send time of that round, and never in the future. Before the first round, it is the time when the record was created.
@@ -95,9 +95,9 @@ pub struct Acknowledged {
 
 /// A follower's description of itself in its latest response. All fields are `None` or `false` until it has responded to this leader.
 #[derive(Debug, Default)]
-pub struct Reported {
+pub struct FollowerReport {
     /// The feature levels that the follower supports.
-    pub supports: Option<Supports>,
+    pub supports: Option<FeatureLevelRange>,
     /// The highest feature level that its replicator supports, while that is connected.
     pub replicator_level: Option<FeatureLevel>,
     /// Its replicator has an executor.
@@ -114,7 +114,7 @@ pub struct Reported {
 
 /// A follower's reports on whether its replicator executes operations. `fails` implies `failed_lately`, which implies a `failed_at`.
 #[derive(Debug, Default)]
-pub struct ExecutionReports {
+pub struct FollowerExecutionHealth {
     /// Whether the latest response says that the replicator cannot execute operations.
     pub fails: bool,
     /// The time of the last response that said so.
@@ -125,18 +125,18 @@ pub struct ExecutionReports {
 
 /// The state of a follower that needs entries which the leader has only on disk.
 #[derive(Debug, Default)]
-pub(super) struct FromDisk {
+pub(super) struct FollowerDiskReadState {
     /// Whether the leader's disk is reading entries for the follower. Meanwhile no other read begins, and no entries are sent.
     pub(super) is_reading: bool,
     /// The end of the last entry that was sent, or that was read because it precedes the next index. A message needs the term of the entry
     /// before the next index, and the log in memory forgets the terms before its base.
-    pub(super) previous: Base,
+    pub(super) previous: LogBase,
 }
 
 /// The leader delays commit indexes and entries, so that more of them share a message. No delay is longer than the
-/// [`commit_notice_interval`](crate::Config::commit_notice_interval).
+/// [`commit_notice_interval`](crate::RaftConfig::commit_notice_interval).
 #[derive(Debug)]
-pub(super) struct Pacing {
+pub(super) struct ReplicationPacing {
     /// The commit index in the last message: at most that of the leader.
     pub(super) commit_sent: LogIndex,
     /// Until this time, a later commit index gets no message of its own.
@@ -149,13 +149,13 @@ pub(super) struct Pacing {
     entries_wait: bool,
 }
 
-/// Everything but entries that a follower is due to get. A flush leaves no message and no answer pending.
+/// Everything but entries that a follower is due to get. A flush leaves no message and no response pending.
 #[derive(Debug)]
-pub(super) struct Outbox {
+pub(super) struct FollowerOutbox {
     /// A message that the next flush sends even without entries.
     pub(super) pending_send: PendingSend,
     /// The responses to the follower's ReadIndex requests, oldest first.
-    pub(super) read_answers: Vec<ReadAnswer>,
+    pub(super) read_responses: Vec<ReadIndexResponse>,
     /// Whether a snapshot that the follower requested, without lacking entries, was sent since the last heartbeat.
     requested_snapshot_sent: bool,
 }
@@ -174,49 +174,49 @@ pub(super) enum PendingSend {
 /// A new follower catches up in stages, which the thesis calls rounds (4.2.1). Each stage covers the entries that the leader holds when
 /// the stage begins. The follower has caught up once a stage takes no longer than an election timeout.
 #[derive(Debug, Clone, Copy, Default)]
-struct CatchUp {
+struct FollowerCatchUp {
     /// The last index and the start time of the current stage; `None` if the follower had the whole log at its latest response.
     stage: Option<(LogIndex, MonotonicTime)>,
     caught_up: bool,
 }
 
-impl Progress {
+impl FollowerProgress {
     /// A new follower. The leader assumes that it responded just now and holds the whole log.
     pub(super) fn new(last: LogIndex, now: MonotonicTime) -> Self {
         Self {
             match_index: LogIndex(0),
             next_index: last + 1,
-            mode: Mode::Pipelining,
-            in_flight: InFlight {
+            mode: ReplicationMode::Pipelining,
+            in_flight: InFlightEntries {
                 batches: VecDeque::new(),
                 bytes: 0,
                 window_bytes: usize::MAX,
             },
-            acknowledged: Acknowledged {
+            acknowledged: AcknowledgedRound {
                 round: NO_ROUND,
                 at: now,
             },
-            reported: Reported::default(),
-            execution: ExecutionReports::default(),
-            from_disk: FromDisk::default(),
-            pacing: Pacing {
+            reported: FollowerReport::default(),
+            execution: FollowerExecutionHealth::default(),
+            from_disk: FollowerDiskReadState::default(),
+            pacing: ReplicationPacing {
                 commit_sent: LogIndex(0),
                 next_commit_notice: now,
                 is_outside_quorum: false,
                 next_entries: now,
                 entries_wait: false,
             },
-            outbox: Outbox {
+            outbox: FollowerOutbox {
                 pending_send: PendingSend::Heartbeat,
-                read_answers: Vec::new(),
+                read_responses: Vec::new(),
                 requested_snapshot_sent: false,
             },
-            catch_up: CatchUp::default(),
+            catch_up: FollowerCatchUp::default(),
         }
     }
 
     /// Checks what the comments of the fields state.
-    pub(super) fn assert_invariants(&self, log: &Log<impl State>, start: LogIndex) {
+    pub(super) fn assert_invariants(&self, log: &RaftLog<impl RaftLogState>, start: LogIndex) {
         let matched = self.match_index;
         let next = self.next_index;
         let last = log.last().index;
@@ -261,8 +261,8 @@ impl Progress {
     /// The entry before the next index, with its running hash if that is in memory. `None` if it has to be read from disk.
     pub(super) fn before_next(
         &self,
-        log: &Log<impl State>,
-        start: &Base,
+        log: &RaftLog<impl RaftLogState>,
+        start: &LogBase,
     ) -> Option<(LogPosition, Option<u64>)> {
         let index = self.next_index - 1;
         if let Some(term) = log.term_at(index) {
@@ -277,17 +277,17 @@ impl Progress {
     /// Whether the follower has acknowledged a round that was sent less than `within` ago. The time at which its response arrived does not
     /// count.
     pub fn is_responsive(&self, now: MonotonicTime, within: Duration) -> bool {
-        self.has_answered() && now < self.acknowledged.at + within
+        self.has_responded() && now < self.acknowledged.at + within
     }
 
     /// Whether the follower has acknowledged a round of this leader. A response with `NO_ROUND` does not count.
-    pub fn has_answered(&self) -> bool {
+    pub fn has_responded(&self) -> bool {
         self.acknowledged.round != NO_ROUND
     }
 
     /// Whether it holds the leader's log, except for entries appended within that time (thesis 4.2.1).
     pub fn is_caught_up(&self, now: MonotonicTime, within: Duration) -> bool {
-        let CatchUp { stage, caught_up } = self.catch_up;
+        let FollowerCatchUp { stage, caught_up } = self.catch_up;
         caught_up && stage.is_none_or(|(_, since)| now - since <= within)
     }
 
@@ -317,7 +317,7 @@ impl Progress {
 
     /// Updates the stage of catching up after a response; the leader's log ends at `last`.
     pub(super) fn update_catch_up(&mut self, last: LogIndex, now: MonotonicTime, within: Duration) {
-        let CatchUp { stage, caught_up } = &mut self.catch_up;
+        let FollowerCatchUp { stage, caught_up } = &mut self.catch_up;
         match *stage {
             Some((end, _)) if self.match_index < end => return,
             Some((_, since)) => *caught_up = now - since <= within,
@@ -328,11 +328,11 @@ impl Progress {
 
     /// Whether it lacks entries that the leader has compacted, so that it needs a snapshot.
     pub fn needs_snapshot(&self) -> bool {
-        matches!(self.mode, Mode::NeedsSnapshot { .. })
+        matches!(self.mode, ReplicationMode::NeedsSnapshot { .. })
     }
 
     pub(super) fn is_pipelining(&self) -> bool {
-        matches!(self.mode, Mode::Pipelining)
+        matches!(self.mode, ReplicationMode::Pipelining)
     }
 
     /// Weight of the entries in flight.
@@ -350,20 +350,20 @@ impl Progress {
     /// Whether the next message may contain entries. They are no reason to send a probe, but they go with one that is due anyway.
     pub(super) fn may_send_entries(&self) -> bool {
         let by_mode = match self.mode {
-            Mode::Pipelining => true,
-            Mode::Probing { has_sent_entries } => {
+            ReplicationMode::Pipelining => true,
+            ReplicationMode::Probing { has_sent_entries } => {
                 !has_sent_entries && self.outbox.pending_send != PendingSend::Nothing
             }
-            Mode::NeedsSnapshot { .. } => false,
+            ReplicationMode::NeedsSnapshot { .. } => false,
         };
         by_mode && !self.from_disk.is_reading
     }
 
     /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and fsync for all of
     /// them. It joins the quorum again once it acknowledges an entry before its commit.
-    pub(super) fn delay_entries(&mut self, log: &Log<impl State>, now: MonotonicTime) -> bool {
+    pub(super) fn delay_entries(&mut self, log: &RaftLog<impl RaftLogState>, now: MonotonicTime) -> bool {
         let has_message =
-            self.outbox.pending_send != PendingSend::Nothing || !self.outbox.read_answers.is_empty();
+            self.outbox.pending_send != PendingSend::Nothing || !self.outbox.read_responses.is_empty();
         self.pacing.entries_wait = self.pacing.is_outside_quorum
             && self.is_pipelining()
             && !has_message
@@ -393,7 +393,7 @@ impl Progress {
     pub(super) fn request_heartbeat(&mut self) {
         self.outbox.pending_send = PendingSend::Heartbeat;
         self.outbox.requested_snapshot_sent = false;
-        if let Mode::NeedsSnapshot { is_sent } = &mut self.mode {
+        if let ReplicationMode::NeedsSnapshot { is_sent } = &mut self.mode {
             *is_sent = false;
         }
     }
@@ -401,9 +401,9 @@ impl Progress {
     /// Whether to send it a snapshot now, after a response: once per heartbeat for as long as it needs a
     /// snapshot.
     pub(super) fn claim_needed_snapshot(&mut self) -> bool {
-        let due = matches!(self.mode, Mode::NeedsSnapshot { is_sent: false });
+        let due = matches!(self.mode, ReplicationMode::NeedsSnapshot { is_sent: false });
         if due {
-            self.mode = Mode::NeedsSnapshot { is_sent: true };
+            self.mode = ReplicationMode::NeedsSnapshot { is_sent: true };
         }
         due
     }
@@ -415,14 +415,16 @@ impl Progress {
 
     /// Entries through `last` were sent. A probe may have to be sent again, so it does not advance the next index.
     pub(super) fn record_sent(&mut self, last: LogIndex, bytes: usize) {
-        if let Mode::Probing { has_sent_entries } = &mut self.mode {
+        if let ReplicationMode::Probing { has_sent_entries } = &mut self.mode {
             *has_sent_entries = true;
         }
         if !self.is_pipelining() {
             return;
         }
         self.next_index = last + 1;
-        self.in_flight.batches.push_back(Batch { last, bytes });
+        self.in_flight
+            .batches
+            .push_back(InFlightEntryBatch { last, bytes });
         self.in_flight.bytes += bytes;
     }
 
@@ -446,7 +448,7 @@ impl Progress {
             self.in_flight.bytes -= batch.bytes;
         }
         if !self.is_pipelining() && received + 1 >= self.next_index {
-            self.mode = Mode::Pipelining;
+            self.mode = ReplicationMode::Pipelining;
             self.next_index = received + 1;
             self.request_round();
         }
@@ -455,7 +457,7 @@ impl Progress {
 
     /// Probes for the last common entry from `next_index` on, one message at a time, after a conflict or a lost message.
     pub(super) fn probe_from(&mut self, next_index: LogIndex) {
-        self.mode = Mode::Probing {
+        self.mode = ReplicationMode::Probing {
             has_sent_entries: false,
         };
         self.restart_at(next_index.max(self.match_index + 1));
@@ -466,7 +468,7 @@ impl Progress {
     /// snapshot; an immediate retry would loop.
     pub(super) fn require_snapshot(&mut self, base: LogIndex) {
         if !self.needs_snapshot() {
-            self.mode = Mode::NeedsSnapshot { is_sent: false };
+            self.mode = ReplicationMode::NeedsSnapshot { is_sent: false };
         }
         self.restart_at(base + 1);
     }
@@ -485,7 +487,7 @@ impl Progress {
         self.in_flight.window_bytes = window_bytes.max(WINDOW_BYTES_MIN);
         self.match_index = LogIndex(0);
         self.pacing.commit_sent = LogIndex(0);
-        self.catch_up = CatchUp::default();
+        self.catch_up = FollowerCatchUp::default();
         self.probe_from(last + 1);
     }
 
@@ -500,14 +502,14 @@ impl Progress {
     }
 
     /// Takes the responses that fit into one message.
-    pub(super) fn take_read_answers(&mut self) -> Vec<ReadAnswer> {
-        let count = self.outbox.read_answers.len().min(READS_MAX);
-        self.outbox.read_answers.drain(..count).collect()
+    pub(super) fn take_read_responses(&mut self) -> Vec<ReadIndexResponse> {
+        let count = self.outbox.read_responses.len().min(READS_MAX);
+        self.outbox.read_responses.drain(..count).collect()
     }
 
     /// Queues the response to a ReadIndex request for the next message.
-    pub(super) fn answer_read(&mut self, id: u64, index: Option<OperationIndex>) {
-        self.outbox.read_answers.push(ReadAnswer { id, index });
+    pub(super) fn queue_read_response(&mut self, id: u64, index: Option<OperationIndex>) {
+        self.outbox.read_responses.push(ReadIndexResponse { id, index });
     }
 }
 
@@ -519,41 +521,41 @@ mod tests {
     fn t4_2_1_rounds_of_catching_up_get_shorter() {
         let at = |millis: u64| MonotonicTime(millis * 1_000);
         let limit = Duration::from_secs(1);
-        let mut progress = Progress::new(LogIndex(0), at(0));
-        let mut answer = |match_index, last, millis| {
+        let mut progress = FollowerProgress::new(LogIndex(0), at(0));
+        let mut response = |match_index, last, millis| {
             progress.acknowledge_round(1, at(millis));
             progress.acknowledge_entries(match_index, match_index);
             progress.update_catch_up(last, at(millis), limit);
             progress.is_caught_up(at(millis), limit)
         };
         assert!(
-            !answer(LogIndex(0), LogIndex(100), 0),
+            !response(LogIndex(0), LogIndex(100), 0),
             "the first round goes to 100"
         );
-        assert!(!answer(LogIndex(99), LogIndex(150), 2_900));
+        assert!(!response(LogIndex(99), LogIndex(150), 2_900));
         assert!(
-            !answer(LogIndex(100), LogIndex(150), 3_000),
+            !response(LogIndex(100), LogIndex(150), 3_000),
             "the first round took three seconds; the second goes to 150"
         );
         assert!(
-            answer(LogIndex(150), LogIndex(160), 3_500),
+            response(LogIndex(150), LogIndex(160), 3_500),
             "the second round took half a second"
         );
         assert!(
-            answer(LogIndex(155), LogIndex(500), 4_400),
+            response(LogIndex(155), LogIndex(500), 4_400),
             "the third round is still short"
         );
         assert!(
-            !answer(LogIndex(159), LogIndex(500), 4_600),
+            !response(LogIndex(159), LogIndex(500), 4_600),
             "the third round takes too long"
         );
         assert!(
-            !answer(LogIndex(160), LogIndex(500), 4_700),
+            !response(LogIndex(160), LogIndex(500), 4_700),
             "the third round took more than a second"
         );
-        assert!(answer(LogIndex(500), LogIndex(500), 5_000));
+        assert!(response(LogIndex(500), LogIndex(500), 5_000));
         assert!(
-            answer(LogIndex(500), LogIndex(900), 60_000),
+            response(LogIndex(500), LogIndex(900), 60_000),
             "it held the whole log until just now"
         );
         progress.reset(LogIndex(900), 1 << 20);

@@ -1,24 +1,24 @@
 //! The methods by which an application appends entries. The application decides which entries to append. Unless it limits them in another
-//! way, it first has to ask [`Raft::pause`], [`Raft::shortage`] and [`Raft::memory_left`].
+//! way, it first has to check [`Raft::pause_reason`], [`Raft::shortage`] and [`Raft::memory_left`].
 
 use raftlog_time::MonotonicTime;
 
-use super::{Raft, Role, Shortage};
-use crate::application::Application;
-use crate::effect::Effect;
+use super::{Raft, RoleState, SpaceShortage};
+use crate::application::RaftApplication;
+use crate::effect::RaftEffect;
 use crate::ids::LogIndex;
-use crate::log::{Control, Entry, Log, State as _};
+use crate::log::{ControlPayload, RaftEntry, RaftLog, RaftLogState as _};
 
 /// Memory for new entries, by their weight.
 #[derive(Debug, Clone, Copy)]
-pub struct Capacity {
+pub struct ProposalCapacity {
     /// The weight that may be appended now.
     pub left: usize,
     /// The weight that could be appended if no entry were uncommitted.
     pub max: usize,
 }
 
-impl Capacity {
+impl ProposalCapacity {
     /// No proposal has to wait.
     pub const UNLIMITED: Self = Self {
         left: usize::MAX,
@@ -26,14 +26,14 @@ impl Capacity {
     };
 }
 
-impl<A: Application> Raft<A> {
+impl<A: RaftApplication> Raft<A> {
     /// The application.
     pub fn application(&self) -> &A {
         &self.application
     }
 
     /// The application, and the log for it to read.
-    pub fn application_mut(&mut self) -> (&mut A, &Log<A::State>) {
+    pub fn application_mut(&mut self) -> (&mut A, &RaftLog<A::State>) {
         (&mut self.application, &self.log)
     }
 
@@ -44,11 +44,11 @@ impl<A: Application> Raft<A> {
 
     /// Has the next flush return an effect of the application.
     pub fn emit(&mut self, effect: A::Effect) {
-        self.effects.push(Effect::Application(effect));
+        self.effects.push(RaftEffect::Application(effect));
     }
 
     /// Appends an entry to the log of this leader. The caller has called [`Raft::expire`], and has then checked that it still leads.
-    pub fn append(&mut self, payload: <A::Entry as Entry>::Payload) -> LogIndex {
+    pub fn append(&mut self, payload: <A::Entry as RaftEntry>::Payload) -> LogIndex {
         assert!(self.is_leader(), "only a leader creates entries");
         let at = self.log.last().index + 1;
         let entry = self.log.state().next_entry(at, self.term, payload);
@@ -62,12 +62,12 @@ impl<A: Application> Raft<A> {
         self.unwritten.entries.reserve(count);
     }
 
-    pub(super) fn append_control(&mut self, control: Control) -> LogIndex {
+    pub(super) fn append_control(&mut self, control: ControlPayload) -> LogIndex {
         self.append(control.into())
     }
 
     /// Why this leader takes no proposals for a moment, if so.
-    pub fn pause(&self) -> Option<&'static str> {
+    pub fn pause_reason(&self) -> Option<&'static str> {
         if self.is_raising() {
             Some("the feature level is being raised")
         } else {
@@ -77,37 +77,38 @@ impl<A: Application> Raft<A> {
     }
 
     /// Until when the runtime should keep proposals from this leader, if at all: for the level of a new cluster, until a raise is
-    /// committed, or until a quorum has reported whether its disks are full. `None` means that proposals need not wait. `Time::NEVER` means
+    /// committed, or until a quorum has reported whether its disks are full. `None` means that proposals need not wait. `MonotonicTime::NEVER` means
     /// that they wait for an event and not for a time, so the runtime has to ask again after other events.
     pub fn proposals_wait_until(&self, now: MonotonicTime) -> Option<MonotonicTime> {
-        if self.leading()?.awaits_reserves() || self.is_raising() {
+        if self.leader_view()?.awaits_reserves() || self.is_raising() {
             return Some(MonotonicTime::NEVER);
         }
-        self.founding_until(now)
+        self.bootstrap_wait_until(now)
     }
 
     /// Why this leader rejects proposals for lack of space, if it does.
-    pub fn shortage(&self, now: MonotonicTime) -> Option<Shortage> {
-        self.leading()?.shortage(now)
+    pub fn shortage(&self, now: MonotonicTime) -> Option<SpaceShortage> {
+        self.leader_view()?.shortage(now)
     }
 
-    /// Whether this leader's followers have space for entries that can wait, and that must leave space for proposals. The runtime
-    /// knows how full the own log is.
+    /// Whether this leader's followers have space for entries that can wait, and that must leave space for proposals. The runtime knows how
+    /// full the local log is.
     pub fn has_spare_space(&self, now: MonotonicTime) -> bool {
-        self.leading().is_some_and(|leading| leading.has_spare_space(now))
+        self.leader_view()
+            .is_some_and(|leading| leading.has_spare_space(now))
     }
 
     /// The weight of the entries that this leader may still append; 0 if this member does not lead. `Raft::append` does not enforce the
     /// limit.
     pub fn memory_left(&self) -> usize {
-        self.leading().map_or(0, |leading| leading.memory().left)
+        self.leader_view().map_or(0, |leading| leading.memory().left)
     }
 
-    /// The weight of the proposals that the runtime may pass on now. Only a leader has a limit: other members refuse proposals at once.
-    pub fn capacity(&self) -> Capacity {
-        match self.leading() {
-            None => Capacity::UNLIMITED,
-            Some(leading) if leading.awaits_reserves() => Capacity {
+    /// The weight of the proposals that the runtime may pass on now. Only a leader has a limit: other members reject proposals at once.
+    pub fn capacity(&self) -> ProposalCapacity {
+        match self.leader_view() {
+            None => ProposalCapacity::UNLIMITED,
+            Some(leading) if leading.awaits_reserves() => ProposalCapacity {
                 left: 0,
                 ..leading.memory()
             },
@@ -115,17 +116,17 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    /// Asks the followers to confirm this leader. That is done once [`Application::confirmed`] gets the returned round or a later one.
+    /// Asks the followers to confirm this leader. That is done once [`RaftApplication::confirmed`] gets the returned round or a later one.
     pub fn request_round(&mut self) -> u64 {
         match &mut self.role {
-            Role::Leader(leader_state) => leader_state.request_round(),
+            RoleState::Leader(leader_state) => leader_state.request_round(),
             _ => unreachable!("only a leader sends rounds"),
         }
     }
 
-    /// Calls [`Application::confirmed`] if this member leads.
+    /// Calls [`RaftApplication::confirmed`] if this member leads.
     pub fn report_confirmation(&mut self) {
-        if let Role::Leader(leader_state) = &self.role {
+        if let RoleState::Leader(leader_state) = &self.role {
             let log = &self.log;
             let term = self.term;
             let round = || {

@@ -7,29 +7,31 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::progress::{PendingSend, Progress, Reported};
-use super::{Raft, Role, message_to};
-use crate::application::{Application, EffectOf};
-use crate::config::Config;
-use crate::effect::Effect;
+use super::progress::{FollowerProgress, FollowerReport, PendingSend};
+use super::{Raft, RoleState, message_to};
+use crate::application::{RaftApplication, RaftEffectOf};
+use crate::config::RaftConfig;
+use crate::effect::RaftEffect;
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, Term};
-use crate::log::{Base, Entry, Log};
-use crate::message::{ANY_SNAPSHOT, AppendEntries, AppendEntriesResponse, Body, Conflict, NO_ROUND};
+use crate::log::{LogBase, RaftEntry, RaftLog};
+use crate::message::{
+    ANY_SNAPSHOT, AppendEntries, AppendEntriesResponse, LogConflict, NO_ROUND, RaftMessageBody,
+};
 
 /// The parts of a leader that it needs to send to one follower.
-struct Sender<'a, A: Application> {
+struct AppendEntriesSender<'a, A: RaftApplication> {
     to: MemberId,
-    progress: &'a mut Progress,
-    config: &'a Config,
+    progress: &'a mut FollowerProgress,
+    config: &'a RaftConfig,
     term: Term,
-    log: &'a Log<A::State>,
+    log: &'a RaftLog<A::State>,
     /// The entry after which the log on disk begins.
-    start: Base,
-    effects: &'a mut Vec<EffectOf<A>>,
+    start: LogBase,
+    effects: &'a mut Vec<RaftEffectOf<A>>,
 }
 
-impl<A: Application> Sender<'_, A> {
+impl<A: RaftApplication> AppendEntriesSender<'_, A> {
     /// Sends one message to the follower if there is a reason to, and returns whether it did. A `paused` follower gets no entries. `shared`
     /// has the entries of the previous message of this flush, which the next follower usually needs as well.
     fn send_next(
@@ -48,7 +50,7 @@ impl<A: Application> Sender<'_, A> {
         {
             // A message needs the term of the entry before it, which is only on disk. A read returns at least one entry.
             progress.from_disk.is_reading = true;
-            self.effects.push(Effect::ReadEntries {
+            self.effects.push(RaftEffect::ReadEntries {
                 member: self.to,
                 first: previous,
                 last: previous,
@@ -79,7 +81,7 @@ impl<A: Application> Sender<'_, A> {
                 None if !progress.is_pipelining() => {}
                 None => {
                     progress.from_disk.is_reading = true;
-                    self.effects.push(Effect::ReadEntries {
+                    self.effects.push(RaftEffect::ReadEntries {
                         member: self.to,
                         first: progress.next_index,
                         last: self.log.committed(),
@@ -89,7 +91,7 @@ impl<A: Application> Sender<'_, A> {
             }
         }
         let push_commit = progress.commit_notice_due(self.log.committed()) <= now;
-        if entries.is_none() && !due && !push_commit && progress.outbox.read_answers.is_empty() {
+        if entries.is_none() && !due && !push_commit && progress.outbox.read_responses.is_empty() {
             return false;
         }
         self.send_entries(now, round, entries.unwrap_or_default());
@@ -110,7 +112,7 @@ impl<A: Application> Sender<'_, A> {
         });
         if let Some(last) = entries.last() {
             progress.from_disk.previous = last.end();
-            progress.record_sent(last.position().index, entries.iter().map(Entry::weight).sum());
+            progress.record_sent(last.position().index, entries.iter().map(RaftEntry::weight).sum());
             progress.pacing.next_entries = now + self.config.commit_notice_interval;
         }
         if progress.pacing.commit_sent < commit {
@@ -119,35 +121,35 @@ impl<A: Application> Sender<'_, A> {
         progress.pacing.commit_sent = commit;
         let pending_send = mem::take(&mut progress.outbox.pending_send);
         // A message that only advances the commit index needs no response.
-        let wants_answer = !entries.is_empty() || pending_send != PendingSend::Nothing;
+        let wants_response = !entries.is_empty() || pending_send != PendingSend::Nothing;
         let request = AppendEntries {
             previous,
             previous_hash,
             entries,
             commit,
-            round: if wants_answer { round } else { NO_ROUND },
+            round: if wants_response { round } else { NO_ROUND },
             heartbeat: pending_send == PendingSend::Heartbeat,
             minimum_election_timeout: minimum,
-            read_answers: progress.take_read_answers(),
+            read_responses: progress.take_read_responses(),
         };
         let message = message_to::<A>(
             self.config,
             self.log,
             self.to,
             self.term,
-            Body::AppendEntries(request),
+            RaftMessageBody::AppendEntries(request),
         );
-        self.effects.push(Effect::Send(message));
+        self.effects.push(RaftEffect::Send(message));
     }
 }
 
-impl<A: Application> Raft<A> {
-    fn sender(&mut self, to: MemberId) -> Option<Sender<'_, A>> {
+impl<A: RaftApplication> Raft<A> {
+    fn sender(&mut self, to: MemberId) -> Option<AppendEntriesSender<'_, A>> {
         let start = *self.history_start();
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return None;
         };
-        Some(Sender {
+        Some(AppendEntriesSender {
             to,
             progress: leader_state.peers.get_mut(&to)?,
             config: &self.config,
@@ -158,12 +160,12 @@ impl<A: Application> Raft<A> {
         })
     }
 
-    /// Reports whether clients watch the own replicator. The leader learns that with the next response.
+    /// Reports whether clients watch the local replicator. The leader learns that with the next response.
     pub fn set_watched(&mut self, is_watched: bool) {
         self.health.is_watched = is_watched;
     }
 
-    /// Whether the own replicator should learn of each commit at once.
+    /// Whether the local replicator should learn of each commit at once.
     pub fn is_commit_urgent(&self) -> bool {
         self.health.is_watched && !self.load.is_high()
     }
@@ -176,7 +178,7 @@ impl<A: Application> Raft<A> {
     /// Sends each follower everything that is due: entries, the commit index, a heartbeat, responses to
     /// reads.
     pub(super) fn broadcast(&mut self, now: MonotonicTime) {
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         let round = leader_state.next_round(now);
@@ -200,25 +202,25 @@ impl<A: Application> Raft<A> {
         let mut shared = None;
         for (_, id) in peers {
             let paused = self
-                .leading()
+                .leader_view()
                 .is_some_and(|leading| leading.is_paused_while_full(now, id));
             let mut sender = self.sender(id).expect("the leader has this follower");
             while sender.send_next(now, round, paused, &mut shared) {
                 sent = true;
             }
         }
-        if let Role::Leader(leader_state) = &mut self.role
+        if let RoleState::Leader(leader_state) = &mut self.role
             && sent
         {
             leader_state.sent_round(round, now);
         }
     }
 
-    /// Takes entries that were read from disk for [`Effect::ReadEntries`].
+    /// Takes entries that were read from disk for [`RaftEffect::ReadEntries`].
     pub fn entries_read(&mut self, now: MonotonicTime, member: MemberId, entries: Vec<A::Entry>) {
         self.expire(now);
         let start = *self.history_start();
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         let round = leader_state.next_round(now);
@@ -251,7 +253,7 @@ impl<A: Application> Raft<A> {
 
     /// Compacts the log: a snapshot on disk covers everything up to `base`. Followers that lack compacted entries need
     /// the snapshot, unless they and this leader keep their whole logs.
-    pub fn compact_to(&mut self, base: Base) {
+    pub fn compact_to(&mut self, base: LogBase) {
         self.log.compact_to(base);
         self.require_snapshots();
     }
@@ -259,7 +261,7 @@ impl<A: Application> Raft<A> {
     /// The stream to that member broke: messages may be lost.
     pub fn peer_stream_broken(&mut self, member: MemberId) {
         let last = self.log.last().index;
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         if let Some(progress) = leader_state.peers.get_mut(&member) {
@@ -295,7 +297,7 @@ impl<A: Application> Raft<A> {
         let last = self.log.last().index;
         let start = self.history_start().position.index;
 
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         let Some(progress) = leader_state.peers.get_mut(&from) else {
@@ -310,7 +312,7 @@ impl<A: Application> Raft<A> {
         plant!(self.config.planted, LeaseFromReceipt, let sent_at = if round == NO_ROUND { round } else { now.0 });
         progress.acknowledge_round(sent_at, now);
         let has_other_reserve = progress.reported.reserved_bytes != reserved_bytes;
-        progress.reported = Reported {
+        progress.reported = FollowerReport {
             supports: Some(supports),
             replicator_level,
             has_executor,
@@ -332,7 +334,7 @@ impl<A: Application> Raft<A> {
             progress.probe_from(floor + 1);
         }
         match conflict {
-            Some(Conflict { previous, hint }) => {
+            Some(LogConflict { previous, hint }) => {
                 if progress.is_current_conflict(previous) {
                     let hint = self.log.agreement_hint(hint.index, hint.term).index;
                     let agreed = hint.min(previous - 1);
@@ -351,7 +353,7 @@ impl<A: Application> Raft<A> {
         let is_requested = is_requested_snapshot_due(progress, base, now, &self.config)
             && progress.claim_requested_snapshot();
         if progress.claim_needed_snapshot() || is_requested {
-            self.effects.push(Effect::SendSnapshot { member: from });
+            self.effects.push(RaftEffect::SendSnapshot { member: from });
         }
         progress.update_catch_up(last, now, self.config.election_timeout_min);
         for id in read_requests {
@@ -363,8 +365,8 @@ impl<A: Application> Raft<A> {
         }
         self.count_claims_on_reserves(now);
         if self.health.full.disk {
-            // Clients would be refused until the next heartbeat, although this response may show that a quorum has space.
-            self.hand_over_if_impaired(now);
+            // Clients would be rejected until the next heartbeat, although this response may show that a quorum has space.
+            self.transfer_leadership_if_impaired(now);
         }
         self.confirm_reads_after(round);
         self.advance_transfer();
@@ -373,12 +375,12 @@ impl<A: Application> Raft<A> {
     }
 }
 
-/// Whether the follower has requested a snapshot, and the leader should answer now. The leader's snapshot covers the entries up to `base`.
+/// Whether the follower has requested a snapshot, and the leader should respond now. The leader's snapshot covers the entries up to `base`.
 fn is_requested_snapshot_due(
-    progress: &Progress,
+    progress: &FollowerProgress,
     base: LogIndex,
     now: MonotonicTime,
-    config: &Config,
+    config: &RaftConfig,
 ) -> bool {
     let reported = &progress.reported;
     let Some(after) = reported.wants_snapshot_after else {

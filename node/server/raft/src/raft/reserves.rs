@@ -1,4 +1,4 @@
-//! The leader accepts no more than a quorum can store, so that full disks still elect a leader, and that leader commits and answers reads.
+//! The leader accepts no more than a quorum can store, so that full disks still elect a leader, and that leader commits and serves reads.
 //!
 //! A member's *reserve* is disk space that it has set aside. As long as a member has not reported a full disk, it can store that many bytes
 //! of entries beyond those that it has acknowledged, and then the writes of many elections. Invariant: a leader accepts a proposal only
@@ -6,31 +6,31 @@
 
 use raftlog_time::MonotonicTime;
 
-use super::Capacity;
-use super::leader::Leading;
+use super::ProposalCapacity;
+use super::leader::LeaderView;
 use crate::ids::LogIndex;
-use crate::log::{Entry, State};
+use crate::log::{RaftEntry, RaftLogState};
 use crate::message::NO_ROUND;
 
-impl<S: State> Leading<'_, S> {
+impl<S: RaftLogState> LeaderView<'_, S> {
     /// Whether this is a new leader that no quorum has told yet how much it can store.
     pub(super) fn awaits_reserves(&self) -> bool {
         !self.log.has_commit_in(self.term) && self.state.round_of_quorum(self.log.configuration()) == NO_ROUND
     }
 
     /// The limit on the weight of uncommitted entries, and what is left of it.
-    pub(super) fn memory(&self) -> Capacity {
+    pub(super) fn memory(&self) -> ProposalCapacity {
         let max = self.config.uncommitted_bytes_max.min(self.state.smallest_reserve);
         let claimed = self
             .log
             .uncommitted_bytes()
             .saturating_add(self.state.claimed_reserve);
-        // Committed entries also stay in memory until the own disk has written them.
+        // Committed entries also stay in memory until the local disk has written them.
         let all_max = self.config.recent_bytes_max.saturating_add(max);
         let left = max
             .saturating_sub(claimed)
             .min(all_max.saturating_sub(self.log.recent_bytes()));
-        Capacity { left, max }
+        ProposalCapacity { left, max }
     }
 
     pub(super) fn writes_into_reserves(&self) -> bool {
@@ -45,9 +45,9 @@ impl<S: State> Leading<'_, S> {
         reserves.min().unwrap_or(usize::MAX)
     }
 
-    /// The weight of the committed entries that a quorum of members with space lacks. The own disk has the log through `persisted`.
+    /// The weight of the committed entries that a quorum of members with space lacks. The local disk has the log through `persisted`.
     pub(super) fn claimed_reserve(&self, now: MonotonicTime, persisted: LogIndex) -> usize {
-        // If no quorum has space, all proposals are refused.
+        // If no quorum has space, all proposals are rejected.
         if !self.state.full_members.values().any(|full| full.disk) || !self.quorum_has_space(now) {
             return 0;
         }
@@ -64,6 +64,6 @@ impl<S: State> Leading<'_, S> {
         }
         // The weight of entries that have left memory is unknown, so proposals wait until these members have caught up.
         let lacking = self.log.cached(stored + 1, self.log.committed(), usize::MAX);
-        lacking.map_or(usize::MAX, |entries| entries.map(Entry::weight).sum())
+        lacking.map_or(usize::MAX, |entries| entries.map(RaftEntry::weight).sum())
     }
 }

@@ -5,11 +5,11 @@
 use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
-use super::{Raft, Role, TERM_MAX};
-use crate::application::Application;
-use crate::durability::Ticket;
+use super::{Raft, RoleState, TERM_MAX};
+use crate::application::RaftApplication;
+use crate::durability::PersistTicket;
 use crate::ids::{LogIndex, OperationIndex, Term};
-use crate::log::{Base, State};
+use crate::log::{LogBase, RaftLogState};
 use crate::message::LogPosition;
 
 /// How a snapshot contradicts this member's log: one of the two is corrupt.
@@ -20,19 +20,19 @@ pub enum SnapshotConflict {
     LaterTerm(Term, Term),
     /// The snapshot's last entry, and its term in the log.
     #[error("it ends with entry {index} of term {term}, which has term {1} in this member's log", index = .0.index, term = .0.term)]
-    OtherTerm(LogPosition, Term),
+    TermMismatch(LogPosition, Term),
     /// The snapshot's operations, its last entry, and the operations of the log up to there.
     #[error(
         "it has {0} operations up to entry {1}, which differ from the {2} operations in this member's log"
     )]
-    OtherOperations(OperationIndex, LogIndex, OperationIndex),
+    OperationsMismatch(OperationIndex, LogIndex, OperationIndex),
 }
 
-type Replicated<A> = <<A as Application>::State as State>::Replicated;
+type ReplicatedStateOf<A> = <<A as RaftApplication>::State as RaftLogState>::Replicated;
 
 /// The effect of a snapshot on the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Installed {
+pub enum SnapshotInstallOutcome {
     /// None: everything in the snapshot was already committed here, or this member leads.
     Unchanged,
     /// The log already contained the snapshot's last entry; the commit index has advanced to it.
@@ -41,8 +41,8 @@ pub enum Installed {
     LogReplaced,
 }
 
-impl<A: Application> Raft<A> {
-    /// Updates the term from a source other than a [`crate::message::Message`], such as a snapshot stream.
+impl<A: RaftApplication> Raft<A> {
+    /// Updates the term from a source other than a [`crate::message::RaftMessage`], such as a snapshot stream.
     pub fn observe_peer_term(&mut self, now: MonotonicTime, term: Term) {
         self.expire(now);
         if term <= TERM_MAX {
@@ -50,9 +50,9 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    /// Requests a snapshot from the leader that ends after the entry at `after`, because the log is nearly full and
-    /// the own replicator does not execute. `None` withdraws the request. [`NO_SNAPSHOT_HELPS`](crate::message::NO_SNAPSHOT_HELPS) only
-    /// reports that the log is nearly full.
+    /// Requests a snapshot from the leader that ends after the entry at `after`, because the log is nearly full and the local replicator
+    /// does not execute. `None` withdraws the request. [`NO_SNAPSHOT_HELPS`](crate::message::NO_SNAPSHOT_HELPS) only reports that the log
+    /// is nearly full.
     pub fn request_snapshot(&mut self, after: Option<LogIndex>) {
         self.health.wants_snapshot_after = after;
     }
@@ -77,7 +77,7 @@ impl<A: Application> Raft<A> {
     /// it. `None` if the snapshot is not needed.
     ///
     /// Other entries stay: a leader may have counted them, and the snapshot is not on disk yet.
-    pub fn prepare_snapshot(&mut self, now: MonotonicTime, position: LogPosition) -> Option<Ticket> {
+    pub fn prepare_snapshot(&mut self, now: MonotonicTime, position: LogPosition) -> Option<PersistTicket> {
         self.expire(now);
         if !self.accepts_snapshot(position.index) {
             return None;
@@ -96,7 +96,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Whether all writes through that ticket are on disk.
-    pub fn is_persisted(&self, ticket: Ticket) -> bool {
+    pub fn is_persisted(&self, ticket: PersistTicket) -> bool {
         self.durability.is_done(ticket)
     }
 
@@ -106,8 +106,8 @@ impl<A: Application> Raft<A> {
         &mut self,
         now: MonotonicTime,
         position: LogPosition,
-        replicated_state: Replicated<A>,
-    ) -> Result<Installed, SnapshotConflict> {
+        replicated_state: ReplicatedStateOf<A>,
+    ) -> Result<SnapshotInstallOutcome, SnapshotConflict> {
         self.expire(now);
         let LogPosition { index, term } = position;
         let held = self.log.term_at(index);
@@ -115,32 +115,32 @@ impl<A: Application> Raft<A> {
             self.check_snapshot(&A::State::base(&replicated_state, position), held)?;
         }
         if self.is_leader() {
-            return Ok(Installed::Unchanged);
+            return Ok(SnapshotInstallOutcome::Unchanged);
         }
         let installed = if index <= self.log.committed() {
-            Installed::Unchanged
+            SnapshotInstallOutcome::Unchanged
         } else if held.is_some() {
             self.commit_to(index);
-            Installed::CommitAdvanced
+            SnapshotInstallOutcome::CommitAdvanced
         } else if term > self.term {
             return Err(SnapshotConflict::LaterTerm(term, self.term));
         } else {
             self.replace_log(position, replicated_state);
-            Installed::LogReplaced
+            SnapshotInstallOutcome::LogReplaced
         };
         self.acknowledge_snapshot();
         Ok(installed)
     }
 
-    fn check_snapshot(&self, end: &Base, held: Term) -> Result<(), SnapshotConflict> {
+    fn check_snapshot(&self, end: &LogBase, held: Term) -> Result<(), SnapshotConflict> {
         let LogPosition { index, term } = end.position;
         if held != term {
-            return Err(SnapshotConflict::OtherTerm(end.position, held));
+            return Err(SnapshotConflict::TermMismatch(end.position, held));
         }
         let operation = self.log.operation_index_at(index);
         let hash = self.log.running_hash_at(index);
         if operation != end.operation_index || hash.is_some_and(|hash| hash != end.running_hash) {
-            return Err(SnapshotConflict::OtherOperations(
+            return Err(SnapshotConflict::OperationsMismatch(
                 end.operation_index,
                 index,
                 operation,
@@ -149,7 +149,7 @@ impl<A: Application> Raft<A> {
         Ok(())
     }
 
-    fn replace_log(&mut self, position: LogPosition, replicated_state: Replicated<A>) {
+    fn replace_log(&mut self, position: LogPosition, replicated_state: ReplicatedStateOf<A>) {
         self.end_candidacy();
         self.log.replace(position, replicated_state);
         self.history.start = *self.log.base();
@@ -164,7 +164,7 @@ impl<A: Application> Raft<A> {
 
     /// Ends a candidacy, which applied to the previous log.
     fn end_candidacy(&mut self) {
-        if !matches!(self.role, Role::Follower(_)) {
+        if !matches!(self.role, RoleState::Follower(_)) {
             self.become_follower(self.leader);
         }
     }

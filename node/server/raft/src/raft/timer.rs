@@ -7,8 +7,8 @@ use raftlog_time::MonotonicTime;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use crate::config::{Config, ELECTION_TIMEOUT_MAX};
-use crate::durability::Ticket;
+use crate::config::{ELECTION_TIMEOUT_MAX, RaftConfig};
+use crate::durability::PersistTicket;
 
 /// The pre-vote of an outdated candidate divides the time that is left by this. Under load, only about half of the members have the last
 /// entries and can win, so each of them has to time out twice as fast.
@@ -26,7 +26,7 @@ pub(super) struct ElectionTimer {
     /// The largest minimum election timeout that a leader has stated.
     pub(super) leader_timeout_min: Duration,
     /// The write that persists `leader_timeout_min`.
-    pub(super) leader_timeout_write: Ticket,
+    pub(super) leader_timeout_write: PersistTicket,
 }
 
 impl ElectionTimer {
@@ -46,7 +46,7 @@ impl ElectionTimer {
         }
     }
 
-    pub(super) fn reset(&mut self, now: MonotonicTime, config: &Config) {
+    pub(super) fn reset(&mut self, now: MonotonicTime, config: &RaftConfig) {
         let low = config.election_timeout_min;
         let high = config.election_timeout_max;
         let spread = u64::try_from(high.saturating_sub(low).as_micros()).unwrap_or(u64::MAX - 1);
@@ -65,14 +65,14 @@ impl ElectionTimer {
     }
 
     /// Whether this member has recently heard a leader, possibly before a restart.
-    pub(super) fn ignores_candidates(&self, now: MonotonicTime, config: &Config) -> bool {
+    pub(super) fn ignores_candidates(&self, now: MonotonicTime, config: &RaftConfig) -> bool {
         self.leader_heard_at
             .is_some_and(|at| now < at + self.vote_timeout(config))
     }
 
     /// How long this member ignores other candidates after hearing a leader: the minimum election timeout, its own or
     /// the longest that a leader has stated. Leases rely on it.
-    fn vote_timeout(&self, config: &Config) -> Duration {
+    fn vote_timeout(&self, config: &RaftConfig) -> Duration {
         plant!(config.planted, ShorterMinimum, return config.election_timeout_min);
         config.election_timeout_min.max(self.leader_timeout_min)
     }

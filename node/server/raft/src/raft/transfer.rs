@@ -1,17 +1,17 @@
 //! Leadership transfer (thesis 3.10): the leader stops accepting proposals, waits until the target has the whole log,
 //! and asks it to campaign.
 //!
-//! If the runtime has entries to append first, a leader that decides to hand over only *plans* the transfer, and the runtime begins it.
-//! Transfers because of a disk do not wait for that.
+//! If the runtime has entries to append first, a leader that decides to transfer leadership only *plans* the transfer, and the runtime
+//! begins it. Transfers because of a disk do not wait for that.
 
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::{Raft, Role};
-use crate::application::Application;
-use crate::effect::{Effect, ElectedBy, Notice, TransferRefusal};
+use super::{Raft, RoleState};
+use crate::application::RaftApplication;
+use crate::effect::{ElectionCause, LeadershipTransferRejection, RaftEffect, RaftNotice};
 use crate::ids::{MemberId, NodeNumber, RequestId, Term};
-use crate::message::Body;
+use crate::message::RaftMessageBody;
 
 const RESIGNED: &str = "it is no voter any more";
 
@@ -20,8 +20,8 @@ const RECENT_HEARTBEATS: u32 = 3;
 
 /// A transfer in progress.
 #[derive(Debug)]
-pub(super) struct Transfer {
-    /// The request, or `None` if the leader hands over by itself.
+pub(super) struct LeadershipTransfer {
+    /// The request, or `None` if the leader transfers leadership by itself.
     id: Option<RequestId>,
     pub(super) target: MemberId,
     timeout_now_sent: bool,
@@ -35,15 +35,17 @@ pub(super) struct PlannedTransfer {
     why: &'static str,
 }
 
-impl<A: Application> Raft<A> {
-    /// Transfers leadership to that node, or to the voter with the highest match index. The response is
-    /// [`Effect::Transferred`]. A transfer is given up after the minimum election timeout.
+impl<A: RaftApplication> Raft<A> {
+    /// Transfers leadership to that node, or to the voter with the highest match index. The response is [`RaftEffect::Transferred`]. A
+    /// transfer is aborted after the minimum election timeout.
     pub fn transfer_leadership(&mut self, now: MonotonicTime, id: RequestId, node: Option<NodeNumber>) {
         self.expire(now);
         match self.choose_target(node) {
-            Ok(target) if target == self.config.id => self.effects.push(Effect::Transferred(id, Ok(target))),
+            Ok(target) if target == self.config.id => {
+                self.effects.push(RaftEffect::Transferred(id, Ok(target)))
+            }
             Ok(target) => self.start_transfer(now, Some(id), target, None),
-            Err(refusal) => self.effects.push(Effect::Transferred(id, Err(refusal))),
+            Err(rejection) => self.effects.push(RaftEffect::Transferred(id, Err(rejection))),
         }
     }
 
@@ -53,13 +55,13 @@ impl<A: Application> Raft<A> {
             .is_ok_and(|target| target != self.config.id)
     }
 
-    /// Reports whether the runtime has entries to append before leadership moves. If so, it has to answer [`Raft::has_planned_transfer`]
-    /// with [`Raft::begin_planned_transfer`] in bounded time.
+    /// Reports whether the runtime has entries to append before leadership moves. If so, it has to respond to
+    /// [`Raft::has_planned_transfer`] with [`Raft::begin_planned_transfer`] in bounded time.
     pub fn set_prepares_transfers(&mut self, prepares: bool) {
         self.health.prepares_transfers = prepares;
     }
 
-    /// Whether this leader wants to hand over, and waits for [`Raft::begin_planned_transfer`].
+    /// Whether this leader wants to transfer leadership, and waits for [`Raft::begin_planned_transfer`].
     pub fn has_planned_transfer(&self) -> bool {
         self.leader_state()
             .is_some_and(|leader_state| leader_state.planned_transfer.is_some())
@@ -68,30 +70,30 @@ impl<A: Application> Raft<A> {
     /// Begins the planned transfer, if there is one, and no other has begun meanwhile.
     pub fn begin_planned_transfer(&mut self, now: MonotonicTime) {
         self.expire(now);
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         let Some(PlannedTransfer { target, why }) = leader_state.planned_transfer.take() else {
             return;
         };
         if self.is_leader_without_vote() {
-            self.hand_over(now, RESIGNED);
+            self.transfer_or_step_down(now, RESIGNED);
         } else if !self.is_transferring() && self.configuration().is_voter(target) {
             self.start_transfer(now, None, target, Some(why));
         }
     }
 
-    /// Hands over to `target`: at once, or when the runtime is prepared.
+    /// Transfers leadership to `target`: at once, or when the runtime is prepared.
     pub(super) fn plan_transfer(&mut self, now: MonotonicTime, target: MemberId, why: &'static str) {
         if !self.health.prepares_transfers {
             self.start_transfer(now, None, target, Some(why));
-        } else if let Role::Leader(leader_state) = &mut self.role {
+        } else if let RoleState::Leader(leader_state) = &mut self.role {
             leader_state.planned_transfer = Some(PlannedTransfer { target, why });
         }
     }
 
-    /// Begins a transfer to `target`. A requested transfer has the `id` of its request. If the leader hands over by itself, `why` is the
-    /// reason for the notice.
+    /// Begins a transfer to `target`. A requested transfer has the `id` of its request. If the leader transfers leadership by itself, `why`
+    /// is the reason for the notice.
     pub(super) fn start_transfer(
         &mut self,
         now: MonotonicTime,
@@ -100,13 +102,13 @@ impl<A: Application> Raft<A> {
         why: Option<&'static str>,
     ) {
         let deadline = now + self.config.election_timeout_min;
-        self.transfer = Some(Transfer {
+        self.transfer = Some(LeadershipTransfer {
             id,
             target,
             timeout_now_sent: false,
             deadline,
         });
-        self.notice(Notice::TransferStarted {
+        self.notice(RaftNotice::TransferStarted {
             node: self.own_node(),
             target: self.node_of(target),
             why,
@@ -119,34 +121,37 @@ impl<A: Application> Raft<A> {
         self.transfer.is_some()
     }
 
-    /// Gives up leadership after the committed configuration has removed this member as a voter (Raft 6).
+    /// Resigns as leader after the committed configuration has removed this member as a voter (Raft 6).
     pub(super) fn resign(&mut self, now: MonotonicTime) {
         match self.choose_target(None) {
             Ok(target) => self.plan_transfer(now, target, RESIGNED),
-            Err(_) => self.hand_over(now, RESIGNED),
+            Err(_) => self.transfer_or_step_down(now, RESIGNED),
         }
     }
 
-    /// Hands over to the best voter without an election timeout, or steps down if there is none.
-    pub(super) fn hand_over(&mut self, now: MonotonicTime, why: &'static str) {
+    /// Transfers leadership to the best voter without an election timeout, or steps down if there is none.
+    pub(super) fn transfer_or_step_down(&mut self, now: MonotonicTime, why: &'static str) {
         match self.choose_target(None) {
             Ok(target) => self.start_transfer(now, None, target, Some(why)),
             // The transfer in progress has the same result.
-            Err(TransferRefusal::Busy) => {}
+            Err(LeadershipTransferRejection::Busy) => {}
             Err(_) => self.step_down(now, why),
         }
     }
 
     /// The voter with that node number. Without a number, the best voter is one that responds, then one with space, then one whose
     /// replicator executes, then one whose replicator is connected, and then the one with the longest log.
-    pub(super) fn choose_target(&self, node: Option<NodeNumber>) -> Result<MemberId, TransferRefusal> {
+    pub(super) fn choose_target(
+        &self,
+        node: Option<NodeNumber>,
+    ) -> Result<MemberId, LeadershipTransferRejection> {
         let Some(leader_state) = self.leader_state() else {
-            return Err(TransferRefusal::NotLeader {
+            return Err(LeadershipTransferRejection::NotLeader {
                 leader: self.known_leader(),
             });
         };
         if self.transfer.is_some() {
-            return Err(TransferRefusal::Busy);
+            return Err(LeadershipTransferRejection::Busy);
         }
         let configuration = self.configuration();
         let target = if let Some(node) = node {
@@ -172,7 +177,7 @@ impl<A: Application> Raft<A> {
                 })
                 .map(|(&id, _)| id)
         };
-        target.ok_or(TransferRefusal::NoTarget)
+        target.ok_or(LeadershipTransferRejection::NoTarget)
     }
 
     /// The earliest acknowledgement that counts as recent.
@@ -188,7 +193,7 @@ impl<A: Application> Raft<A> {
     /// Sends TimeoutNow as soon as the target has the whole log.
     pub(super) fn advance_transfer(&mut self) {
         let last = self.log.last().index;
-        let Role::Leader(leader_state) = &mut self.role else {
+        let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
         let Some(transfer) = &mut self.transfer else {
@@ -208,16 +213,19 @@ impl<A: Application> Raft<A> {
                 LeaseAfterTimeoutNow,
                 leader_state.sent_timeout_now = false
             );
-            self.send(target, self.term, Body::TimeoutNow);
+            self.send(target, self.term, RaftMessageBody::TimeoutNow);
         }
     }
 
     /// Handles TimeoutNow: the leader asks this member to campaign.
     pub(super) fn handle_timeout_now(&mut self, now: MonotonicTime, from: MemberId, term: Term) {
         let by_leader = term == self.term && self.leader == Some(from);
-        if by_leader && matches!(self.role, Role::Follower(_)) && self.may_campaign() && !self.disk_stalled()
+        if by_leader
+            && matches!(self.role, RoleState::Follower(_))
+            && self.may_campaign()
+            && !self.disk_stalled()
         {
-            self.start_election(now, ElectedBy::Transfer);
+            self.start_election(now, ElectionCause::Transfer);
         }
     }
 
@@ -227,22 +235,26 @@ impl<A: Application> Raft<A> {
             let result = if leader == transfer.target {
                 Ok(leader)
             } else {
-                Err(TransferRefusal::TimedOut)
+                Err(LeadershipTransferRejection::TimedOut)
             };
-            self.answer_transfer(transfer.id, result);
+            self.respond_to_transfer(transfer.id, result);
         }
     }
 
-    fn answer_transfer(&mut self, id: Option<RequestId>, result: Result<MemberId, TransferRefusal>) {
+    fn respond_to_transfer(
+        &mut self,
+        id: Option<RequestId>,
+        result: Result<MemberId, LeadershipTransferRejection>,
+    ) {
         if let Some(id) = id {
-            self.effects.push(Effect::Transferred(id, result));
+            self.effects.push(RaftEffect::Transferred(id, result));
         }
     }
 
-    /// Gives up a transfer whose target has not taken over in time, so that the leader accepts proposals again.
+    /// Aborts a transfer whose target has not taken over in time, so that the leader accepts proposals again.
     pub(super) fn expire_transfer(&mut self, now: MonotonicTime) {
         if let Some(transfer) = self.transfer.take_if(|transfer| now >= transfer.deadline) {
-            self.answer_transfer(transfer.id, Err(TransferRefusal::TimedOut));
+            self.respond_to_transfer(transfer.id, Err(LeadershipTransferRejection::TimedOut));
             if self.is_leader_without_vote() {
                 self.step_down(now, RESIGNED);
             }

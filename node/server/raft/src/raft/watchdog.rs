@@ -1,39 +1,38 @@
-//! Reactions to stalled and full disks, and to replicators that do not execute. A member whose disk completes no writes
-//! does not campaign, and a leader whose disk lags behind those of a quorum hands over to another voter. If all disks
-//! are slow, or there is only one disk, the leader stays: no other member would do better, and an election costs more
-//! writes. The same holds for full disks and logs: a leader without space hands over to a member with space, and rejects
-//! proposals if no quorum has any.
+//! Reactions to stalled and full disks, and to replicators that do not execute. A member whose disk completes no writes does not campaign,
+//! and a leader whose disk lags behind those of a quorum transfers leadership to another voter. If all disks are slow, or there is only one
+//! disk, the leader stays: no other member would do better, and an election costs more writes. The same holds for full disks and logs: a
+//! leader without space transfers leadership to a member with space, and rejects proposals if no quorum has any.
 //!
-//! Clients wait for results of the leader's replicator. So a leader whose replicator does not execute hands over to a
-//! member whose replicator does. If all fail, for example at the same operation, the leader stays.
+//! Clients wait for results of the leader's replicator. So a leader whose replicator does not execute transfers leadership to a member
+//! whose replicator does. If all fail, for example at the same operation, the leader stays.
 
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_HANDOVER_INTERVAL, Shortage};
-use super::leader::Leading;
-use super::{Progress, Raft, Role};
-use crate::application::Application;
-use crate::effect::Notice;
+use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_TRANSFER_INTERVAL, SpaceShortage};
+use super::leader::LeaderView;
+use super::{FollowerProgress, Raft, RoleState};
+use crate::application::RaftApplication;
+use crate::effect::RaftNotice;
 use crate::ids::MemberId;
-use crate::log::State;
+use crate::log::RaftLogState;
 use crate::message::NO_SNAPSHOT_HELPS;
 
 const DISK_BEHIND: &str = "its own disk is behind those of a majority";
 const DISK_FULL: &str = "its own disk is full";
 const LOG_FULL: &str = "its own log is full, as its replicator does not execute";
 const EXECUTION_FAILS: &str = "its own replicator does not execute";
-const REPLICATOR_AWAY: &str = "clients need its replicator, which is away or stops";
+const REPLICATOR_UNAVAILABLE: &str = "clients need its replicator, which is away or stops";
 
-impl<A: Application> Raft<A> {
+impl<A: RaftApplication> Raft<A> {
     /// Whether the disk has pending writes and has completed none for longer than the minimum election timeout. A
     /// working disk never pauses that long.
     pub fn disk_stalled(&self) -> bool {
         self.health.stalled_since.is_some()
     }
 
-    /// Since when the oldest entries that this member's disk has not written have been committed, as a quorum's disks
-    /// were faster. A leader then hands over, and steps down once this exceeds the maximum election timeout.
+    /// Since when the oldest entries that this member's disk has not written have been committed, as a quorum's disks were faster. A leader
+    /// then transfers leadership, and steps down once this exceeds the maximum election timeout.
     pub fn disk_behind_since(&self) -> Option<MonotonicTime> {
         self.durability.committed_unwritten_since()
     }
@@ -46,7 +45,7 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    /// When a leader with a lagging disk acts next: hands over, tries again, or steps down.
+    /// When a leader with a lagging disk acts next: transfers leadership, tries again, or steps down.
     pub(super) fn disk_behind_deadline(&self) -> MonotonicTime {
         plant!(
             self.config.planted,
@@ -62,13 +61,13 @@ impl<A: Application> Raft<A> {
             .map_or(MonotonicTime::NEVER, |since| since + timeout)
     }
 
-    /// Notices a stall of the disk, and lets a leader whose disk lags hand over or step down.
+    /// Notices a stall of the disk, and lets a leader whose disk lags transfer leadership or step down.
     pub(super) fn watch_disk(&mut self, now: MonotonicTime) {
         if now >= self.stall_deadline() {
             self.health.stalled_since = self.durability.waiting_since();
-            self.notice(Notice::DiskStalled {
+            self.notice(RaftNotice::DiskStalled {
                 node: self.own_node(),
-                silent: self.config.election_timeout_min,
+                stalled_for: self.config.election_timeout_min,
             });
         }
         if !self.is_leader() {
@@ -79,25 +78,25 @@ impl<A: Application> Raft<A> {
         if lagging_since.is_some_and(|since| now >= since + self.config.election_timeout_max) {
             self.step_down(now, DISK_BEHIND);
         } else if now >= self.disk_behind_deadline() {
-            self.hand_over(now, DISK_BEHIND);
+            self.transfer_or_step_down(now, DISK_BEHIND);
         }
     }
 
     /// Ends a stall after the disk has completed a write.
     pub(super) fn end_disk_stall(&mut self, now: MonotonicTime) {
         if let Some(since) = self.health.stalled_since.take() {
-            self.notice(Notice::DiskRecovered {
+            self.notice(RaftNotice::DiskRecovered {
                 node: self.own_node(),
                 after: now - since,
             });
         }
     }
 
-    /// Hands leadership from a full member to a member with space, if that lets the cluster accept proposals, or from a
-    /// member whose replicator does not execute to a member whose replicator does, or to a member with entries that a
-    /// follower needs. Repeated with every heartbeat.
-    pub(super) fn hand_over_if_impaired(&mut self, now: MonotonicTime) {
-        let Some(leading) = self.leading() else { return };
+    /// Transfers leadership from a full member to a member with space, if that lets the cluster accept proposals, or from a member whose
+    /// replicator does not execute to a member whose replicator does, or to a member with entries that a follower needs. Repeated with
+    /// every heartbeat.
+    pub(super) fn transfer_leadership_if_impaired(&mut self, now: MonotonicTime) {
+        let Some(leading) = self.leader_view() else { return };
         let target = || {
             self.choose_target(None)
                 .ok()
@@ -112,49 +111,49 @@ impl<A: Application> Raft<A> {
             if let Some(target) = target() {
                 self.start_transfer(now, None, target, Some(why));
             }
-        } else if leading.is_execution_handover_due(now)
+        } else if leading.is_execution_transfer_due(now)
             && let Some(target) = target().filter(|&target| leading.can_execute(target))
-            && let Role::Leader(leader_state) = &mut self.role
+            && let RoleState::Leader(leader_state) = &mut self.role
         {
-            // A target that does not take over would otherwise be tried again at once, and each attempt holds up proposals.
-            leader_state.next_execution_handover = now + EXECUTION_HANDOVER_INTERVAL;
-            self.health.unfit_handover = self
+            // A target that does not take over would otherwise be tried again at once, and each attempt blocks proposals.
+            leader_state.next_execution_transfer = now + EXECUTION_TRANSFER_INTERVAL;
+            self.health.next_unfit_transfer = self
                 .health
-                .unfit_handover
+                .next_unfit_transfer
                 .map(|_| now + EXECUTION_FAILURE_TIMEOUT);
             self.plan_transfer(now, target, EXECUTION_FAILS);
         }
-        self.hand_over_for_history(now);
+        self.transfer_leadership_for_history(now);
     }
 
-    /// Reports that clients need the leader's replicator, and that the own one will not serve them soon. A leader then hands over without
-    /// the usual delays, if a voter would do better. The runtime repeats the report for as long as it holds.
+    /// Reports that clients need the leader's replicator, and that this member's replicator will not serve them soon. A leader then
+    /// transfers leadership without the usual delays, if a voter would do better. The runtime repeats the report for as long as it holds.
     ///
-    /// Leadership cannot go round in circles: a successor whose executor fails is chosen only if its replicator is connected and the own is
-    /// not.
-    pub fn hand_over_for_replicator(&mut self, now: MonotonicTime) {
+    /// Leadership cannot go round in circles: a successor whose executor fails is chosen only if its replicator is connected and the local
+    /// one is not.
+    pub fn transfer_leadership_for_replicator(&mut self, now: MonotonicTime) {
         self.expire(now);
-        let is_due = |leading: &Leading<'_, A::State>| now >= leading.state.next_replicator_handover;
-        let Some(leading) = self.leading().filter(is_due) else {
+        let is_due = |leading: &LeaderView<'_, A::State>| now >= leading.state.next_replicator_transfer;
+        let Some(leading) = self.leader_view().filter(is_due) else {
             return;
         };
         let is_disconnected = self.health.replicator_level.is_none();
         let does_better = |&id: &MemberId| {
-            let has_replicator = leading.peer(id).is_some_and(Progress::has_replicator);
+            let has_replicator = leading.peer(id).is_some_and(FollowerProgress::has_replicator);
             leading.has_space(now, id) && has_replicator && (is_disconnected || leading.can_execute(id))
         };
         if let Some(target) = self.choose_target(None).ok().filter(does_better)
-            && let Role::Leader(leader_state) = &mut self.role
+            && let RoleState::Leader(leader_state) = &mut self.role
         {
-            leader_state.next_replicator_handover = now + EXECUTION_FAILURE_TIMEOUT;
-            self.plan_transfer(now, target, REPLICATOR_AWAY);
+            leader_state.next_replicator_transfer = now + EXECUTION_FAILURE_TIMEOUT;
+            self.plan_transfer(now, target, REPLICATOR_UNAVAILABLE);
         }
     }
 
     /// Updates the smallest reserve that a voter has reported.
     pub(super) fn find_smallest_reserve(&mut self) {
-        let smallest = self.leading().map(|leading| leading.smallest_reserve());
-        if let (Some(smallest), Role::Leader(leader_state)) = (smallest, &mut self.role) {
+        let smallest = self.leader_view().map(|leading| leading.smallest_reserve());
+        if let (Some(smallest), RoleState::Leader(leader_state)) = (smallest, &mut self.role) {
             leader_state.smallest_reserve = smallest;
         }
     }
@@ -163,19 +162,19 @@ impl<A: Application> Raft<A> {
     /// whenever the commit index or a match index may have advanced.
     pub(super) fn count_claims_on_reserves(&mut self, now: MonotonicTime) {
         let claimed = self
-            .leading()
+            .leader_view()
             .map(|leading| leading.claimed_reserve(now, self.persisted_index()));
-        if let (Some(claimed), Role::Leader(leader_state)) = (claimed, &mut self.role) {
+        if let (Some(claimed), RoleState::Leader(leader_state)) = (claimed, &mut self.role) {
             leader_state.claimed_reserve = claimed;
         }
     }
 }
 
-impl<S: State> Leading<'_, S> {
+impl<S: RaftLogState> LeaderView<'_, S> {
     /// The reason why this leader rejects proposals for lack of space, if it does: its own disk or log is full; no
     /// quorum has space; or the remaining members with space do not keep up, so that a follower with a full log would
     /// have to store new entries.
-    pub(super) fn shortage(&self, now: MonotonicTime) -> Option<Shortage> {
+    pub(super) fn shortage(&self, now: MonotonicTime) -> Option<SpaceShortage> {
         let own = self.health.full.shortage();
         let full_members = &self.state.full_members;
         if own.is_some() || full_members.is_empty() {
@@ -200,7 +199,7 @@ impl<S: State> Leading<'_, S> {
         let full = self.full(id);
         let commits = |id| self.has_space(now, id) && (id == self.config.id || self.is_caught_up(now, id));
         full.log
-            && !(full.executes_all && self.responds(now, id))
+            && !(full.executes_all && self.is_responsive(now, id))
             && !self.retains_all(id)
             && self.successor != Some(id)
             && self.log.configuration().is_quorum(commits)
@@ -215,8 +214,8 @@ impl<S: State> Leading<'_, S> {
                     .is_none_or(|progress| progress.reported.wants_snapshot_after.is_none())
         };
         // Such a follower is not left behind when its log is full.
-        let must_execute_all = |(&id, progress): (&MemberId, &Progress)| {
-            progress.reported.wants_snapshot_after == Some(NO_SNAPSHOT_HELPS) && self.responds(now, id)
+        let must_execute_all = |(&id, progress): (&MemberId, &FollowerProgress)| {
+            progress.reported.wants_snapshot_after == Some(NO_SNAPSHOT_HELPS) && self.is_responsive(now, id)
         };
         self.shortage(now).is_none()
             && self.log.configuration().is_quorum(has_spare_space)
@@ -232,14 +231,14 @@ impl<S: State> Leading<'_, S> {
         if id == self.config.id {
             return self.health.full.shortage().is_none();
         }
-        !self.state.full_members.contains_key(&id) && self.responds(now, id)
+        !self.state.full_members.contains_key(&id) && self.is_responsive(now, id)
     }
 
-    fn is_execution_handover_due(&self, now: MonotonicTime) -> bool {
-        if let Some(due) = self.health.unfit_handover {
+    fn is_execution_transfer_due(&self, now: MonotonicTime) -> bool {
+        if let Some(due) = self.health.next_unfit_transfer {
             return now >= due;
         }
         let fails = |since: MonotonicTime| now >= since + EXECUTION_FAILURE_TIMEOUT;
-        self.health.execution_fails_since.is_some_and(fails) && now >= self.state.next_execution_handover
+        self.health.execution_fails_since.is_some_and(fails) && now >= self.state.next_execution_transfer
     }
 }

@@ -1,41 +1,42 @@
 //! A cluster in one thread, whose messages, disks and clock the test controls. Members are named by their numbers, from 1.
 //!
 //! The tests of `raftlog-application` compile this file too, so it does not know its application. It takes that from the parent module:
-//! the types, `new_replica` to start a member, and `carry_out` for the application's own effects.
+//! the types, `new_replica` to start a member, and `execute_effect` for the application's own effects.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use raftlog_raft::durability::HardState;
-use raftlog_raft::effect::{Notice, Roster, TransferRefusal};
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::effect::{LeadershipTransferRejection, MembershipSummary, RaftNotice};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId};
-use raftlog_raft::log::Entry as _;
-use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
-use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::log::RaftEntry as _;
+use raftlog_raft::membership::change::{MemberChangeStep, MembershipChange, MembershipChangeRejection};
+use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::{Config, Installed, RoleName};
+use raftlog_raft::{RaftConfig, RaftRole, SnapshotInstallOutcome};
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    Asked, Committed, Effect, Entry, Log, Message, Refusal, Replica, ReplicatedState, carry_out, new_replica,
+    CommittedProposal, LogEntry, PendingReplicatorRequests, ProposalRejection, RaftReplica, ReplicaEffect,
+    ReplicaLog, ReplicaMessage, ReplicatedState, execute_effect, new_replica,
 };
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-type Persist = raftlog_raft::effect::Persist<Entry>;
+type TestPersistRequest = raftlog_raft::effect::PersistRequest<LogEntry>;
 /// The last entry that a snapshot covers, and the state there.
-pub(super) type Snapshot = (LogPosition, ReplicatedState);
+pub(super) type TestRaftSnapshot = (LogPosition, ReplicatedState);
 
 pub(super) fn id(n: u64) -> MemberId {
     MemberId::new(n).unwrap()
 }
 
 /// Member `n` as a configuration lists it: a voter.
-pub(super) fn listed(n: u64) -> Member {
-    Member {
+pub(super) fn voter_config(n: u64) -> RaftMember {
+    RaftMember {
         id: id(n),
         node: NodeNumber::try_from(n).unwrap(),
         peer_address: format!("node{n}:5001"),
@@ -44,21 +45,27 @@ pub(super) fn listed(n: u64) -> Member {
     }
 }
 
-pub(super) fn configuration(voters: u64) -> Configuration {
-    Configuration::new(LogIndex(0), (1..=voters).map(listed).collect())
+pub(super) fn configuration(voters: u64) -> MembershipConfig {
+    MembershipConfig::new(LogIndex(0), (1..=voters).map(voter_config).collect())
 }
 
 /// Starts member `n` from its disk, in a cluster that was founded with that many voters.
-pub(super) fn member(n: u64, voters: u64, config: Config, disk: &Disk, now: MonotonicTime) -> Replica {
+pub(super) fn member(
+    n: u64,
+    voters: u64,
+    config: RaftConfig,
+    disk: &TestRaftDisk,
+    now: MonotonicTime,
+) -> RaftReplica {
     let (base, replicated_state) = disk.beginning(voters);
-    let mut log = Log::after_snapshot(base, replicated_state, config.recent_bytes_max);
+    let mut log = ReplicaLog::after_snapshot(base, replicated_state, config.recent_bytes_max);
     for entry in disk.entries_after(base.index.0) {
         log.append(entry.clone()).unwrap();
     }
     new_replica(config, disk.hard_state, log, ChaCha8Rng::seed_from_u64(n), now)
 }
 
-fn membership_change(request: RequestId, version: u64, changes: &[Change]) -> MembershipChange {
+fn membership_change(request: RequestId, version: u64, changes: &[MemberChangeStep]) -> MembershipChange {
     MembershipChange {
         id: request,
         expected_version: LogIndex(version),
@@ -70,14 +77,14 @@ fn membership_change(request: RequestId, version: u64, changes: &[Change]) -> Me
 
 /// The contents of one member's disk.
 #[derive(Default, Clone)]
-pub(super) struct Disk {
+pub(super) struct TestRaftDisk {
     pub(super) hard_state: HardState,
-    pub(super) snapshot: Option<Snapshot>,
-    pub(super) entries: Vec<Entry>,
+    pub(super) snapshot: Option<TestRaftSnapshot>,
+    pub(super) entries: Vec<LogEntry>,
 }
 
-impl Disk {
-    pub(super) fn holding(hard_state: HardState, entries: Vec<Entry>) -> Self {
+impl TestRaftDisk {
+    pub(super) fn holding(hard_state: HardState, entries: Vec<LogEntry>) -> Self {
         Self {
             hard_state,
             snapshot: None,
@@ -86,7 +93,7 @@ impl Disk {
     }
 
     /// The beginning of the log, and the replicated state there.
-    pub(super) fn beginning(&self, voters: u64) -> Snapshot {
+    pub(super) fn beginning(&self, voters: u64) -> TestRaftSnapshot {
         let empty = || {
             (
                 LogPosition::default(),
@@ -96,17 +103,17 @@ impl Disk {
         self.snapshot.clone().unwrap_or_else(empty)
     }
 
-    pub(super) fn entries_after(&self, index: u64) -> impl Iterator<Item = &Entry> {
+    pub(super) fn entries_after(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
         self.entries
             .iter()
             .filter(move |entry| entry.log_index > LogIndex(index))
     }
 
-    pub(super) fn entry(&self, at: LogIndex) -> Option<&Entry> {
+    pub(super) fn entry(&self, at: LogIndex) -> Option<&LogEntry> {
         self.entries.iter().find(|entry| entry.log_index == at)
     }
 
-    pub(super) fn write(&mut self, persist: &Persist) {
+    pub(super) fn write(&mut self, persist: &TestPersistRequest) {
         if let Some(from) = persist.truncate_from {
             self.entries.retain(|entry| entry.log_index < from);
         }
@@ -115,54 +122,54 @@ impl Disk {
     }
 }
 
-pub(super) struct Cluster {
+pub(super) struct RaftTestCluster {
     pub(super) voters: u64,
     pub(super) now: MonotonicTime,
-    pub(super) members: BTreeMap<u64, Replica>,
-    pub(super) disks: BTreeMap<u64, Disk>,
-    pub(super) queue: VecDeque<Message>,
+    pub(super) members: BTreeMap<u64, RaftReplica>,
+    pub(super) disks: BTreeMap<u64, TestRaftDisk>,
+    pub(super) queue: VecDeque<ReplicaMessage>,
     /// Members that neither send nor receive.
-    pub(super) cut_off: BTreeSet<u64>,
+    pub(super) isolated: BTreeSet<u64>,
     /// One side of a partition; empty without a partition.
-    pub(super) apart: BTreeSet<u64>,
+    pub(super) partition: BTreeSet<u64>,
     /// Selects messages that get lost.
-    pub(super) lost: fn(&Message) -> bool,
+    pub(super) lost: fn(&ReplicaMessage) -> bool,
     /// Members whose disks complete no writes, with their pending writes.
-    pub(super) stalled: BTreeMap<u64, Vec<Persist>>,
+    pub(super) stalled: BTreeMap<u64, Vec<TestPersistRequest>>,
     /// The application's effects that wait for the test.
     #[allow(dead_code, reason = "the toy application has none")]
-    pub(super) asked: Asked,
-    pub(super) answers: BTreeMap<RequestId, Result<Committed, Refusal>>,
-    pub(super) transferred: BTreeMap<RequestId, Result<MemberId, TransferRefusal>>,
-    pub(super) changed: BTreeMap<RequestId, Result<Configuration, ChangeRefusal>>,
+    pub(super) replicator_requests: PendingReplicatorRequests,
+    pub(super) responses: BTreeMap<RequestId, Result<CommittedProposal, ProposalRejection>>,
+    pub(super) transferred: BTreeMap<RequestId, Result<MemberId, LeadershipTransferRejection>>,
+    pub(super) changed: BTreeMap<RequestId, Result<MembershipConfig, MembershipChangeRejection>>,
     pub(super) reads: BTreeMap<RequestId, Option<u64>>,
     /// Senders and receivers of requested snapshots.
     pub(super) snapshots_requested: Vec<(u64, u64)>,
 
-    pub(super) notices: Vec<Notice>,
-    pub(super) sent: Vec<Message>,
+    pub(super) notices: Vec<RaftNotice>,
+    pub(super) sent: Vec<ReplicaMessage>,
     /// Members that stopped because they are corrupt, with the reason.
     pub(super) stopped: BTreeMap<u64, String>,
 }
 
-impl Cluster {
+impl RaftTestCluster {
     pub(super) fn new(voters: u64) -> Self {
         Self::with(voters, |_| {})
     }
 
-    pub(super) fn with(voters: u64, change: impl Fn(&mut Config)) -> Self {
+    pub(super) fn with(voters: u64, change: impl Fn(&mut RaftConfig)) -> Self {
         let mut cluster = Self {
             voters,
             now: MonotonicTime(1_000_000),
             members: BTreeMap::new(),
             disks: BTreeMap::new(),
             queue: VecDeque::new(),
-            cut_off: BTreeSet::new(),
-            apart: BTreeSet::new(),
+            isolated: BTreeSet::new(),
+            partition: BTreeSet::new(),
             lost: |_| false,
             stalled: BTreeMap::new(),
-            asked: Asked::default(),
-            answers: BTreeMap::new(),
+            replicator_requests: PendingReplicatorRequests::default(),
+            responses: BTreeMap::new(),
             transferred: BTreeMap::new(),
             changed: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -173,7 +180,7 @@ impl Cluster {
             stopped: BTreeMap::new(),
         };
         for n in 1..=voters {
-            let mut config = Config::new(id(n));
+            let mut config = RaftConfig::new(id(n));
             // No time passes while messages are delivered.
             config.commit_notice_interval = Duration::ZERO;
             change(&mut config);
@@ -197,25 +204,37 @@ impl Cluster {
     }
 
     /// Starts a new member, which knows only the configuration of bootstrap.
-    pub(super) fn start(&mut self, n: u64, config: Config) {
-        let raft = member(n, self.voters, config, &Disk::default(), self.now);
+    pub(super) fn start(&mut self, n: u64, config: RaftConfig) {
+        let raft = member(n, self.voters, config, &TestRaftDisk::default(), self.now);
         self.members.insert(n, raft);
-        self.disks.insert(n, Disk::default());
+        self.disks.insert(n, TestRaftDisk::default());
     }
 
     /// Requests a membership change, based on the member's own configuration.
-    pub(super) fn change(&mut self, n: u64, request: RequestId, changes: &[Change]) {
+    pub(super) fn change(&mut self, n: u64, request: RequestId, changes: &[MemberChangeStep]) {
         let version = self.members[&n].configuration().version;
         self.change_from(n, request, version.0, changes);
     }
 
     /// Requests a membership change that expects that version of the configuration.
-    pub(super) fn change_from(&mut self, n: u64, request: RequestId, version: u64, changes: &[Change]) {
+    pub(super) fn change_from(
+        &mut self,
+        n: u64,
+        request: RequestId,
+        version: u64,
+        changes: &[MemberChangeStep],
+    ) {
         self.request_change(n, &membership_change(request, version, changes));
     }
 
     /// Like [`Self::change_from`], with `force`.
-    pub(super) fn force_change(&mut self, n: u64, request: RequestId, version: u64, changes: &[Change]) {
+    pub(super) fn force_change(
+        &mut self,
+        n: u64,
+        request: RequestId,
+        version: u64,
+        changes: &[MemberChangeStep],
+    ) {
         let change = MembershipChange {
             force: true,
             ..membership_change(request, version, changes)
@@ -231,7 +250,7 @@ impl Cluster {
     }
 
     /// Announces a new address of member `n` to `leader`.
-    pub(super) fn moves(&mut self, leader: u64, n: u64, address: &str) {
+    pub(super) fn announce_address(&mut self, leader: u64, n: u64, address: &str) {
         let now = self.now;
         self.raft(leader).change_addresses(now, id(n), address, address);
         self.flush(leader);
@@ -240,18 +259,22 @@ impl Cluster {
 
     /// Starts a new member and adds it as a learner.
     pub(super) fn add_learner(&mut self, leader: u64, n: u64) {
-        self.start(n, Config::new(id(n)));
-        self.change(leader, 1_000 + n, &[Change::AddLearner(listed(n))]);
+        self.start(n, RaftConfig::new(id(n)));
+        self.change(
+            leader,
+            1_000 + n,
+            &[MemberChangeStep::AddLearner(voter_config(n))],
+        );
         self.run(Duration::from_secs(2));
         assert!(self.changed[&(1_000 + n)].is_ok(), "{:?}", self.changed);
     }
 
     /// The voters and learners in a member's configuration.
-    pub(super) fn roster(&self, n: u64) -> String {
-        Roster::of(self.members[&n].configuration()).to_string()
+    pub(super) fn membership_summary(&self, n: u64) -> String {
+        MembershipSummary::of(self.members[&n].configuration()).to_string()
     }
 
-    pub(super) fn raft(&mut self, n: u64) -> &mut Replica {
+    pub(super) fn raft(&mut self, n: u64) -> &mut RaftReplica {
         self.members.get_mut(&n).unwrap()
     }
 
@@ -266,7 +289,7 @@ impl Cluster {
         }
         for effect in self.raft(n).flush(now) {
             match effect {
-                Effect::Persist(persist) => {
+                ReplicaEffect::Persist(persist) => {
                     if let Some(held) = self.stalled.get_mut(&n) {
                         held.push(persist);
                     } else {
@@ -275,17 +298,21 @@ impl Cluster {
                         self.flush(n);
                     }
                 }
-                Effect::Send(message) => {
+                ReplicaEffect::Send(message) => {
                     self.sent.push(message.clone());
                     self.queue.push_back(message);
                 }
-                Effect::Application(effect) => carry_out(self, n, effect),
-                Effect::Transferred(id, result) => assert_eq!(self.transferred.insert(id, result), None),
-                Effect::MembershipChanged(id, result) => {
+                ReplicaEffect::Application(effect) => execute_effect(self, n, effect),
+                ReplicaEffect::Transferred(id, result) => {
+                    assert_eq!(self.transferred.insert(id, result), None)
+                }
+                ReplicaEffect::MembershipChanged(id, result) => {
                     assert_eq!(self.changed.insert(id, result), None, "answered twice");
                 }
-                Effect::ReadReady(id, index) => assert_eq!(self.reads.insert(id, index.map(u64::from)), None),
-                Effect::ReadEntries {
+                ReplicaEffect::ReadReady(id, index) => {
+                    assert_eq!(self.reads.insert(id, index.map(u64::from)), None)
+                }
+                ReplicaEffect::ReadEntries {
                     member,
                     first,
                     last,
@@ -304,14 +331,14 @@ impl Cluster {
                     self.raft(n).entries_read(now, member, entries);
                     self.flush(n);
                 }
-                Effect::ReadHash { member, theirs } => {
+                ReplicaEffect::ReadHash { member, theirs } => {
                     let own = self.disks[&n].entry(theirs.position.index).unwrap().running_hash;
                     self.raft(n).hash_read(now, member, theirs, own);
                     self.flush(n);
                 }
 
-                Effect::SendSnapshot { member } => self.snapshots_requested.push((n, member.get())),
-                Effect::Notice(notice) => self.notices.push(notice),
+                ReplicaEffect::SendSnapshot { member } => self.snapshots_requested.push((n, member.get())),
+                ReplicaEffect::Notice(notice) => self.notices.push(notice),
             }
         }
     }
@@ -336,9 +363,9 @@ impl Cluster {
         while let Some(message) = self.queue.pop_front() {
             let from = message.from.get();
             let to = message.to.get();
-            let cut = self.cut_off.contains(&from)
-                || self.cut_off.contains(&to)
-                || self.apart.contains(&from) != self.apart.contains(&to);
+            let cut = self.isolated.contains(&from)
+                || self.isolated.contains(&to)
+                || self.partition.contains(&from) != self.partition.contains(&to);
             if !cut && !(self.lost)(&message) && self.members.contains_key(&to) {
                 let now = self.now;
                 self.raft(to).message(now, message);
@@ -377,7 +404,7 @@ impl Cluster {
         let leaders = self
             .members
             .iter()
-            .filter(|(n, raft)| raft.role() == RoleName::Leader && !self.cut_off.contains(n));
+            .filter(|(n, raft)| raft.role() == RaftRole::Leader && !self.isolated.contains(n));
         leaders.max_by_key(|(_, raft)| raft.term()).map(|(&n, _)| n)
     }
 
@@ -391,13 +418,17 @@ impl Cluster {
         panic!("no leader after 20 s");
     }
 
-    pub(super) fn record_answer(&mut self, request: RequestId, result: Result<Committed, Refusal>) {
-        assert_eq!(self.answers.insert(request, result), None, "answered twice");
+    pub(super) fn record_response(
+        &mut self,
+        request: RequestId,
+        result: Result<CommittedProposal, ProposalRejection>,
+    ) {
+        assert_eq!(self.responses.insert(request, result), None, "answered twice");
     }
 
     /// The operation index at which that request was committed.
     pub(super) fn index_of(&self, request: RequestId) -> u64 {
-        self.answers[&request].as_ref().unwrap().operation_index.0
+        self.responses[&request].as_ref().unwrap().operation_index.0
     }
 
     pub(super) fn restart(&mut self, n: u64) {
@@ -412,9 +443,9 @@ impl Cluster {
 }
 
 /// Snapshots.
-impl Cluster {
+impl RaftTestCluster {
     /// A snapshot of a member's log at an index.
-    fn snapshot_of(&self, n: u64, index: u64) -> Snapshot {
+    fn snapshot_of(&self, n: u64, index: u64) -> TestRaftSnapshot {
         let disk = &self.disks[&n];
         let (mut position, mut replicated_state) = disk.beginning(self.voters);
         for entry in disk.entries_after(position.index.0) {
@@ -431,7 +462,7 @@ impl Cluster {
     }
 
     /// Compacts a member's log up to its commit index.
-    pub(super) fn compact(&mut self, n: u64) -> Snapshot {
+    pub(super) fn compact(&mut self, n: u64) -> TestRaftSnapshot {
         let commit = self.members[&n].commit();
         let (position, replicated_state) = self.snapshot_of(n, commit.0);
         self.raft(n).compact_to(replicated_state.base(position));
@@ -440,7 +471,11 @@ impl Cluster {
 
     /// Installs a snapshot as a node does: prepares, saves and continues from it. `None` if the member does not accept
     /// it.
-    pub(super) fn install(&mut self, n: u64, (position, replicated_state): Snapshot) -> Option<Installed> {
+    pub(super) fn install(
+        &mut self,
+        n: u64,
+        (position, replicated_state): TestRaftSnapshot,
+    ) -> Option<SnapshotInstallOutcome> {
         let now = self.now;
         let ticket = self.raft(n).prepare_snapshot(now, position)?;
         self.flush(n);
@@ -450,7 +485,7 @@ impl Cluster {
             .raft(n)
             .snapshot_installed(now, position, replicated_state)
             .unwrap();
-        if installed == Installed::LogReplaced {
+        if installed == SnapshotInstallOutcome::LogReplaced {
             self.disks.get_mut(&n).unwrap().entries.clear();
         }
         self.flush(n);
@@ -460,14 +495,14 @@ impl Cluster {
 }
 
 /// Members of different versions. The newer version supports [`FeatureLevel::REHEARSED`].
-impl Cluster {
+impl RaftTestCluster {
     /// A cluster in which the members `later` run the newer version.
     pub(super) fn of_versions(voters: u64, later: &[u64]) -> Self {
         Self::with(voters, |config| {
             if later.contains(&config.id.get()) {
-                config.supports = Supports::REHEARSAL;
+                config.supported_levels = FeatureLevelRange::REHEARSAL;
             } else {
-                config.supports = Supports::UNSTATED;
+                config.supported_levels = FeatureLevelRange::UNSTATED;
             }
             config.feature_level_delay = Duration::ZERO;
         })
@@ -475,9 +510,9 @@ impl Cluster {
     }
 
     /// Restarts a member with the version that supports these levels.
-    pub(super) fn install_version(&mut self, n: u64, supports: Supports) {
-        let config = Config {
-            supports,
+    pub(super) fn install_version(&mut self, n: u64, supported_levels: FeatureLevelRange) {
+        let config = RaftConfig {
+            supported_levels,
             ..self.members[&n].config().clone()
         };
         let raft = member(n, self.voters, config, &self.disks[&n], self.now);
@@ -492,13 +527,14 @@ impl Cluster {
 
     /// Log index at which the level is raised in a member's log.
     pub(super) fn raised_at(&self, n: u64) -> Option<u64> {
-        let raises = |entry: &&Entry| entry.raised_level().is_some();
+        let raises = |entry: &&LogEntry| entry.raised_level().is_some();
         let entry = self.disks[&n].entries.iter().find(raises)?;
         Some(entry.log_index.0)
     }
 
     pub(super) fn unsupported_level_notices(&self) -> Vec<String> {
-        let is_unsupported = |notice: &&Notice| matches!(notice, Notice::FeatureLevelUnsupported { .. });
+        let is_unsupported =
+            |notice: &&RaftNotice| matches!(notice, RaftNotice::FeatureLevelUnsupported { .. });
         self.notices
             .iter()
             .filter(is_unsupported)

@@ -4,14 +4,14 @@ use super::*;
 
 #[test]
 fn s5_4_2_older_entries_commit_only_with_an_entry_of_the_current_term() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
-    cluster.cut_off.extend(&followers);
+    cluster.isolated.extend(&followers);
     cluster.submit(leader, 1);
     let before = cluster.members[&leader].commit();
     // It becomes leader of a later term with its old entry in the log.
-    cluster.cut_off = BTreeSet::from([followers[1]]);
+    cluster.isolated = BTreeSet::from([followers[1]]);
     cluster.restart(leader);
     let old_entry = cluster.disks[&leader].entries.last().unwrap().log_index;
     let elected = cluster.elect();
@@ -26,7 +26,7 @@ fn s5_4_2_older_entries_commit_only_with_an_entry_of_the_current_term() {
 
 #[test]
 fn s5_4_corrupt_follower_is_repaired_before_it_votes_unconditionally() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     for request in 1..=5 {
         cluster.submit(leader, request);
@@ -36,11 +36,11 @@ fn s5_4_corrupt_follower_is_repaired_before_it_votes_unconditionally() {
     cluster.disks.get_mut(&corrupt).unwrap().hard_state.commit = LogIndex(1);
     cluster.restart(corrupt);
     cluster.raft(corrupt).set_suspect();
-    cluster.cut_off.insert(corrupt);
+    cluster.isolated.insert(corrupt);
     cluster.run(Duration::from_secs(10));
     assert_eq!(
         cluster.members[&corrupt].role(),
-        RoleName::Follower,
+        RaftRole::Follower,
         "a suspect member does not campaign"
     );
     let last = cluster.members[&leader].log().last();
@@ -50,12 +50,12 @@ fn s5_4_corrupt_follower_is_repaired_before_it_votes_unconditionally() {
         transfer: true,
         last,
     };
-    let message = Message {
+    let message = ReplicaMessage {
         from: id(leader),
         to: id(corrupt),
         term,
         level: FeatureLevel::FIRST,
-        body: Body::RequestVote(request),
+        body: ToyMessageBody::RequestVote(request),
         attachment: None,
     };
     let now = cluster.now;
@@ -63,14 +63,14 @@ fn s5_4_corrupt_follower_is_repaired_before_it_votes_unconditionally() {
     cluster.flush(corrupt);
     assert_eq!(
         cluster.sent.last().unwrap().body,
-        Body::Vote {
+        ToyMessageBody::Vote {
             pre_vote: false,
-            answer: VoteAnswer::GrantedIfAll
+            response: VoteResponse::GrantedIfAll
         }
     );
     cluster.queue.clear();
     cluster.raft(leader).peer_stream_broken(id(corrupt));
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(Duration::from_secs(3));
     assert_eq!(cluster.disks[&corrupt].entries, cluster.disks[&leader].entries);
     assert!(!cluster.members[&corrupt].is_suspect());
@@ -81,7 +81,7 @@ fn s5_4_corrupt_follower_is_repaired_before_it_votes_unconditionally() {
 #[test]
 fn s5_4_corrupt_member_can_vote_if_all_voters_do() {
     for voters in [2, 3] {
-        let mut cluster = Cluster::new(voters);
+        let mut cluster = RaftTestCluster::new(voters);
         let leader = cluster.elect();
         cluster.submit(leader, 1);
         let corrupt = cluster.followers(leader)[0];
@@ -91,14 +91,14 @@ fn s5_4_corrupt_member_can_vote_if_all_voters_do() {
         cluster.raft(corrupt).set_suspect();
         if voters == 3 {
             let away = cluster.followers(leader)[1];
-            cluster.cut_off.insert(away);
+            cluster.isolated.insert(away);
             cluster.run(Duration::from_secs(20));
             assert_eq!(
                 cluster.leader(),
                 None,
                 "the unreachable member may hold the lost entries"
             );
-            cluster.cut_off.clear();
+            cluster.isolated.clear();
         }
         cluster.elect();
         cluster.run(Duration::from_secs(2));
@@ -109,7 +109,7 @@ fn s5_4_corrupt_member_can_vote_if_all_voters_do() {
 #[test]
 fn s5_4_corrupt_member_is_suspect_until_every_entry_is_back() {
     // One entry per message, so that lost entries come back in steps.
-    let mut cluster = Cluster::with(3, |config| config.append_bytes_max = 1);
+    let mut cluster = RaftTestCluster::with(3, |config| config.append_bytes_max = 1);
     let leader = cluster.elect();
     for request in 1..=5 {
         cluster.submit(leader, request);
@@ -141,7 +141,7 @@ fn s5_4_corrupt_member_is_suspect_until_every_entry_is_back() {
 
 #[test]
 fn s5_4_intact_member_is_cleared_without_new_entries() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     let corrupt = cluster.followers(leader)[0];
@@ -149,6 +149,6 @@ fn s5_4_intact_member_is_cleared_without_new_entries() {
     cluster.raft(corrupt).set_suspect();
     cluster.run(Duration::from_secs(3));
     assert!(!cluster.members[&corrupt].is_suspect());
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     assert_ne!(cluster.elect(), leader);
 }

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::message::Comparison;
+use crate::message::RunningHashAtEntry;
 
 /// The same log with one operation changed, and all hashes after it.
-fn altered(entries: &[Entry], changed: u64) -> Vec<Entry> {
+fn altered(entries: &[LogEntry], changed: u64) -> Vec<LogEntry> {
     let mut replicated_state = ReplicatedState::new(configuration(0));
     let mut altered = Vec::new();
     for entry in entries {
         let mut payload = entry.payload.clone();
         if entry.log_index == LogIndex(changed)
-            && let Payload::Operation(operation) = &mut payload
+            && let ToyPayload::Operation(operation) = &mut payload
         {
             *operation = "another";
         }
@@ -23,7 +23,7 @@ fn altered(entries: &[Entry], changed: u64) -> Vec<Entry> {
     altered
 }
 
-impl Cluster {
+impl RaftTestCluster {
     /// A cluster with a leader and ten operations.
     fn with_ten_operations(voters: u64) -> (Self, u64) {
         let mut cluster = Self::new(voters);
@@ -52,7 +52,7 @@ impl Cluster {
         self.stopped.keys().copied().collect()
     }
 
-    fn assert_goes_on(&mut self, request: RequestId) {
+    fn assert_makes_progress(&mut self, request: RequestId) {
         self.run(20 * SECOND);
         let leader = self.elect();
         self.submit(leader, request);
@@ -64,7 +64,7 @@ impl Cluster {
 #[test]
 fn corrupt_follower_stops_and_reports_the_difference() {
     for changed in [2, 5, 11] {
-        let (mut cluster, leader) = Cluster::with_ten_operations(5);
+        let (mut cluster, leader) = RaftTestCluster::with_ten_operations(5);
         let corrupt = cluster.followers(leader)[1];
         cluster.alter_log(corrupt, changed);
         cluster.run(2 * SECOND);
@@ -81,15 +81,15 @@ fn corrupt_follower_stops_and_reports_the_difference() {
             assert!(why.contains(&part), "{why} should contain {part}");
         }
         assert!(!why.contains('\n'));
-        cluster.assert_goes_on(11);
+        cluster.assert_makes_progress(11);
     }
 }
 
 #[test]
 fn corrupt_member_stops_though_other_logs_are_longer() {
-    let (mut cluster, leader) = Cluster::with_ten_operations(3);
+    let (mut cluster, leader) = RaftTestCluster::with_ten_operations(3);
     let corrupt = cluster.followers(leader)[0];
-    cluster.cut_off.insert(corrupt);
+    cluster.isolated.insert(corrupt);
     for request in 11..=20 {
         cluster.submit(leader, request);
     }
@@ -98,81 +98,81 @@ fn corrupt_member_stops_though_other_logs_are_longer() {
     for &n in &others {
         cluster.raft(n).log_mut().evict_committed();
     }
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.alter_log(corrupt, 4);
     cluster.run(5 * SECOND);
     assert_eq!(cluster.stopped(), [corrupt], "{:?}", cluster.stopped);
-    cluster.assert_goes_on(21);
+    cluster.assert_makes_progress(21);
 }
 
 #[test]
 fn corrupt_leader_stops_alone() {
-    let (mut cluster, leader) = Cluster::with_ten_operations(5);
+    let (mut cluster, leader) = RaftTestCluster::with_ten_operations(5);
     cluster.flip_hash(leader);
     cluster.submit(leader, 11);
     cluster.run(2 * SECOND);
     assert_eq!(cluster.stopped(), [leader], "{:?}", cluster.stopped);
-    cluster.assert_goes_on(12);
+    cluster.assert_makes_progress(12);
     assert_eq!(cluster.stopped(), [leader]);
 }
 
 #[test]
 fn corrupt_leader_stops_without_new_proposals() {
-    let (mut cluster, leader) = Cluster::with_ten_operations(3);
+    let (mut cluster, leader) = RaftTestCluster::with_ten_operations(3);
     cluster.flip_hash(leader);
     cluster.run(2 * SECOND);
     assert_eq!(cluster.stopped(), [leader], "{:?}", cluster.stopped);
-    cluster.assert_goes_on(11);
+    cluster.assert_makes_progress(11);
 }
 
 #[test]
 fn corrupt_member_that_becomes_leader_stops() {
-    let (mut cluster, leader) = Cluster::with_ten_operations(3);
+    let (mut cluster, leader) = RaftTestCluster::with_ten_operations(3);
     let corrupt = cluster.followers(leader)[0];
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.alter_log(corrupt, 3);
     let now = cluster.now;
-    cluster.raft(corrupt).start_election(now, ElectedBy::Transfer);
+    cluster.raft(corrupt).start_election(now, ElectionCause::Transfer);
     cluster.flush(corrupt);
     cluster.deliver();
-    assert_eq!(cluster.members[&corrupt].role(), RoleName::Leader);
+    assert_eq!(cluster.members[&corrupt].role(), RaftRole::Leader);
     cluster.run(SECOND);
     assert_eq!(
         cluster.stopped(),
         [],
         "two of three members with different hashes are no quorum"
     );
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(10 * SECOND);
     assert_eq!(cluster.stopped(), [corrupt], "{:?}", cluster.stopped);
-    cluster.assert_goes_on(11);
+    cluster.assert_makes_progress(11);
 }
 
 #[test]
 fn leader_with_an_entry_corrupt_in_memory_stops() {
-    let (mut cluster, leader) = Cluster::with_ten_operations(3);
+    let (mut cluster, leader) = RaftTestCluster::with_ten_operations(3);
     let behind = cluster.followers(leader)[0];
-    cluster.cut_off.insert(behind);
+    cluster.isolated.insert(behind);
     cluster.submit(leader, 11);
     let log = cluster.raft(leader).log_mut();
     let last = log.last().index;
     let mut entry = log.entry(last).unwrap().clone();
-    let Payload::Operation(operation) = &mut entry.payload else {
+    let ToyPayload::Operation(operation) = &mut entry.payload else {
         panic!("the last entry is not an operation")
     };
     *operation = "oq";
     log.overwrite_last(entry);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(5 * SECOND);
     assert_eq!(cluster.stopped(), [leader]);
     let why = &cluster.stopped[&leader];
     assert!(why.contains("index 11 (log entry 12) does not match"), "{why}");
-    cluster.assert_goes_on(12);
+    cluster.assert_makes_progress(12);
 }
 
 #[test]
 fn no_member_stops_without_a_quorum_of_equal_hashes() {
-    let (mut cluster, leader) = Cluster::with_ten_operations(2);
+    let (mut cluster, leader) = RaftTestCluster::with_ten_operations(2);
     let other = cluster.followers(leader)[0];
     cluster.alter_log(other, 3);
     cluster.run(30 * SECOND);
@@ -182,7 +182,7 @@ fn no_member_stops_without_a_quorum_of_equal_hashes() {
 
 #[test]
 fn corrupt_learners_stop_and_have_no_vote() {
-    let (mut cluster, leader) = Cluster::with_ten_operations(1);
+    let (mut cluster, leader) = RaftTestCluster::with_ten_operations(1);
     cluster.add_learner(leader, 2);
     cluster.add_learner(leader, 3);
     for n in [2, 3] {
@@ -196,7 +196,7 @@ fn corrupt_learners_stop_and_have_no_vote() {
 
 #[test]
 fn no_member_stops_because_of_the_leaders_hash_alone() {
-    let lies: [fn(&mut AppendEntries); 3] = [
+    let lies: [fn(&mut ToyAppendEntries); 3] = [
         |append| append.previous_hash = append.previous_hash.map(|hash| hash ^ 1),
         |append| {
             for entry in Arc::make_mut(&mut append.entries) {
@@ -205,21 +205,21 @@ fn no_member_stops_because_of_the_leaders_hash_alone() {
         },
         |append| {
             for entry in Arc::make_mut(&mut append.entries) {
-                if let Payload::Operation(operation) = &mut entry.payload {
+                if let ToyPayload::Operation(operation) = &mut entry.payload {
                     *operation = "lie";
                 }
             }
         },
     ];
     for (at, lie) in lies.iter().enumerate() {
-        let (mut cluster, leader) = Cluster::with_ten_operations(5);
+        let (mut cluster, leader) = RaftTestCluster::with_ten_operations(5);
         let victims = cluster.followers(leader);
         for request in 11..=13 {
             let now = cluster.now;
             cluster.raft(leader).submit(now, request, "op");
             cluster.flush(leader);
             for message in &mut cluster.queue {
-                if let Body::AppendEntries(append) = &mut message.body {
+                if let ToyMessageBody::AppendEntries(append) = &mut message.body {
                     lie(append);
                 }
             }
@@ -240,11 +240,11 @@ fn no_member_stops_because_of_the_leaders_hash_alone() {
 
 #[test]
 fn hashes_are_requested_once_per_heartbeat_interval() {
-    let (mut cluster, leader) = Cluster::with_ten_operations(3);
+    let (mut cluster, leader) = RaftTestCluster::with_ten_operations(3);
     let other = cluster.followers(leader)[0];
     cluster.sent.clear();
     let position = cluster.members[&other].log().last();
-    let lie = Comparison {
+    let lie = RunningHashAtEntry {
         position,
         running_hash: 1,
     };
@@ -252,12 +252,12 @@ fn hashes_are_requested_once_per_heartbeat_interval() {
         let now = cluster.now;
         cluster.raft(other).message(
             now,
-            Message {
+            ReplicaMessage {
                 from: id(leader),
                 to: id(other),
                 term: Term(0),
                 level: FeatureLevel::FIRST,
-                body: Body::Compare(lie),
+                body: ToyMessageBody::CompareHash(lie),
                 attachment: None,
             },
         );
@@ -266,7 +266,7 @@ fn hashes_are_requested_once_per_heartbeat_interval() {
     let asked = cluster
         .sent
         .iter()
-        .filter(|message| matches!(message.body, Body::Compare(_)))
+        .filter(|message| matches!(message.body, ToyMessageBody::CompareHash(_)))
         .count();
     assert_eq!(asked, 2, "one request to each other member");
     cluster.deliver();

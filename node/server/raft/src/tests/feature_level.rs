@@ -1,14 +1,14 @@
 //! Feature levels with two versions in one cluster. Members of the newer version support [`FeatureLevel::REHEARSED`].
 
 use super::*;
-use Change::{AddLearner, Remove};
+use MemberChangeStep::{AddLearner, Remove};
 
 const FIRST: FeatureLevel = FeatureLevel::FIRST;
 const REHEARSED: FeatureLevel = FeatureLevel::REHEARSED;
 
 #[test]
 fn single_member_raises_the_level() {
-    let mut cluster = Cluster::of_versions(1, &[1]);
+    let mut cluster = RaftTestCluster::of_versions(1, &[1]);
     cluster.elect();
     assert_eq!(cluster.levels(), [REHEARSED]);
     assert_eq!(cluster.raised_at(1), Some(2), "after the no-op of the term");
@@ -16,16 +16,16 @@ fn single_member_raises_the_level() {
 
 #[test]
 fn learners_count_for_the_level_and_removed_members_do_not() {
-    let mut cluster = Cluster::of_versions(3, &[1, 2]);
+    let mut cluster = RaftTestCluster::of_versions(3, &[1, 2]);
     let leader = cluster.elect();
     cluster.start(
         4,
-        Config {
-            supports: Supports::UNSTATED,
-            ..Config::new(id(4))
+        RaftConfig {
+            supported_levels: FeatureLevelRange::UNSTATED,
+            ..RaftConfig::new(id(4))
         },
     );
-    cluster.change(leader, 1, &[AddLearner(listed(4))]);
+    cluster.change(leader, 1, &[AddLearner(voter_config(4))]);
     cluster.run(2 * SECOND);
     let leader = if leader == 3 {
         let now = cluster.now;
@@ -48,7 +48,10 @@ fn learners_count_for_the_level_and_removed_members_do_not() {
     let supported = |n| cluster.members[&leader].supported_by(id(n));
     assert_eq!(
         (supported(4), supported(leader)),
-        (Some(Supports::UNSTATED), Some(Supports::REHEARSAL))
+        (
+            Some(FeatureLevelRange::UNSTATED),
+            Some(FeatureLevelRange::REHEARSAL)
+        )
     );
     cluster.change(leader, 3, &[Remove(id(4))]);
     cluster.run(5 * SECOND);
@@ -57,14 +60,14 @@ fn learners_count_for_the_level_and_removed_members_do_not() {
 
 #[test]
 fn level_stays_until_every_member_has_responded() {
-    let mut cluster = Cluster::of_versions(3, &[1, 2, 3]);
-    cluster.cut_off.insert(3);
+    let mut cluster = RaftTestCluster::of_versions(3, &[1, 2, 3]);
+    cluster.isolated.insert(3);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     cluster.run(10 * SECOND);
     assert_eq!(cluster.members[&leader].feature_level(), FIRST);
     assert_eq!(cluster.members[&leader].supported_by(id(3)), None);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(10 * SECOND);
     assert_eq!(cluster.levels(), [REHEARSED; 3]);
 }
@@ -72,22 +75,22 @@ fn level_stays_until_every_member_has_responded() {
 /// A member is downgraded after it has reported support for the newer level.
 #[test]
 fn member_without_the_level_neither_appends_nor_votes() {
-    let mut cluster = Cluster::of_versions(3, &[1, 2, 3]);
+    let mut cluster = RaftTestCluster::of_versions(3, &[1, 2, 3]);
     cluster.lost = |message| match &message.body {
-        Body::AppendEntries(append) => {
-            let raises = |entry: &Entry| matches!(entry.payload, Payload::FeatureLevel(_));
+        ToyMessageBody::AppendEntries(append) => {
+            let raises = |entry: &LogEntry| matches!(entry.payload, ToyPayload::FeatureLevel(_));
             message.to == id(3) && append.entries.iter().any(raises)
         }
-        _ => message.to == id(3) && matches!(message.body, Body::RequestVote(_)),
+        _ => message.to == id(3) && matches!(message.body, ToyMessageBody::RequestVote(_)),
     };
     let leader = cluster.elect();
     assert_ne!(leader, 3);
     let raised_at = LogIndex(cluster.raised_at(leader).unwrap());
-    cluster.install_version(3, Supports::UNSTATED);
+    cluster.install_version(3, FeatureLevelRange::UNSTATED);
     cluster.lost = |_| false;
     cluster.submit(leader, 1);
     cluster.run(20 * SECOND);
-    assert!(cluster.answers[&1].is_ok(), "the other members are a majority");
+    assert!(cluster.responses[&1].is_ok(), "the other members are a majority");
     let behind = &cluster.members[&3];
     assert!(behind.log().last().index < raised_at && behind.feature_level() == FIRST);
     assert_eq!(behind.unsupported_feature_level(), Some(REHEARSED));
@@ -99,14 +102,14 @@ fn member_without_the_level_neither_appends_nor_votes() {
         "the notice is logged once"
     );
     let other = cluster.followers(leader).into_iter().find(|&n| n != 3).unwrap();
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.run(20 * SECOND);
     assert_eq!(
         cluster.leader(),
         None,
         "member 3 and {other} do not vote for each other"
     );
-    cluster.install_version(3, Supports::REHEARSAL);
+    cluster.install_version(3, FeatureLevelRange::REHEARSAL);
     assert_eq!(cluster.elect(), other);
     cluster.run(2 * SECOND);
     assert_eq!(cluster.members[&3].committed_feature_level(), REHEARSED);

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn s5_2_all_members_follow_one_leader() {
     for voters in [1, 2, 3, 5, 9] {
-        let mut cluster = Cluster::new(voters);
+        let mut cluster = RaftTestCluster::new(voters);
         let leader = cluster.elect();
         cluster.run(Duration::from_secs(10));
         assert_eq!(cluster.leader(), Some(leader), "heartbeats keep the leader");
@@ -22,13 +22,13 @@ fn s5_2_all_members_follow_one_leader() {
 
 #[test]
 fn s5_2_voter_votes_once_per_term_even_after_a_restart() {
-    let mut cluster = Cluster::new(3);
-    let ask = |from: u64| Message {
+    let mut cluster = RaftTestCluster::new(3);
+    let ask = |from: u64| ReplicaMessage {
         from: id(from),
         to: id(3),
         term: Term(1),
         level: FeatureLevel::FIRST,
-        body: Body::RequestVote(RequestVote {
+        body: ToyMessageBody::RequestVote(RequestVote {
             pre_vote: false,
             transfer: true,
             last: LogPosition::default(),
@@ -41,30 +41,30 @@ fn s5_2_voter_votes_once_per_term_even_after_a_restart() {
     cluster.restart(3);
     cluster.raft(3).message(now, ask(2));
     cluster.flush(3);
-    let votes: Vec<(MemberId, VoteAnswer)> = cluster
+    let votes: Vec<(MemberId, VoteResponse)> = cluster
         .sent
         .iter()
         .filter_map(|message| match message.body {
-            Body::Vote { answer, .. } => Some((message.to, answer)),
+            ToyMessageBody::Vote { response, .. } => Some((message.to, response)),
             _ => None,
         })
         .collect();
     assert_eq!(
         votes,
-        [(id(1), VoteAnswer::Granted), (id(2), VoteAnswer::Refused)]
+        [(id(1), VoteResponse::Granted), (id(2), VoteResponse::Rejected)]
     );
 }
 
 #[test]
 fn s5_2_vote_counts_only_after_it_is_on_disk() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     for n in 1..=3 {
         cluster.stall(n);
     }
     cluster.run(Duration::from_secs(4));
     assert_eq!(cluster.leader(), None);
     let candidate = (1..=3)
-        .find(|n| cluster.members[n].role() == RoleName::Candidate)
+        .find(|n| cluster.members[n].role() == RaftRole::Candidate)
         .expect("pre-votes need no disk");
     cluster.resume_disk(candidate);
     assert_eq!(
@@ -79,25 +79,25 @@ fn s5_2_vote_counts_only_after_it_is_on_disk() {
 
 #[test]
 fn s5_4_1_member_with_missing_entries_is_not_elected() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
-    cluster.cut_off.insert(followers[0]);
+    cluster.isolated.insert(followers[0]);
     cluster.submit(leader, 1);
-    cluster.cut_off.insert(leader);
-    cluster.cut_off.remove(&followers[0]);
+    cluster.isolated.insert(leader);
+    cluster.isolated.remove(&followers[0]);
     assert_eq!(cluster.elect(), followers[1]);
 }
 
 #[test]
 fn t9_6_partitioned_member_does_not_disrupt_the_leader() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let term = cluster.members[&leader].term();
     let away = cluster.followers(leader)[0];
-    cluster.cut_off.insert(away);
+    cluster.isolated.insert(away);
     cluster.run(Duration::from_secs(30));
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(Duration::from_secs(5));
     assert_eq!(
         (cluster.leader(), cluster.members[&leader].term()),
@@ -108,15 +108,15 @@ fn t9_6_partitioned_member_does_not_disrupt_the_leader() {
 
 #[test]
 fn s5_2_vote_counts_only_in_the_term_of_its_hard_state() {
-    let config = Config::new(id(1));
+    let config = RaftConfig::new(id(1));
     let now = MonotonicTime(0);
     let hard_state = HardState {
         term: Term(1),
         voted_for: Some(id(2)),
         ..HardState::default()
     };
-    let noop = ReplicatedState::new(configuration(3)).next_entry(LogIndex(1), Term(2), Payload::Noop);
-    let mut raft = member(1, 3, config, &Disk::holding(hard_state, vec![noop]), now);
+    let noop = ReplicatedState::new(configuration(3)).next_entry(LogIndex(1), Term(2), ToyPayload::Noop);
+    let mut raft = member(1, 3, config, &TestRaftDisk::holding(hard_state, vec![noop]), now);
     let request = RequestVote {
         pre_vote: false,
         transfer: true,
@@ -127,18 +127,18 @@ fn s5_2_vote_counts_only_in_the_term_of_its_hard_state() {
     };
     raft.message(
         now,
-        Message {
+        ReplicaMessage {
             from: id(3),
             to: id(1),
             term: Term(2),
             level: FeatureLevel::FIRST,
-            body: Body::RequestVote(request),
+            body: ToyMessageBody::RequestVote(request),
             attachment: None,
         },
     );
     let effects = raft.flush(now);
     let persist = effects.iter().find_map(|effect| match effect {
-        Effect::Persist(persist) => persist.hard_state,
+        ReplicaEffect::Persist(persist) => persist.hard_state,
         _ => None,
     });
     assert_eq!(
@@ -149,24 +149,24 @@ fn s5_2_vote_counts_only_in_the_term_of_its_hard_state() {
 
 #[test]
 fn t4_2_3_restarted_voter_ignores_candidates_at_first() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
     cluster.restart(followers[0]);
     let last = cluster.members[&leader].log().last();
     let term = cluster.members[&leader].term() + 1;
-    for (transfer, answer) in [(false, VoteAnswer::Refused), (true, VoteAnswer::Granted)] {
+    for (transfer, response) in [(false, VoteResponse::Rejected), (true, VoteResponse::Granted)] {
         let request = RequestVote {
             pre_vote: false,
             transfer,
             last,
         };
-        let message = Message {
+        let message = ReplicaMessage {
             from: id(followers[1]),
             to: id(followers[0]),
             term,
             level: FeatureLevel::FIRST,
-            body: Body::RequestVote(request),
+            body: ToyMessageBody::RequestVote(request),
             attachment: None,
         };
         let now = cluster.now;
@@ -174,9 +174,9 @@ fn t4_2_3_restarted_voter_ignores_candidates_at_first() {
         cluster.flush(followers[0]);
         assert_eq!(
             &cluster.sent.last().unwrap().body,
-            &Body::Vote {
+            &ToyMessageBody::Vote {
                 pre_vote: false,
-                answer
+                response
             },
             "transfer: {transfer}"
         );
@@ -185,26 +185,26 @@ fn t4_2_3_restarted_voter_ignores_candidates_at_first() {
 
 #[test]
 fn t4_2_3_voter_caps_the_timeout_that_a_leader_states() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let follower = cluster.followers(leader)[0];
     let term = cluster.members[&leader].term();
-    let request = AppendEntries {
+    let request = ToyAppendEntries {
         previous: LogPosition::default(),
         entries: Vec::new().into(),
         commit: LogIndex(0),
         round: 1,
         heartbeat: false,
         minimum_election_timeout: Duration::MAX,
-        read_answers: Vec::new(),
+        read_responses: Vec::new(),
         previous_hash: None,
     };
-    let message = Message {
+    let message = ReplicaMessage {
         from: id(leader),
         to: id(follower),
         term,
         level: FeatureLevel::FIRST,
-        body: Body::AppendEntries(request),
+        body: ToyMessageBody::AppendEntries(request),
         attachment: None,
     };
     let now = cluster.now;
@@ -213,7 +213,7 @@ fn t4_2_3_voter_caps_the_timeout_that_a_leader_states() {
     let stated = cluster.disks[&follower].hard_state.leader_timeout_min;
     assert_eq!(stated, crate::config::ELECTION_TIMEOUT_MAX);
     // The cap also applies to a larger timeout that is already on disk.
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     for other in cluster.followers(leader) {
         let disk = cluster.disks.get_mut(&other).unwrap();
         disk.hard_state.leader_timeout_min = Duration::MAX;
@@ -225,7 +225,7 @@ fn t4_2_3_voter_caps_the_timeout_that_a_leader_states() {
 
 #[test]
 fn t4_2_3_voter_persists_the_timeout_that_a_leader_states() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let follower = cluster.followers(leader)[0];
     assert_eq!(
@@ -237,7 +237,7 @@ fn t4_2_3_voter_persists_the_timeout_that_a_leader_states() {
 #[test]
 fn member_that_is_alone_leads_without_an_election_timeout() {
     let soon = Duration::from_millis(100);
-    let mut alone = Cluster::new(1);
+    let mut alone = RaftTestCluster::new(1);
     alone.run(soon);
     assert_eq!(alone.leader(), Some(1));
     alone.restart(1);
@@ -254,7 +254,7 @@ fn member_that_is_alone_leads_without_an_election_timeout() {
         "the lease of its former leader may still hold"
     );
 
-    let mut pair = Cluster::new(2);
+    let mut pair = RaftTestCluster::new(2);
     pair.run(soon);
     assert_eq!(pair.leader(), None);
 }

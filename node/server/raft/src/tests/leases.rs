@@ -6,39 +6,39 @@ use super::*;
 const MOMENT: Duration = Duration::from_millis(1);
 
 /// A member's response to a read, if it is immediate.
-fn read_at_once(cluster: &mut Cluster, n: u64) -> Option<u64> {
+fn read_at_once(cluster: &mut RaftTestCluster, n: u64) -> Option<u64> {
     let request = 1_000 + u64::try_from(cluster.reads.len()).unwrap();
     let now = cluster.now;
     cluster.raft(n).read_index(now, request);
     cluster.flush(n);
-    let answer = cluster.reads.remove(&request)?;
-    Some(answer.expect("there is a leader"))
+    let response = cluster.reads.remove(&request)?;
+    Some(response.expect("there is a leader"))
 }
 
 /// Whether that leader holds a lease.
-fn has_lease(cluster: &mut Cluster, leader: u64) -> bool {
+fn has_lease(cluster: &mut RaftTestCluster, leader: u64) -> bool {
     let now = cluster.now;
     cluster.raft(leader).has_lease(now)
 }
 
-fn lease(cluster: &Cluster, leader: u64) -> Duration {
+fn lease(cluster: &RaftTestCluster, leader: u64) -> Duration {
     cluster.members[&leader].config().lease()
 }
 
 /// A cluster whose members have all just acknowledged a round of the leader.
-fn with_fresh_lease(voters: u64) -> (Cluster, u64) {
-    let mut cluster = Cluster::new(voters);
+fn with_fresh_lease(voters: u64) -> (RaftTestCluster, u64) {
+    let mut cluster = RaftTestCluster::new(voters);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     (cluster, leader)
 }
 
-fn is_timeout_now(message: &Message) -> bool {
-    message.body == Body::TimeoutNow
+fn is_timeout_now(message: &ReplicaMessage) -> bool {
+    message.body == ToyMessageBody::TimeoutNow
 }
 
 /// Restarts a member with a fifth of its minimum election timeout.
-fn restart_with_shorter_timeout(cluster: &mut Cluster, n: u64) {
+fn restart_with_shorter_timeout(cluster: &mut RaftTestCluster, n: u64) {
     let mut config = cluster.members[&n].config().clone();
     config.election_timeout_min /= 5;
     config.election_timeout_max /= 5;
@@ -64,7 +64,7 @@ fn t6_4_1_lease_reads_take_no_round() {
 #[test]
 fn t6_4_1_lease_ends_before_another_member_can_be_elected() {
     let (mut cluster, leader) = with_fresh_lease(3);
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     let began = cluster.now;
     let lease = lease(&cluster, leader);
     cluster.now = began + lease.saturating_sub(MOMENT);
@@ -114,7 +114,7 @@ fn t6_4_1_many_rounds_at_one_time_do_not_prolong_a_lease() {
 
 #[test]
 fn t6_4_1_without_leases_each_read_takes_a_round() {
-    let mut cluster = Cluster::with(3, |config| config.lease_reads = false);
+    let mut cluster = RaftTestCluster::with(3, |config| config.lease_reads = false);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     assert_eq!(read_at_once(&mut cluster, leader), None);
@@ -128,8 +128,9 @@ fn t6_4_1_without_leases_each_read_takes_a_round() {
 #[test]
 fn t6_4_1_leader_has_no_lease_before_its_first_commit() {
     let (mut cluster, first) = with_fresh_lease(3);
-    cluster.cut_off.insert(first);
-    cluster.lost = |message| matches!(&message.body, Body::AppendEntries(a) if !a.entries.is_empty());
+    cluster.isolated.insert(first);
+    cluster.lost =
+        |message| matches!(&message.body, ToyMessageBody::AppendEntries(a) if !a.entries.is_empty());
     let leader = cluster.elect();
     cluster.run(Duration::from_secs(1));
     let now = cluster.now;
@@ -156,7 +157,10 @@ fn t6_4_1_leader_has_no_lease_after_sending_timeout_now() {
     cluster.flush(leader);
     cluster.deliver();
     cluster.run(Duration::from_secs(5));
-    assert_eq!(cluster.transferred[&7], Err(TransferRefusal::TimedOut));
+    assert_eq!(
+        cluster.transferred[&7],
+        Err(LeadershipTransferRejection::TimedOut)
+    );
     assert_eq!(cluster.leader(), Some(leader));
     assert_eq!(
         read_at_once(&mut cluster, leader),
@@ -175,9 +179,9 @@ fn t6_4_1_single_voter_has_a_lease_and_learners_do_not_count() {
     let (mut cluster, leader) = with_fresh_lease(3);
     cluster.add_learner(leader, 4);
     cluster.add_learner(leader, 5);
-    cluster.apart = cluster.followers(leader).into_iter().collect();
+    cluster.partition = cluster.followers(leader).into_iter().collect();
     cluster.run(Duration::from_millis(1_500));
-    assert_eq!(cluster.members[&leader].role(), RoleName::Leader);
+    assert_eq!(cluster.members[&leader].role(), RaftRole::Leader);
     assert!(
         !has_lease(&mut cluster, leader),
         "only learners have acknowledged"
@@ -186,31 +190,31 @@ fn t6_4_1_single_voter_has_a_lease_and_learners_do_not_count() {
 
 #[test]
 fn t6_4_1_joint_configuration_needs_both_majorities_for_a_lease() {
-    for old_half_answers in [true, false] {
+    for old_half_responses in [true, false] {
         let (mut cluster, leader) = with_fresh_lease(3);
         cluster.add_learner(leader, 4);
         cluster.add_learner(leader, 5);
         let old = cluster.followers(leader);
-        cluster.apart = if old_half_answers {
+        cluster.partition = if old_half_responses {
             [4, 5].into()
         } else {
             old.iter().copied().collect()
         };
         let changes = [
-            Change::Promote(id(4)),
-            Change::Promote(id(5)),
-            Change::Remove(id(old[0])),
-            Change::Remove(id(old[1])),
+            MemberChangeStep::Promote(id(4)),
+            MemberChangeStep::Promote(id(5)),
+            MemberChangeStep::Remove(id(old[0])),
+            MemberChangeStep::Remove(id(old[1])),
         ];
         cluster.change(leader, 9, &changes);
         assert!(cluster.members[&leader].configuration().is_joint());
         cluster.run(Duration::from_millis(1_500));
-        assert_eq!(cluster.members[&leader].role(), RoleName::Leader);
+        assert_eq!(cluster.members[&leader].role(), RaftRole::Leader);
         assert!(
             !has_lease(&mut cluster, leader),
-            "one half alone: {old_half_answers}"
+            "one half alone: {old_half_responses}"
         );
-        cluster.apart.clear();
+        cluster.partition.clear();
         let leader = cluster.elect();
         cluster.run(Duration::from_secs(1));
         assert!(has_lease(&mut cluster, leader), "in the resulting configuration");
@@ -233,10 +237,10 @@ fn t6_4_1_member_with_a_shorter_timeout_does_not_campaign_early() {
         .filter_map(Raft::leader_heard_at)
         .max()
         .unwrap();
-    cluster.cut_off.insert(leader);
-    let campaigned = |cluster: &Cluster| {
+    cluster.isolated.insert(leader);
+    let campaigned = |cluster: &RaftTestCluster| {
         let mut notices = cluster.notices.iter();
-        notices.any(|notice| matches!(notice, Notice::CampaignStarted { term, .. } if *term > Term(1)))
+        notices.any(|notice| matches!(notice, RaftNotice::CampaignStarted { term, .. } if *term > Term(1)))
     };
     cluster.run(timeout.saturating_sub(cluster.now - heard_last + Duration::from_micros(1)));
     assert!(!campaigned(&cluster), "the leader's lease may still be valid");
@@ -248,23 +252,25 @@ fn t6_4_1_member_with_a_shorter_timeout_does_not_campaign_early() {
 /// shorter timeout.
 #[test]
 fn t6_4_1_member_acknowledges_after_the_stated_timeout_is_on_disk() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let slow = 3;
     cluster.stall(slow);
     let leader = cluster.elect();
     assert_ne!(leader, slow, "its own vote is not on disk");
     cluster.run(Duration::from_secs(1));
-    let answers = |cluster: &Cluster| {
+    let responses = |cluster: &RaftTestCluster| {
         let sent = cluster.sent.iter().filter(|message| message.from == id(slow));
-        sent.filter(|message| matches!(&message.body, Body::AppendEntriesResponse(r) if r.round > 0))
-            .count()
+        sent.filter(
+            |message| matches!(&message.body, ToyMessageBody::AppendEntriesResponse(r) if r.round > 0),
+        )
+        .count()
     };
     assert_eq!(cluster.members[&slow].leader(), Some(id(leader)));
-    assert_eq!(answers(&cluster), 0);
+    assert_eq!(responses(&cluster), 0);
     // After a restart now, it would not know the timeout, and vote.
     assert_eq!(cluster.disks[&slow].hard_state.leader_timeout_min, Duration::ZERO);
     cluster.resume_disk(slow);
-    assert!(answers(&cluster) > 0);
+    assert!(responses(&cluster) > 0);
     cluster.restart(slow);
     let now = cluster.now;
     assert!(cluster.members[&slow].ignores_candidates(now));

@@ -5,7 +5,7 @@ use crate::ids::OperationIndex;
 
 #[test]
 fn s5_3_entry_on_a_majority_of_disks_is_committed_everywhere_at_once() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = RaftTestCluster::new(5);
     let leader = cluster.elect();
     for request in 1..=3 {
         cluster.submit(leader, request);
@@ -21,30 +21,34 @@ fn s5_3_entry_on_a_majority_of_disks_is_committed_everywhere_at_once() {
 
 #[test]
 fn s5_3_commit_index_update_needs_no_response() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.sent.clear();
     cluster.submit(leader, 1);
-    let answers = cluster
+    let responses = cluster
         .sent
         .iter()
-        .filter(|message| matches!(message.body, Body::AppendEntriesResponse(_)));
-    assert_eq!(answers.count(), 2, "one answer for the entry from each follower");
+        .filter(|message| matches!(message.body, ToyMessageBody::AppendEntriesResponse(_)));
+    assert_eq!(
+        responses.count(),
+        2,
+        "one answer for the entry from each follower"
+    );
     assert!(cluster.members.values().all(|raft| raft.commit() == LogIndex(2)));
 }
 
 #[test]
 fn s5_3_minority_commits_nothing() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = RaftTestCluster::new(5);
     let leader = cluster.elect();
-    cluster.cut_off.extend(&cluster.followers(leader)[..3]);
+    cluster.isolated.extend(&cluster.followers(leader)[..3]);
     cluster.submit(leader, 1);
-    assert!(!cluster.answers.contains_key(&1));
+    assert!(!cluster.responses.contains_key(&1));
 }
 
 #[test]
 fn s5_3_leaders_disk_counts_like_any_other() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.stall(leader);
     cluster.submit(leader, 1);
@@ -52,18 +56,21 @@ fn s5_3_leaders_disk_counts_like_any_other() {
     let followers = cluster.followers(leader);
     cluster.stall(followers[0]);
     cluster.submit(leader, 2);
-    assert!(!cluster.answers.contains_key(&2), "only one of three disks works");
+    assert!(
+        !cluster.responses.contains_key(&2),
+        "only one of three disks works"
+    );
     cluster.resume_disk(leader);
     assert_eq!(cluster.index_of(2), 2);
 }
 
 #[test]
 fn s5_3_leader_replaces_conflicting_entries() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let old = cluster.elect();
     cluster.submit(old, 1);
     // The old leader appends entries alone, which are lost.
-    cluster.cut_off.insert(old);
+    cluster.isolated.insert(old);
     for request in 2..=30 {
         cluster.submit(old, request);
     }
@@ -71,7 +78,7 @@ fn s5_3_leader_replaces_conflicting_entries() {
     for request in 31..=40 {
         cluster.submit(new, request);
     }
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(Duration::from_secs(3));
     assert_eq!(
         cluster.members[&old].log().last(),
@@ -82,13 +89,13 @@ fn s5_3_leader_replaces_conflicting_entries() {
         cluster.members[&new].log().replicated_state()
     );
     assert_eq!(cluster.disks[&old].entries, cluster.disks[&new].entries);
-    assert_eq!(cluster.answers[&2], Err(Refusal::LeadershipLost));
+    assert_eq!(cluster.responses[&2], Err(ProposalRejection::LeadershipLost));
     assert_eq!(cluster.index_of(40), 11);
 }
 
 #[test]
 fn s5_3_entries_in_flight_to_a_stalled_follower_are_bounded() {
-    let mut cluster = Cluster::with(3, |config| config.in_flight_bytes_max = 1_000);
+    let mut cluster = RaftTestCluster::with(3, |config| config.in_flight_bytes_max = 1_000);
     let leader = cluster.elect();
     let slow = cluster.followers(leader)[0];
     cluster.stall(slow);
@@ -115,23 +122,23 @@ fn s5_3_entries_in_flight_to_a_stalled_follower_are_bounded() {
 
 #[test]
 fn s5_3_lagging_follower_receives_old_entries_from_the_leaders_disk() {
-    let mut cluster = Cluster::with(3, |config| config.recent_bytes_max = 1_000);
+    let mut cluster = RaftTestCluster::with(3, |config| config.recent_bytes_max = 1_000);
     let leader = cluster.elect();
     let away = cluster.followers(leader)[0];
-    cluster.cut_off.insert(away);
+    cluster.isolated.insert(away);
     for request in 1..=200 {
         cluster.submit(leader, request);
     }
     assert!(cluster.members[&leader].log().recent_bytes() <= 1_000);
     cluster.raft(leader).peer_stream_broken(id(away));
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(Duration::from_secs(3));
     assert_eq!(cluster.disks[&away].entries, cluster.disks[&leader].entries);
 }
 
 #[test]
 fn s5_3_lost_messages_are_sent_again() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let now = cluster.now;
     cluster.raft(leader).submit(now, 1, "op");
@@ -143,7 +150,7 @@ fn s5_3_lost_messages_are_sent_again() {
 
 #[test]
 fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     let follower = cluster.followers(leader)[0];
@@ -152,14 +159,14 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
     let log = cluster.members[&leader].log();
     let next = log
         .replicated_state()
-        .next_entry(log.last().index + 1, term, Payload::Operation("x"));
+        .next_entry(log.last().index + 1, term, ToyPayload::Operation("x"));
     let first = held[0].clone();
     let second = held[1].clone();
     let bad = [
         (
             "a gap",
             second.log_index,
-            Entry {
+            LogEntry {
                 log_index: next.log_index + 1,
                 ..next.clone()
             },
@@ -167,7 +174,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
         (
             "another hash",
             second.log_index,
-            Entry {
+            LogEntry {
                 running_hash: 1,
                 ..next.clone()
             },
@@ -175,7 +182,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
         (
             "another index",
             second.log_index,
-            Entry {
+            LogEntry {
                 operation_index: OperationIndex(9),
                 ..next.clone()
             },
@@ -183,7 +190,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
         (
             "a later term",
             second.log_index,
-            Entry {
+            LogEntry {
                 term: term + 1,
                 ..next
             },
@@ -191,7 +198,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
         (
             "a committed entry",
             first.log_index,
-            Entry {
+            LogEntry {
                 term: term - 1,
                 ..second
             },
@@ -199,7 +206,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
     ];
     for (name, previous, entry) in bad {
         let notices = cluster.notices.len();
-        let request = AppendEntries {
+        let request = ToyAppendEntries {
             previous: LogPosition {
                 index: previous,
                 term,
@@ -209,29 +216,29 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
             round: 1,
             heartbeat: false,
             minimum_election_timeout: Duration::ZERO,
-            read_answers: Vec::new(),
+            read_responses: Vec::new(),
             previous_hash: None,
         };
         let now = cluster.now;
-        let message = Message {
+        let message = ReplicaMessage {
             from: id(leader),
             to: id(follower),
             term,
             level: FeatureLevel::FIRST,
-            body: Body::AppendEntries(request),
+            body: ToyMessageBody::AppendEntries(request),
             attachment: None,
         };
         cluster.raft(follower).message(now, message);
         cluster.flush(follower);
         assert!(
-            matches!(&cluster.notices[notices..], [Notice::EntriesRejected { .. }]),
+            matches!(&cluster.notices[notices..], [RaftNotice::EntriesRejected { .. }]),
             "{name}"
         );
         assert!(cluster.members[&follower].rejection().is_some(), "{name}");
         assert_eq!(cluster.disks[&follower].entries, held, "{name}");
     }
     let heartbeat = |commit| {
-        let request = AppendEntries {
+        let request = ToyAppendEntries {
             previous: LogPosition {
                 index: held[held.len() - 1].log_index,
                 term,
@@ -241,15 +248,15 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
             round: 2,
             heartbeat: true,
             minimum_election_timeout: Duration::ZERO,
-            read_answers: Vec::new(),
+            read_responses: Vec::new(),
             previous_hash: None,
         };
-        Message {
+        ReplicaMessage {
             from: id(leader),
             to: id(follower),
             term,
             level: FeatureLevel::FIRST,
-            body: Body::AppendEntries(request),
+            body: ToyMessageBody::AppendEntries(request),
             attachment: None,
         }
     };
@@ -270,34 +277,34 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
 
 #[test]
 fn s5_3_new_leader_clears_the_rejection_of_an_earlier_leader() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let follower = cluster.followers(leader)[0];
     let term = cluster.members[&leader].term();
     let last = cluster.members[&leader].log().last();
-    let bad = Entry {
+    let bad = LogEntry {
         log_index: last.index + 1,
         term,
         operation_index: OperationIndex(9),
         running_hash: 0,
-        payload: Payload::Noop,
+        payload: ToyPayload::Noop,
     };
-    let request = AppendEntries {
+    let request = ToyAppendEntries {
         previous: last,
         entries: vec![bad].into(),
         commit: LogIndex(0),
         round: 1,
         heartbeat: false,
         minimum_election_timeout: Duration::ZERO,
-        read_answers: Vec::new(),
+        read_responses: Vec::new(),
         previous_hash: None,
     };
-    for body in [Body::AppendEntries(request), Body::TimeoutNow] {
+    for body in [ToyMessageBody::AppendEntries(request), ToyMessageBody::TimeoutNow] {
         assert_eq!(
             cluster.members[&follower].rejection().is_some(),
-            body == Body::TimeoutNow
+            body == ToyMessageBody::TimeoutNow
         );
-        let message = Message {
+        let message = ReplicaMessage {
             from: id(leader),
             to: id(follower),
             term,
@@ -316,26 +323,26 @@ fn s5_3_new_leader_clears_the_rejection_of_an_earlier_leader() {
 
 #[test]
 fn s5_3_leader_ignores_impossible_indexes_and_terms() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     let follower = cluster.followers(leader)[0];
     // A leader that is probing compares a conflict with its probe.
     cluster.raft(leader).peer_stream_broken(id(follower));
     let term = cluster.members[&leader].term();
-    let conflict = Conflict {
+    let conflict = LogConflict {
         previous: LogIndex::MAX,
         hint: LogPosition::default(),
     };
     let response = |conflict| {
-        Body::AppendEntriesResponse(AppendEntriesResponse {
+        ToyMessageBody::AppendEntriesResponse(AppendEntriesResponse {
             round: 0,
             match_index: LogIndex(0),
             received: LogIndex(0),
             conflict,
             read_requests: Vec::new(),
-            full: Full::default(),
-            supports: Supports::default(),
+            full: StorageFullStatus::default(),
+            supports: FeatureLevelRange::default(),
             wants_snapshot_after: None,
             history_after: None,
             execution_fails: false,
@@ -346,7 +353,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
         })
     };
     for (term, body) in [(term, response(Some(conflict))), (Term::MAX, response(None))] {
-        let message = Message {
+        let message = ReplicaMessage {
             from: id(follower),
             to: id(leader),
             term,
@@ -363,7 +370,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
         (cluster.leader(), cluster.members[&leader].term()),
         (Some(leader), term)
     );
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     assert_ne!(cluster.elect(), leader, "a later term is still possible");
 }
 
@@ -371,10 +378,10 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
 #[test]
 fn broken_streams_make_batches_smaller_until_entries_arrive() {
     for recent_bytes_max in [usize::MAX, 0] {
-        let mut cluster = Cluster::with(3, |config| config.recent_bytes_max = recent_bytes_max);
+        let mut cluster = RaftTestCluster::with(3, |config| config.recent_bytes_max = recent_bytes_max);
         let leader = cluster.elect();
         let follower = cluster.followers(leader)[0];
-        cluster.cut_off.insert(follower);
+        cluster.isolated.insert(follower);
         let data: &'static str = "x".repeat(1_000).leak();
         for request in 1..=600 {
             cluster.submit_data(leader, request, data);
@@ -382,16 +389,16 @@ fn broken_streams_make_batches_smaller_until_entries_arrive() {
         for _ in 0..5 {
             cluster.raft(leader).peer_stream_broken(id(follower));
         }
-        cluster.cut_off.clear();
+        cluster.isolated.clear();
         cluster.sent.clear();
         cluster.run(Duration::from_secs(3));
         let last = |n| cluster.members[&n].log().last();
         assert_eq!(last(follower), last(leader));
         let batches = cluster.sent.iter().filter_map(|message| match &message.body {
-            Body::AppendEntries(append) if message.to == id(follower) => Some(&append.entries),
+            ToyMessageBody::AppendEntries(append) if message.to == id(follower) => Some(&append.entries),
             _ => None,
         });
-        let bytes = batches.map(|entries| entries.iter().map(Entry::weight).sum::<usize>());
+        let bytes = batches.map(|entries| entries.iter().map(LogEntry::weight).sum::<usize>());
         let bytes: Vec<usize> = bytes.filter(|&bytes| bytes > 0).collect();
         assert!(bytes[0] <= 128 << 10, "{bytes:?}");
         assert!(bytes.iter().any(|&bytes| bytes > 200 << 10), "{bytes:?}");
@@ -405,10 +412,11 @@ fn broken_streams_make_batches_smaller_until_entries_arrive() {
 #[test]
 fn commit_index_waits_for_the_next_entries_only_under_load() {
     let interval = Duration::from_millis(5);
-    let mut cluster = Cluster::with(3, |config| config.commit_notice_interval = interval);
+    let mut cluster = RaftTestCluster::with(3, |config| config.commit_notice_interval = interval);
     let leader = cluster.elect();
     let follower = cluster.followers(leader)[0];
-    let lag = |cluster: &Cluster| cluster.members[&leader].commit() - cluster.members[&follower].commit();
+    let lag =
+        |cluster: &RaftTestCluster| cluster.members[&leader].commit() - cluster.members[&follower].commit();
     cluster.run(interval * 20);
     for (request, expected) in [(1, 0), (2, 1), (3, 1)] {
         cluster.submit(leader, request);

@@ -3,36 +3,36 @@
 use rand::RngExt;
 
 use super::*;
-use Change::{AddLearner, Demote, Promote, Remove};
+use MemberChangeStep::{AddLearner, Demote, Promote, Remove};
 
 #[test]
 fn t4_2_1_learner_receives_the_log_and_has_no_vote() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     cluster.add_learner(leader, 4);
-    assert_eq!(cluster.roster(4), "voters 1, 2, 3 and learners 4");
-    assert_eq!(cluster.members[&4].role(), RoleName::Learner);
+    assert_eq!(cluster.membership_summary(4), "voters 1, 2, 3 and learners 4");
+    assert_eq!(cluster.members[&4].role(), RaftRole::Learner);
     assert_eq!(cluster.disks[&4].entries, cluster.disks[&leader].entries);
     let followers = cluster.followers(leader);
-    cluster.cut_off.extend(&followers);
+    cluster.isolated.extend(&followers);
     cluster.submit(leader, 2);
     assert!(
-        !cluster.answers.contains_key(&2),
+        !cluster.responses.contains_key(&2),
         "one voter and a learner are no quorum"
     );
     let term = cluster.members[&4].term();
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.run(20 * SECOND);
     assert_eq!(cluster.members[&4].term(), term, "it does not campaign");
 }
 
 #[test]
 fn s6_configuration_takes_effect_when_it_is_appended() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let removed = cluster.followers(leader)[0];
-    cluster.cut_off.extend(&cluster.followers(leader));
+    cluster.isolated.extend(&cluster.followers(leader));
     cluster.change(leader, 1, &[Remove(id(removed))]);
     assert!(cluster.changed.is_empty());
     assert!(cluster.members[&leader].configuration().is_joint());
@@ -44,11 +44,11 @@ fn s6_configuration_takes_effect_when_it_is_appended() {
 
 #[test]
 fn s6_joint_configuration_commits_by_both_majorities() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.add_learner(leader, 4);
     cluster.add_learner(leader, 5);
-    cluster.cut_off.extend(&cluster.followers(leader));
+    cluster.isolated.extend(&cluster.followers(leader));
     cluster.change(leader, 1, &[Promote(id(4)), Promote(id(5))]);
     cluster.run(SECOND);
     assert!(
@@ -56,27 +56,31 @@ fn s6_joint_configuration_commits_by_both_majorities() {
         "three of five new voters, but only one of three old voters"
     );
     assert!(cluster.members[&4].configuration().is_joint());
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(2 * SECOND);
     assert!(cluster.changed[&1].is_ok());
     for n in 1..=5 {
-        assert_eq!(cluster.roster(n), "voters 1, 2, 3, 4, 5", "at member {n}");
+        assert_eq!(
+            cluster.membership_summary(n),
+            "voters 1, 2, 3, 4, 5",
+            "at member {n}"
+        );
         assert!(!cluster.members[&n].configuration().is_joint());
     }
     // Now the cluster tolerates the loss of two of five.
-    cluster.cut_off.extend(&cluster.followers(leader));
+    cluster.isolated.extend(&cluster.followers(leader));
     cluster.submit(leader, 1);
-    assert!(cluster.answers[&1].is_ok());
+    assert!(cluster.responses[&1].is_ok());
 }
 
 #[test]
 fn s6_elections_need_both_majorities() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.add_learner(leader, 4);
     cluster.add_learner(leader, 5);
     let followers = cluster.followers(leader);
-    cluster.cut_off.extend(&followers);
+    cluster.isolated.extend(&followers);
     cluster.change(leader, 1, &[Promote(id(4)), Promote(id(5))]);
     // The new voters hold the joint configuration; without the old voters they elect no leader.
     cluster.run(4 * SECOND);
@@ -85,21 +89,25 @@ fn s6_elections_need_both_majorities() {
         None,
         "one of the three old voters is not enough"
     );
-    cluster.cut_off.clear();
-    cluster.cut_off.insert(leader);
+    cluster.isolated.clear();
+    cluster.isolated.insert(leader);
     let next = cluster.elect();
     cluster.run(3 * SECOND);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(3 * SECOND);
     assert!(!cluster.members[&next].configuration().is_joint());
     for n in 1..=5 {
-        assert_eq!(cluster.roster(n), cluster.roster(next), "at member {n}");
+        assert_eq!(
+            cluster.membership_summary(n),
+            cluster.membership_summary(next),
+            "at member {n}"
+        );
     }
 }
 
 #[test]
 fn s6_next_leader_leaves_a_committed_joint_configuration() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.add_learner(leader, 4);
     // All receive the joint configuration, but not the configuration after it.
@@ -108,53 +116,59 @@ fn s6_next_leader_leaves_a_committed_joint_configuration() {
     let joint = cluster.followers(leader)[0];
     assert!(cluster.members[&joint].configuration().is_joint());
     cluster.lost = |_| false;
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     let next = cluster.elect();
     assert_ne!(next, leader);
     cluster.run(SECOND);
     assert!(!cluster.members[&next].configuration().is_joint());
-    assert_eq!(cluster.roster(next), "voters 1, 2, 3, 4");
+    assert_eq!(cluster.membership_summary(next), "voters 1, 2, 3, 4");
     assert!(cluster.members[&next].commit() >= cluster.members[&next].configuration().version);
 }
 
 #[test]
 fn s6_configuration_is_rewound_with_its_entry() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let old = cluster.elect();
-    cluster.cut_off.insert(old);
-    cluster.change(old, 1, &[AddLearner(listed(4))]);
-    assert_eq!(cluster.roster(old), "voters 1, 2, 3 and learners 4");
+    cluster.isolated.insert(old);
+    cluster.change(old, 1, &[AddLearner(voter_config(4))]);
+    assert_eq!(cluster.membership_summary(old), "voters 1, 2, 3 and learners 4");
     let new = cluster.elect();
     cluster.submit(new, 1);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(3 * SECOND);
-    assert_eq!(cluster.changed[&1], Err(ChangeRefusal::LeadershipLost));
-    assert_eq!(cluster.roster(old), "voters 1, 2, 3");
+    assert_eq!(
+        cluster.changed[&1],
+        Err(MembershipChangeRejection::LeadershipLost)
+    );
+    assert_eq!(cluster.membership_summary(old), "voters 1, 2, 3");
     assert_eq!(cluster.members[&old].configuration(), &configuration(3));
 }
 
 #[test]
 fn leader_lists_moved_members_at_their_new_addresses() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let [first, second] = cluster.followers(leader)[..] else {
         panic!("there are two followers")
     };
-    let address_of = |cluster: &Cluster, n: u64, at: u64| {
+    let address_of = |cluster: &RaftTestCluster, n: u64, at: u64| {
         let member = cluster.members[&at].configuration().member(id(n)).unwrap();
         member.peer_address.clone()
     };
     // The first change is open until the followers can be reached.
-    cluster.cut_off.extend([first, second]);
-    cluster.moves(leader, leader, "moved:1");
-    cluster.moves(leader, first, "moved:1");
+    cluster.isolated.extend([first, second]);
+    cluster.announce_address(leader, leader, "moved:1");
+    cluster.announce_address(leader, first, "moved:1");
     assert_eq!(address_of(&cluster, leader, leader), "moved:1");
-    assert_eq!(address_of(&cluster, first, leader), listed(first).peer_address);
-    cluster.cut_off.clear();
+    assert_eq!(
+        address_of(&cluster, first, leader),
+        voter_config(first).peer_address
+    );
+    cluster.isolated.clear();
     cluster.run(SECOND);
     for n in [first, second] {
-        cluster.moves(first, n, "ignored:1");
-        cluster.moves(leader, n, "moved:1");
+        cluster.announce_address(first, n, "ignored:1");
+        cluster.announce_address(leader, n, "moved:1");
     }
     for at in 1..=3 {
         for n in 1..=3 {
@@ -164,10 +178,10 @@ fn leader_lists_moved_members_at_their_new_addresses() {
                 "of member {n} at member {at}"
             );
         }
-        assert_eq!(cluster.roster(at), "voters 1, 2, 3");
+        assert_eq!(cluster.membership_summary(at), "voters 1, 2, 3");
     }
     let version = cluster.members[&leader].configuration().version;
-    cluster.moves(leader, first, "moved:1");
+    cluster.announce_address(leader, first, "moved:1");
     assert_eq!(cluster.members[&leader].configuration().version, version);
     let lines = cluster.notices.iter().map(ToString::to_string);
     let moved = format!("lists Node {first} at its new address moved:1");
@@ -176,34 +190,40 @@ fn leader_lists_moved_members_at_their_new_addresses() {
 
 #[test]
 fn t4_1_no_change_before_the_term_has_a_commit() {
-    let mut cluster = Cluster::new(3);
-    cluster.lost = |message| matches!(message.body, Body::AppendEntries(_));
+    let mut cluster = RaftTestCluster::new(3);
+    cluster.lost = |message| matches!(message.body, ToyMessageBody::AppendEntries(_));
     let leader = loop {
         cluster.run(Duration::from_millis(100));
         if let Some(leader) = cluster.leader() {
             break leader;
         }
     };
-    cluster.change(leader, 1, &[AddLearner(listed(4))]);
-    assert!(matches!(cluster.changed[&1], Err(ChangeRefusal::NotNow(_))));
+    cluster.change(leader, 1, &[AddLearner(voter_config(4))]);
+    assert!(matches!(
+        cluster.changed[&1],
+        Err(MembershipChangeRejection::TemporarilyUnavailable(_))
+    ));
     cluster.lost = |_| false;
     let leader = cluster.elect();
     cluster.run(SECOND);
-    cluster.change(leader, 2, &[AddLearner(listed(4))]);
+    cluster.change(leader, 2, &[AddLearner(voter_config(4))]);
     assert!(cluster.changed[&2].is_ok());
 }
 
 #[test]
 fn s6_only_one_change_is_open_and_repetitions_wait_for_it() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
-    cluster.cut_off.extend(&cluster.followers(leader));
-    cluster.change(leader, 1, &[AddLearner(listed(4))]);
-    cluster.change(leader, 2, &[AddLearner(listed(5))]);
-    assert!(matches!(cluster.changed[&2], Err(ChangeRefusal::NotNow(_))));
-    cluster.change_from(leader, 3, 0, &[AddLearner(listed(4))]);
+    cluster.isolated.extend(&cluster.followers(leader));
+    cluster.change(leader, 1, &[AddLearner(voter_config(4))]);
+    cluster.change(leader, 2, &[AddLearner(voter_config(5))]);
+    assert!(matches!(
+        cluster.changed[&2],
+        Err(MembershipChangeRejection::TemporarilyUnavailable(_))
+    ));
+    cluster.change_from(leader, 3, 0, &[AddLearner(voter_config(4))]);
     assert_eq!(cluster.changed.len(), 1, "both requests for Node 4 wait");
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(2 * SECOND);
     assert!(cluster.changed[&1].is_ok());
     assert_eq!(cluster.changed[&1], cluster.changed[&3]);
@@ -211,28 +231,34 @@ fn s6_only_one_change_is_open_and_repetitions_wait_for_it() {
 
 #[test]
 fn change_expects_a_version_and_can_be_repeated() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
-    cluster.change_from(leader, 1, 0, &[AddLearner(listed(4))]);
+    cluster.change_from(leader, 1, 0, &[AddLearner(voter_config(4))]);
     let version = cluster.changed[&1].as_ref().unwrap().version;
     assert_eq!(version, LogIndex(2), "after the no-op of the term");
-    cluster.change_from(leader, 2, 0, &[AddLearner(listed(4))]);
+    cluster.change_from(leader, 2, 0, &[AddLearner(voter_config(4))]);
     assert_eq!(cluster.changed[&1], cluster.changed[&2]);
     assert_eq!(
         cluster.members[&leader].log().last().index,
         LogIndex(2),
         "nothing was appended"
     );
-    cluster.change_from(leader, 3, 0, &[AddLearner(listed(5))]);
-    assert_eq!(cluster.changed[&3], Err(ChangeRefusal::OtherVersion(version)));
+    cluster.change_from(leader, 3, 0, &[AddLearner(voter_config(5))]);
+    assert_eq!(
+        cluster.changed[&3],
+        Err(MembershipChangeRejection::VersionMismatch(version))
+    );
     cluster.change_from(leader, 4, version.0, &[Promote(id(9))]);
-    assert!(matches!(cluster.changed[&4], Err(ChangeRefusal::Invalid(_))));
+    assert!(matches!(
+        cluster.changed[&4],
+        Err(MembershipChangeRejection::Invalid(_))
+    ));
     let follower = cluster.followers(leader)[0];
-    cluster.change_from(follower, 5, version.0, &[AddLearner(listed(5))]);
+    cluster.change_from(follower, 5, version.0, &[AddLearner(voter_config(5))]);
 
     assert_eq!(
         cluster.changed[&5],
-        Err(ChangeRefusal::NotLeader {
+        Err(MembershipChangeRejection::NotLeader {
             leader: configuration(3).leader(id(leader))
         })
     );
@@ -240,7 +266,7 @@ fn change_expects_a_version_and_can_be_repeated() {
 
 #[test]
 fn dry_run_checks_without_appending() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let now = cluster.now;
     let last = cluster.members[&leader].log().last();
@@ -267,20 +293,23 @@ fn dry_run_checks_without_appending() {
 
 #[test]
 fn t4_2_1_lagging_learner_is_promoted_only_by_force() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
-    cluster.change(leader, 1, &[AddLearner(listed(4))]);
+    cluster.change(leader, 1, &[AddLearner(voter_config(4))]);
     assert!(
         cluster.changed[&1].is_ok(),
         "adding a learner does not wait for it"
     );
-    cluster.start(4, Config::new(id(4)));
+    cluster.start(4, RaftConfig::new(id(4)));
     cluster.run(2 * SECOND);
-    cluster.cut_off.insert(4);
+    cluster.isolated.insert(4);
     cluster.submit(leader, 1);
     cluster.run(5 * SECOND);
     cluster.change(leader, 2, &[Promote(id(4))]);
-    assert_eq!(cluster.changed[&2], Err(ChangeRefusal::NotCaughtUp(id(4))));
+    assert_eq!(
+        cluster.changed[&2],
+        Err(MembershipChangeRejection::NotCaughtUp(id(4)))
+    );
     let version = cluster.members[&leader].configuration().version;
     cluster.force_change(leader, 3, version.0, &[Promote(id(4))]);
     assert!(cluster.changed[&3].is_ok(), "three of four respond");
@@ -288,27 +317,27 @@ fn t4_2_1_lagging_learner_is_promoted_only_by_force() {
 
 #[test]
 fn change_that_loses_quorum_needs_force() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
     let dead = followers[0];
     let alive = followers[1];
-    cluster.cut_off.insert(dead);
+    cluster.isolated.insert(dead);
     cluster.run(5 * SECOND);
     cluster.change(leader, 1, &[Remove(id(alive))]);
-    let refusal = ChangeRefusal::WouldLoseQuorum {
+    let rejection = MembershipChangeRejection::WouldLoseQuorum {
         responsive: 1,
         voters: 2,
     };
-    assert_eq!(cluster.changed[&1], Err(refusal));
+    assert_eq!(cluster.changed[&1], Err(rejection));
     cluster.change(leader, 2, &[Remove(id(dead))]);
     assert!(cluster.changed[&2].is_ok());
     let version = cluster.members[&leader].configuration().version;
     cluster.force_change(leader, 3, version.0, &[Remove(id(alive))]);
     assert!(cluster.changed[&3].is_ok());
-    assert_eq!(cluster.roster(leader), format!("voters {leader}"));
+    assert_eq!(cluster.membership_summary(leader), format!("voters {leader}"));
     cluster.submit(leader, 1);
-    assert!(cluster.answers[&1].is_ok(), "one voter is a quorum of one");
+    assert!(cluster.responses[&1].is_ok(), "one voter is a quorum of one");
 }
 
 /// Without this rule, the leader steps down without a quorum and no new leader can be elected: the new voter does not
@@ -317,19 +346,25 @@ fn change_that_loses_quorum_needs_force() {
 #[test]
 fn force_does_not_promote_a_learner_without_the_configuration() {
     for voters in [1, 3] {
-        let mut cluster = Cluster::new(voters);
+        let mut cluster = RaftTestCluster::new(voters);
         let leader = cluster.elect();
         let new = voters + 1;
-        cluster.change(leader, 1, &[AddLearner(listed(new))]);
+        cluster.change(leader, 1, &[AddLearner(voter_config(new))]);
         let version = cluster.members[&leader].configuration().version;
         cluster.force_change(leader, 2, version.0, &[Promote(id(new))]);
-        assert_eq!(cluster.changed[&2], Err(ChangeRefusal::NotCaughtUp(id(new))));
+        assert_eq!(
+            cluster.changed[&2],
+            Err(MembershipChangeRejection::NotCaughtUp(id(new)))
+        );
         // It responds, but its disk is stalled.
-        cluster.start(new, Config::new(id(new)));
+        cluster.start(new, RaftConfig::new(id(new)));
         cluster.stall(new);
         cluster.run(2 * SECOND);
         cluster.force_change(leader, 3, version.0, &[Promote(id(new))]);
-        assert_eq!(cluster.changed[&3], Err(ChangeRefusal::NotCaughtUp(id(new))));
+        assert_eq!(
+            cluster.changed[&3],
+            Err(MembershipChangeRejection::NotCaughtUp(id(new)))
+        );
         cluster.resume_disk(new);
         cluster.force_change(leader, 4, version.0, &[Promote(id(new))]);
         assert!(cluster.changed[&4].is_ok(), "{:?}", cluster.changed);
@@ -339,7 +374,7 @@ fn force_does_not_promote_a_learner_without_the_configuration() {
 #[test]
 fn s6_removed_leader_completes_the_change_and_hands_over() {
     for change in [Remove, Demote] {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = RaftTestCluster::new(3);
         let leader = cluster.elect();
         let started = cluster.now;
         cluster.change(leader, 1, &[change(id(leader))]);
@@ -347,24 +382,27 @@ fn s6_removed_leader_completes_the_change_and_hands_over() {
         assert_eq!(cluster.now, started, "without any timeout");
         let next = cluster.leader().expect("another member takes over");
         assert_ne!(next, leader);
-        assert_eq!(cluster.members[&next].elected_by(), Some(ElectedBy::Transfer));
+        assert_eq!(cluster.members[&next].elected_by(), Some(ElectionCause::Transfer));
         cluster.run(10 * SECOND);
-        assert_eq!(cluster.members[&leader].role(), RoleName::Learner);
+        assert_eq!(cluster.members[&leader].role(), RaftRole::Learner);
         assert_eq!(cluster.leader(), Some(next));
         cluster.submit(next, 1);
-        assert!(cluster.answers[&1].is_ok());
+        assert!(cluster.responses[&1].is_ok());
     }
 }
 
 #[test]
 fn s6_removed_leader_steps_down_if_the_transfer_fails() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
-    cluster.lost = |message| matches!(message.body, Body::TimeoutNow);
+    cluster.lost = |message| matches!(message.body, ToyMessageBody::TimeoutNow);
     cluster.change(leader, 1, &[Remove(id(leader))]);
     assert_eq!(cluster.leader(), Some(leader), "TimeoutNow was lost");
     cluster.submit(leader, 1);
-    assert!(matches!(cluster.answers[&1], Err(Refusal::NotAppended(_))));
+    assert!(matches!(
+        cluster.responses[&1],
+        Err(ProposalRejection::NotAppended(_))
+    ));
     cluster.run(Duration::from_millis(1_500));
     assert_eq!(cluster.leader(), None);
     assert_ne!(cluster.elect(), leader);
@@ -374,28 +412,28 @@ fn s6_removed_leader_steps_down_if_the_transfer_fails() {
 /// could be elected: it rejects the other member, which lacks that entry.
 #[test]
 fn t4_2_2_leaving_voter_campaigns_until_its_removal_is_committed() {
-    let mut cluster = Cluster::new(2);
+    let mut cluster = RaftTestCluster::new(2);
     let leader = cluster.elect();
     let stays = cluster.followers(leader)[0];
     cluster.lost = carries_the_last_configuration;
     cluster.change(leader, 1, &[Remove(id(leader))]);
-    assert_eq!(cluster.roster(leader), format!("voters {stays}"));
+    assert_eq!(cluster.membership_summary(leader), format!("voters {stays}"));
     assert!(cluster.members[&stays].configuration().is_joint());
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.run(4 * SECOND);
     assert_eq!(cluster.leader(), None);
     cluster.lost = |_| false;
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(20 * SECOND);
     assert_eq!(cluster.leader(), Some(stays));
     let committed = cluster.members[&stays].committed_configuration();
     assert_eq!(committed.member(id(leader)), None);
 }
 
-fn carries_the_last_configuration(message: &Message) -> bool {
+fn carries_the_last_configuration(message: &ReplicaMessage) -> bool {
     match &message.body {
-        Body::AppendEntries(request) => request.entries.iter().any(|entry| match &entry.payload {
-            Payload::Configuration(configuration) => !configuration.is_joint(),
+        ToyMessageBody::AppendEntries(request) => request.entries.iter().any(|entry| match &entry.payload {
+            ToyPayload::Configuration(configuration) => !configuration.is_joint(),
             _ => false,
         }),
         _ => false,
@@ -404,19 +442,20 @@ fn carries_the_last_configuration(message: &Message) -> bool {
 
 #[test]
 fn t4_2_3_removed_member_does_not_disrupt_the_leader() {
-    let mut cluster = Cluster::new(4);
+    let mut cluster = RaftTestCluster::new(4);
     let leader = cluster.elect();
     let removed = cluster.followers(leader)[0];
-    cluster.cut_off.insert(removed);
+    cluster.isolated.insert(removed);
     cluster.change(leader, 1, &[Remove(id(removed))]);
     assert!(cluster.changed[&1].is_ok());
     let term = cluster.members[&leader].term();
     cluster.run(10 * SECOND);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.sent.clear();
     cluster.run(60 * SECOND);
-    let is_vote_request =
-        |message: &&Message| message.from == id(removed) && matches!(message.body, Body::RequestVote(_));
+    let is_vote_request = |message: &&ReplicaMessage| {
+        message.from == id(removed) && matches!(message.body, ToyMessageBody::RequestVote(_))
+    };
     assert!(
         cluster.sent.iter().filter(is_vote_request).count() > 10,
         "it still sends pre-votes"
@@ -427,7 +466,7 @@ fn t4_2_3_removed_member_does_not_disrupt_the_leader() {
 
 #[test]
 fn removed_member_learns_of_its_removal() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let removed = cluster.followers(leader)[0];
     cluster.change(leader, 1, &[Remove(id(removed))]);
@@ -443,7 +482,7 @@ fn removed_member_learns_of_its_removal() {
     );
     assert_eq!(
         cluster.members[&removed].role(),
-        RoleName::Learner,
+        RaftRole::Learner,
         "it does not campaign"
     );
 }
@@ -453,7 +492,7 @@ fn removed_member_learns_of_its_removal() {
 #[test]
 fn removed_member_knows_of_its_removal_after_a_restart() {
     for removed in 1..=3 {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = RaftTestCluster::new(3);
         let leader = cluster.elect();
         cluster.change(leader, 1, &[Remove(id(removed))]);
         cluster.run(SECOND);
@@ -469,7 +508,7 @@ fn removed_member_knows_of_its_removal_after_a_restart() {
 
 #[test]
 fn s6_one_change_replaces_several_members() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     for request in 1..=5 {
         cluster.submit(leader, request);
@@ -477,28 +516,28 @@ fn s6_one_change_replaces_several_members() {
     for n in 4..=6 {
         cluster.add_learner(leader, n);
     }
-    let out: Vec<Change> = (1..=3).map(|n| Remove(id(n))).collect();
-    let changes: Vec<Change> = (4..=6).map(|n| Promote(id(n))).chain(out).collect();
+    let out: Vec<MemberChangeStep> = (1..=3).map(|n| Remove(id(n))).collect();
+    let changes: Vec<MemberChangeStep> = (4..=6).map(|n| Promote(id(n))).chain(out).collect();
     cluster.change(leader, 9, &changes);
     assert!(cluster.changed[&9].is_ok(), "{:?}", cluster.changed);
-    cluster.cut_off.extend(1..=3);
+    cluster.isolated.extend(1..=3);
     let next = cluster.elect();
-    assert_eq!(cluster.roster(next), "voters 4, 5, 6");
+    assert_eq!(cluster.membership_summary(next), "voters 4, 5, 6");
     cluster.submit(next, 10);
     assert_eq!(cluster.index_of(10), 6);
 }
 
 #[test]
 fn configuration_survives_a_restart() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.add_learner(leader, 4);
     cluster.change(leader, 1, &[Promote(id(4)), Remove(id(leader))]);
     cluster.run(2 * SECOND);
-    let before = cluster.roster(4);
+    let before = cluster.membership_summary(4);
     for n in 1..=4 {
         cluster.restart(n);
-        assert_eq!(cluster.roster(n), before, "at member {n}");
+        assert_eq!(cluster.membership_summary(n), before, "at member {n}");
     }
     let next = cluster.elect();
     assert_ne!(next, leader);
@@ -520,28 +559,28 @@ fn random_changes_keep_all_invariants() {
         println!(
             "RAFT_TEST_SEED={seed} cargo test -p raftlog-raft -- random_changes_keep_all_invariants --nocapture"
         );
-        done += RandomChanges::new(seed).run();
+        done += RandomMembershipTest::new(seed).run();
     }
     assert!(done > 0, "no change was ever made");
 }
 
 const MEMBERS: u64 = 7;
 
-struct RandomChanges {
+struct RandomMembershipTest {
     random: ChaCha8Rng,
-    cluster: Cluster,
+    cluster: RaftTestCluster,
     request: RequestId,
     leaders: BTreeMap<Term, u64>,
-    committed: BTreeMap<LogIndex, Entry>,
+    committed: BTreeMap<LogIndex, LogEntry>,
 }
 
-impl RandomChanges {
+impl RandomMembershipTest {
     fn new(seed: u64) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let voters = random.random_range(1..=4);
-        let mut cluster = Cluster::new(voters);
+        let mut cluster = RaftTestCluster::new(voters);
         for n in voters + 1..=MEMBERS {
-            cluster.start(n, Config::new(id(n)));
+            cluster.start(n, RaftConfig::new(id(n)));
         }
         Self {
             random,
@@ -558,14 +597,14 @@ impl RandomChanges {
             self.step();
             self.check();
         }
-        self.cluster.cut_off.clear();
-        self.cluster.apart.clear();
+        self.cluster.isolated.clear();
+        self.cluster.partition.clear();
         self.cluster.run(30 * SECOND);
         self.check();
         let leader = self.cluster.elect();
         self.cluster.submit(leader, RequestId::MAX);
         self.cluster.run(2 * SECOND);
-        assert!(self.cluster.answers[&RequestId::MAX].is_ok());
+        assert!(self.cluster.responses[&RequestId::MAX].is_ok());
         assert!(!self.cluster.members[&leader].configuration().is_joint());
         self.check();
         self.cluster
@@ -580,12 +619,12 @@ impl RandomChanges {
         self.request += 1;
         match self.random.random_range(0..10) {
             0 => {
-                self.cluster.cut_off.insert(n);
+                self.cluster.isolated.insert(n);
             }
-            1 => self.cluster.apart = (1..=MEMBERS).filter(|_| self.random.random()).collect(),
+            1 => self.cluster.partition = (1..=MEMBERS).filter(|_| self.random.random()).collect(),
             2 => {
-                self.cluster.cut_off.remove(&n);
-                self.cluster.apart.clear();
+                self.cluster.isolated.remove(&n);
+                self.cluster.partition.clear();
             }
             3 => {
                 self.cluster.restart(n);
@@ -605,7 +644,7 @@ impl RandomChanges {
             }
             _ => {
                 let address = format!("moved:{}", self.request);
-                (1..=MEMBERS).for_each(|leader| self.cluster.moves(leader, n, &address));
+                (1..=MEMBERS).for_each(|leader| self.cluster.announce_address(leader, n, &address));
             }
         }
         let millis = self.random.random_range(0..2_500);
@@ -613,7 +652,7 @@ impl RandomChanges {
     }
 
     fn change(&mut self) {
-        let leads = |n: &u64| self.cluster.members[n].role() == RoleName::Leader;
+        let leads = |n: &u64| self.cluster.members[n].role() == RaftRole::Leader;
         let leaders: Vec<u64> = (1..=MEMBERS).filter(leads).collect();
         if leaders.is_empty() {
             return;
@@ -623,7 +662,7 @@ impl RandomChanges {
         for _ in 0..self.random.random_range(1..=6) {
             let n = self.random.random_range(1..=MEMBERS);
             changes.push(match self.random.random_range(0..5) {
-                0 => AddLearner(listed(n)),
+                0 => AddLearner(voter_config(n)),
                 1 | 2 => Promote(id(n)),
                 3 => Demote(id(n)),
                 _ => Remove(id(n)),
@@ -634,7 +673,7 @@ impl RandomChanges {
 
     fn check(&mut self) {
         for (&n, raft) in &self.cluster.members {
-            if raft.role() == RoleName::Leader {
+            if raft.role() == RaftRole::Leader {
                 let leads = *self.leaders.entry(raft.term()).or_insert(n);
                 assert_eq!(leads, n, "two leaders of term {}", raft.term());
             }

@@ -1,4 +1,4 @@
-//! Scenarios of consensus alone. Most of them run a [`Cluster`] of a few members, whose application is the [`Toy`].
+//! Scenarios of consensus alone. Most of them run a [`RaftTestCluster`] of a few members, whose application is the [`ToyApplication`].
 //!
 //! A test's name begins with the section of the Raft paper (`s5_2`) or of the thesis (`t6_4`) that it checks, if there is one.
 
@@ -27,43 +27,47 @@ use raftlog_time::MonotonicTime;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use crate::durability::{HardState, Ticket};
-use crate::effect::{ElectedBy, Notice, TransferRefusal};
-use crate::feature::{FeatureLevel, Supports};
+use crate::durability::{HardState, PersistTicket};
+use crate::effect::{ElectionCause, LeadershipTransferRejection, RaftNotice};
+use crate::feature::{FeatureLevel, FeatureLevelRange};
 use crate::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
-use crate::log::Entry as _;
-use crate::membership::change::{Change, ChangeRefusal, MembershipChange};
+use crate::log::RaftEntry as _;
+use crate::membership::change::{MemberChangeStep, MembershipChange, MembershipChangeRejection};
 use crate::message::{
-    AppendEntriesResponse, Conflict, Full, LogPosition, READS_MAX, RequestVote, VoteAnswer,
+    AppendEntriesResponse, LogConflict, LogPosition, READS_MAX, RequestVote, StorageFullStatus, VoteResponse,
 };
-use crate::{Config, Raft, RoleName};
-use cluster::{Cluster, Disk, SECOND, Snapshot, configuration, id, listed, member};
-use toy::{Answer, Committed, Entry, Payload, Refusal, ReplicatedState, Toy};
+use crate::{Raft, RaftConfig, RaftRole};
+use cluster::{
+    RaftTestCluster, SECOND, TestRaftDisk, TestRaftSnapshot, configuration, id, member, voter_config,
+};
+use toy::{
+    CommittedProposal, LogEntry, ProposalRejection, ReplicatedState, ToyApplication, ToyPayload, ToyResponse,
+};
 
-/// The toy has no effect that waits for the test.
-type Asked = ();
-type Replica = Raft<Toy>;
-type Log = crate::log::Log<toy::LogState>;
-type Effect = crate::EffectOf<Toy>;
-type Message = crate::MessageOf<Toy>;
-type Body = crate::message::Body<Entry>;
-type AppendEntries = crate::message::AppendEntries<Entry>;
+/// The toy application has no effect that waits for the test.
+type PendingReplicatorRequests = ();
+type RaftReplica = Raft<ToyApplication>;
+type ReplicaLog = crate::log::RaftLog<toy::ToyLogState>;
+type ReplicaEffect = crate::RaftEffectOf<ToyApplication>;
+type ReplicaMessage = crate::RaftMessageOf<ToyApplication>;
+type ToyMessageBody = crate::message::RaftMessageBody<LogEntry>;
+type ToyAppendEntries = crate::message::AppendEntries<LogEntry>;
 
 fn new_replica(
-    config: Config,
+    config: RaftConfig,
     hard_state: HardState,
-    log: Log,
+    log: ReplicaLog,
     random: ChaCha8Rng,
     now: MonotonicTime,
-) -> Replica {
-    Raft::new(config, Toy::default(), hard_state, log, random, now)
+) -> RaftReplica {
+    Raft::new(config, ToyApplication::default(), hard_state, log, random, now)
 }
 
-fn carry_out(cluster: &mut Cluster, _: u64, Answer(id, result): Answer) {
-    cluster.record_answer(id, result);
+fn execute_effect(cluster: &mut RaftTestCluster, _: u64, ToyResponse(id, result): ToyResponse) {
+    cluster.record_response(id, result);
 }
 
-impl Cluster {
+impl RaftTestCluster {
     fn submit(&mut self, n: u64, request: RequestId) {
         self.submit_data(n, request, "op");
     }

@@ -8,8 +8,8 @@ use crate::load::{OPERATIONS_MAX, PERIOD};
 const INTERVAL: Duration = Duration::from_millis(5);
 
 /// Five members right after ten commits; their leader, the followers of its quorum, and the other followers.
-fn busy_cluster() -> (Cluster, u64, Vec<u64>, Vec<u64>) {
-    let mut cluster = Cluster::with(5, |config| config.commit_notice_interval = INTERVAL);
+fn busy_cluster() -> (RaftTestCluster, u64, Vec<u64>, Vec<u64>) {
+    let mut cluster = RaftTestCluster::with(5, |config| config.commit_notice_interval = INTERVAL);
     let leader = cluster.elect();
     cluster.run(INTERVAL * 2);
     for request in 1..=10 {
@@ -22,7 +22,7 @@ fn busy_cluster() -> (Cluster, u64, Vec<u64>, Vec<u64>) {
     (cluster, leader, quorum, others)
 }
 
-fn stored(cluster: &Cluster, n: u64) -> u64 {
+fn stored(cluster: &RaftTestCluster, n: u64) -> u64 {
     cluster.disks[&n].entries.last().unwrap().operation_index.0
 }
 
@@ -53,7 +53,7 @@ fn followers_that_lack_the_same_entries_share_them() {
     cluster.submit(leader, 11);
     cluster.run(INTERVAL);
     let sent = cluster.sent.iter().filter_map(|message| match &message.body {
-        Body::AppendEntries(append) => Some(&append.entries).filter(|entries| !entries.is_empty()),
+        ToyMessageBody::AppendEntries(append) => Some(&append.entries).filter(|entries| !entries.is_empty()),
         _ => None,
     });
     let sent: Vec<_> = sent.collect();
@@ -69,7 +69,7 @@ fn watched_follower_waits_only_under_load() {
     let other = others[1];
     cluster.raft(watched).set_watched(true);
     cluster.run(PERIOD);
-    let lag = |cluster: &Cluster, n| cluster.members[&leader].commit() - cluster.members[&n].commit();
+    let lag = |cluster: &RaftTestCluster, n| cluster.members[&leader].commit() - cluster.members[&n].commit();
     let mut requests = 11..;
     for _ in 0..2 {
         for request in requests.by_ref().take(10) {
@@ -92,9 +92,9 @@ fn failure_in_the_quorum_delays_a_single_commit_by_the_interval() {
         if !has_notice {
             cluster.run(INTERVAL);
         }
-        cluster.cut_off.extend(quorum);
+        cluster.isolated.extend(quorum);
         cluster.submit(leader, 11);
-        assert!(!cluster.answers.contains_key(&11));
+        assert!(!cluster.responses.contains_key(&11));
         cluster.run(INTERVAL);
         assert_eq!(cluster.index_of(11), 11);
         cluster.submit(leader, 12);
@@ -114,7 +114,7 @@ fn transfers_and_reads_do_not_wait() {
     assert_eq!((cluster.reads[&20], stored(&cluster, reader)), (Some(10), 10));
     cluster
         .raft(leader)
-        .transfer_leadership(now, 21, Some(listed(target).node));
+        .transfer_leadership(now, 21, Some(voter_config(target).node));
     cluster.flush(leader);
     cluster.deliver();
     assert_eq!(cluster.leader(), Some(target));
@@ -123,7 +123,7 @@ fn transfers_and_reads_do_not_wait() {
 #[test]
 fn outdated_candidate_shortens_election_timeouts_only_without_a_leader() {
     let (mut cluster, leader, quorum, others) = busy_cluster();
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     let deadline = cluster.members[&quorum[0]].deadline();
     for (silence, divisor) in [
         (Duration::ZERO, 1),

@@ -1,7 +1,7 @@
 //! When a leader raises the feature level: at once in a new cluster, and otherwise after a delay.
 
 use super::*;
-use crate::feature::Holdback;
+use crate::feature::FeatureLevelBlocker;
 
 const MINUTE: Duration = Duration::from_mins(1);
 const FIRST: FeatureLevel = FeatureLevel::FIRST;
@@ -9,49 +9,53 @@ const ATTRIBUTES: FeatureLevel = FeatureLevel::ATTRIBUTES;
 const LATEST: FeatureLevel = FeatureLevel::LATEST;
 
 /// A cluster of level 1 whose members have all been upgraded, and its leader.
-fn upgraded() -> (Cluster, u64) {
-    let mut cluster = Cluster::with(3, |config| config.supports = Supports::UNSTATED);
+fn upgraded() -> (RaftTestCluster, u64) {
+    let mut cluster =
+        RaftTestCluster::with(3, |config| config.supported_levels = FeatureLevelRange::UNSTATED);
     cluster.elect();
     for n in 1..=3 {
-        cluster.install_version(n, Supports::default());
+        cluster.install_version(n, FeatureLevelRange::default());
     }
     let leader = cluster.elect();
     (cluster, leader)
 }
 
-fn holdback(cluster: &Cluster, leader: u64) -> Option<Holdback> {
-    cluster.members[&leader].feature_level_holdback(cluster.now)
+fn blocker(cluster: &RaftTestCluster, leader: u64) -> Option<FeatureLevelBlocker> {
+    cluster.members[&leader].feature_level_blocker(cluster.now)
 }
 
 #[test]
 fn new_cluster_raises_the_level_as_soon_as_its_replicators_are_connected() {
-    let mut cluster = Cluster::new(3);
-    assert!(cluster.members[&1].founding_until(cluster.now).is_some());
+    let mut cluster = RaftTestCluster::new(3);
+    assert!(cluster.members[&1].bootstrap_wait_until(cluster.now).is_some());
     let leader = cluster.elect();
     cluster.run(MINUTE);
     assert_eq!(
-        cluster.members[&leader].founding_until(cluster.now),
+        cluster.members[&leader].bootstrap_wait_until(cluster.now),
         None,
         "clients wait for a bounded time"
     );
-    assert_eq!(holdback(&cluster, leader), Some(Holdback::NoReplicator(1)));
+    assert_eq!(
+        blocker(&cluster, leader),
+        Some(FeatureLevelBlocker::NoReplicator(1))
+    );
     let mut cluster = cluster.with_replicators();
     cluster.deliver();
     assert_eq!(
-        (cluster.levels(), holdback(&cluster, leader)),
+        (cluster.levels(), blocker(&cluster, leader)),
         (vec![LATEST; 3], None)
     );
 }
 
 #[test]
 fn new_cluster_with_an_old_replicator_waits_like_an_upgraded_cluster() {
-    let mut cluster = Cluster::new(3).with_replicators();
+    let mut cluster = RaftTestCluster::new(3).with_replicators();
     cluster.connect_replicator(2, Some(FIRST));
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     assert_eq!(
-        (cluster.index_of(1), holdback(&cluster, leader)),
-        (1, Some(Holdback::OldReplicator(2)))
+        (cluster.index_of(1), blocker(&cluster, leader)),
+        (1, Some(FeatureLevelBlocker::OldReplicator(2)))
     );
     cluster.connect_replicator(2, Some(LATEST));
     cluster.run(9 * MINUTE);
@@ -65,14 +69,14 @@ fn delay_begins_again_after_a_member_was_rolled_back() {
     let (mut cluster, leader) = upgraded();
     let follower = cluster.followers(leader)[0];
     cluster.run(9 * MINUTE);
-    assert!(matches!(holdback(&cluster, leader), Some(Holdback::Delay(left)) if left <= MINUTE));
-    cluster.install_version(follower, Supports::UNSTATED);
+    assert!(matches!(blocker(&cluster, leader), Some(FeatureLevelBlocker::Delay(left)) if left <= MINUTE));
+    cluster.install_version(follower, FeatureLevelRange::UNSTATED);
     cluster.run(5 * MINUTE);
     assert_eq!(
-        holdback(&cluster, leader),
-        Some(Holdback::OldNode(listed(follower).node))
+        blocker(&cluster, leader),
+        Some(FeatureLevelBlocker::OldNode(voter_config(follower).node))
     );
-    cluster.install_version(follower, Supports::default());
+    cluster.install_version(follower, FeatureLevelRange::default());
     cluster.run(9 * MINUTE);
     assert_eq!(cluster.levels(), [FIRST; 3]);
     cluster.run(2 * MINUTE);
@@ -85,20 +89,23 @@ fn command_ends_the_delay_but_every_member_has_to_confirm() {
         let (mut cluster, leader) = upgraded();
         let follower = cluster.followers(leader)[0];
         cluster.run(2 * SECOND);
-        cluster.cut_off.extend(is_stopped.then_some(follower));
+        cluster.isolated.extend(is_stopped.then_some(follower));
         let now = cluster.now;
         cluster.raft(leader).end_feature_level_delay(now);
         cluster.flush(leader);
         cluster.run(5 * SECOND);
         let expected = if is_stopped {
-            (FIRST, Some(Holdback::NoAnswer(listed(follower).node)))
+            (
+                FIRST,
+                Some(FeatureLevelBlocker::Unresponsive(voter_config(follower).node)),
+            )
         } else {
             (LATEST, None)
         };
         assert_eq!(
             (
                 cluster.members[&leader].feature_level(),
-                holdback(&cluster, leader)
+                blocker(&cluster, leader)
             ),
             expected
         );
@@ -110,23 +117,23 @@ fn command_ends_the_delay_but_every_member_has_to_confirm() {
 fn level_is_raised_as_far_as_every_node_and_replicator_supports_it() {
     let (mut cluster, leader) = upgraded();
     let follower = cluster.followers(leader)[0];
-    let node = listed(follower).node;
-    cluster.install_version(follower, Supports::new(FIRST, ATTRIBUTES).unwrap());
+    let node = voter_config(follower).node;
+    cluster.install_version(follower, FeatureLevelRange::new(FIRST, ATTRIBUTES).unwrap());
     cluster.run(11 * MINUTE);
     assert_eq!(
-        (cluster.levels(), holdback(&cluster, leader)),
-        (vec![ATTRIBUTES; 3], Some(Holdback::OldNode(node)))
+        (cluster.levels(), blocker(&cluster, leader)),
+        (vec![ATTRIBUTES; 3], Some(FeatureLevelBlocker::OldNode(node)))
     );
     cluster.submit(leader, 1);
     assert_eq!(cluster.index_of(1), 1, "the level that waits holds up nothing");
-    cluster.install_version(follower, Supports::default());
+    cluster.install_version(follower, FeatureLevelRange::default());
     for (level, expected) in [
-        (Some(ATTRIBUTES), Holdback::OldReplicator(node)),
-        (None, Holdback::NoReplicator(node)),
+        (Some(ATTRIBUTES), FeatureLevelBlocker::OldReplicator(node)),
+        (None, FeatureLevelBlocker::NoReplicator(node)),
     ] {
         cluster.connect_replicator(follower, level);
         cluster.run(11 * MINUTE);
-        assert_eq!(holdback(&cluster, leader), Some(expected));
+        assert_eq!(blocker(&cluster, leader), Some(expected));
     }
     cluster.connect_replicator(follower, Some(LATEST));
     cluster.run(9 * MINUTE);
@@ -154,25 +161,27 @@ fn delay_for_a_lower_level_does_not_count_for_a_higher_level() {
 
 #[test]
 fn new_cluster_with_a_replicator_of_level_3_serves_that_level_at_once() {
-    let mut cluster = Cluster::with(3, |config| config.founding_wait = MINUTE).with_replicators();
+    let mut cluster = RaftTestCluster::with(3, |config| config.bootstrap_wait = MINUTE).with_replicators();
     cluster.connect_replicator(2, Some(ATTRIBUTES));
     cluster.lost = |message| match &message.body {
-        Body::AppendEntries(append) => append.entries.iter().any(|entry| entry.log_index > LogIndex(1)),
+        ToyMessageBody::AppendEntries(append) => {
+            append.entries.iter().any(|entry| entry.log_index > LogIndex(1))
+        }
         _ => false,
     };
     let leader = cluster.elect();
-    assert_eq!(holdback(&cluster, leader), Some(Holdback::Raising));
+    assert_eq!(blocker(&cluster, leader), Some(FeatureLevelBlocker::Raising));
     cluster.lost = |_| false;
     cluster.run(5 * SECOND);
     assert_eq!(cluster.levels(), [ATTRIBUTES; 3]);
     let mut members = cluster.members.values();
-    assert!(members.all(|raft| raft.founding_until(cluster.now).is_none()));
+    assert!(members.all(|raft| raft.bootstrap_wait_until(cluster.now).is_none()));
 }
 
 /// A cluster of that level whose members have all been upgraded, and its leader. Only the member `keeper` keeps all operations.
-fn upgraded_with_history(level: FeatureLevel, keeper: u64) -> (Cluster, u64) {
-    let mut cluster = Cluster::with(3, |config| {
-        config.supports = Supports::new(FIRST, level).unwrap();
+fn upgraded_with_history(level: FeatureLevel, keeper: u64) -> (RaftTestCluster, u64) {
+    let mut cluster = RaftTestCluster::with(3, |config| {
+        config.supported_levels = FeatureLevelRange::new(FIRST, level).unwrap();
         config.retain_all = config.id.get() == keeper;
     })
     .with_replicators();
@@ -180,7 +189,7 @@ fn upgraded_with_history(level: FeatureLevel, keeper: u64) -> (Cluster, u64) {
     cluster.run(5 * SECOND);
     assert_eq!(cluster.levels(), [level; 3]);
     for n in 1..=3 {
-        cluster.install_version(n, Supports::default());
+        cluster.install_version(n, FeatureLevelRange::default());
     }
     let leader = cluster.elect();
     (cluster, leader)
@@ -196,7 +205,7 @@ fn cluster_with_history_goes_beyond_level_4_only_on_command() {
         let (mut cluster, leader) = upgraded_with_history(level, keeper);
         cluster.run(21 * MINUTE);
         assert_eq!(cluster.levels(), [FeatureLevel::CONSUMERS; 3]);
-        assert_eq!(holdback(&cluster, leader), Some(Holdback::Command));
+        assert_eq!(blocker(&cluster, leader), Some(FeatureLevelBlocker::Command));
         let now = cluster.now;
         cluster.raft(leader).end_feature_level_delay(now);
         cluster.flush(leader);
@@ -207,7 +216,7 @@ fn cluster_with_history_goes_beyond_level_4_only_on_command() {
 
 #[test]
 fn new_cluster_with_history_starts_at_the_highest_level() {
-    let mut cluster = Cluster::with(3, |config| config.retain_all = true).with_replicators();
+    let mut cluster = RaftTestCluster::with(3, |config| config.retain_all = true).with_replicators();
     cluster.elect();
     cluster.run(5 * SECOND);
     assert_eq!(cluster.levels(), [LATEST; 3]);

@@ -5,7 +5,7 @@ use crate::ids::OperationIndex;
 
 #[test]
 fn t6_4_reads_through_any_member_see_acknowledged_operations() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
     for (request, n) in (10..).zip(1..=3) {
@@ -19,9 +19,9 @@ fn t6_4_reads_through_any_member_see_acknowledged_operations() {
 
 #[test]
 fn t6_4_partitioned_leader_answers_no_reads() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     // Let its lease expire.
     cluster.now = cluster.now + cluster.members[&leader].config().lease();
     let now = cluster.now;
@@ -35,12 +35,18 @@ fn t6_4_partitioned_leader_answers_no_reads() {
 
 #[test]
 fn t6_4_single_voter_answers_reads_that_precede_its_first_commit() {
-    let mut raft = member(1, 1, Config::new(id(1)), &Disk::default(), MonotonicTime(0));
+    let mut raft = member(
+        1,
+        1,
+        RaftConfig::new(id(1)),
+        &TestRaftDisk::default(),
+        MonotonicTime(0),
+    );
     let now = raft.deadline();
     raft.tick(now);
-    let persist = |effects: Vec<Effect>| {
+    let persist = |effects: Vec<ReplicaEffect>| {
         effects.into_iter().find_map(|effect| match effect {
-            Effect::Persist(persist) => Some(persist.ticket),
+            ReplicaEffect::Persist(persist) => Some(persist.ticket),
             _ => None,
         })
     };
@@ -51,13 +57,13 @@ fn t6_4_single_voter_answers_reads_that_precede_its_first_commit() {
     raft.persisted(now, noop);
     assert!(
         raft.flush(now)
-            .contains(&Effect::ReadReady(7, Some(OperationIndex(0))))
+            .contains(&ReplicaEffect::ReadReady(7, Some(OperationIndex(0))))
     );
 }
 
 #[test]
 fn t6_4_responses_to_many_reads_take_several_messages() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let reader = cluster.followers(leader)[0];
     let count = 2 * READS_MAX as u64 + 1;
@@ -67,15 +73,15 @@ fn t6_4_responses_to_many_reads_take_several_messages() {
     }
     // The leader receives all of them before it responds.
     for effect in cluster.raft(reader).flush(now) {
-        if let Effect::Send(message) = effect {
+        if let ReplicaEffect::Send(message) = effect {
             cluster.raft(leader).message(now, message);
         }
     }
     cluster.sent.clear();
     cluster.flush(leader);
     for message in &cluster.sent {
-        if let Body::AppendEntries(append) = &message.body {
-            assert!(append.read_answers.len() <= READS_MAX);
+        if let ToyMessageBody::AppendEntries(append) = &message.body {
+            assert!(append.read_responses.len() <= READS_MAX);
         }
     }
     cluster.deliver();
@@ -84,11 +90,11 @@ fn t6_4_responses_to_many_reads_take_several_messages() {
 
 #[test]
 fn t6_4_response_to_a_read_before_a_restart_is_not_reused() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let reader = cluster.followers(leader)[0];
     let other = cluster.followers(leader)[1];
-    let read = |cluster: &mut Cluster| {
+    let read = |cluster: &mut RaftTestCluster| {
         let now = cluster.now;
         cluster.raft(reader).read_index(now, 1);
         cluster.flush(reader);
@@ -110,7 +116,7 @@ fn t6_4_response_to_a_read_before_a_restart_is_not_reused() {
             cluster.raft(to).message(now, message);
             cluster.flush(to);
         }
-        if cluster.answers.contains_key(&1) {
+        if cluster.responses.contains_key(&1) {
             break;
         }
     }
@@ -119,8 +125,8 @@ fn t6_4_response_to_a_read_before_a_restart_is_not_reused() {
     // The reader restarts, and sends a new read as soon as it hears the leader.
     cluster.restart(reader);
     cluster.raft(leader).peer_stream_broken(id(reader));
-    cluster.cut_off.clear();
-    cluster.cut_off.insert(other);
+    cluster.isolated.clear();
+    cluster.isolated.insert(other);
     cluster.now = cluster.now + Duration::from_secs(1);
     let now = cluster.now;
     cluster.raft(leader).tick(now);

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Submits 30 operations, and returns the weight of those that the leader has appended.
-fn accepted_bytes(cluster: &mut Cluster, leader: u64) -> usize {
+fn accepted_bytes(cluster: &mut RaftTestCluster, leader: u64) -> usize {
     let before = cluster.members[&leader].log().recent_bytes();
     for request in 1..=30 {
         cluster.submit(leader, request);
@@ -13,34 +13,34 @@ fn accepted_bytes(cluster: &mut Cluster, leader: u64) -> usize {
 
 #[test]
 fn smallest_reserve_of_a_voter_limits_uncommitted_entries() {
-    let mut cluster = Cluster::with(3, |config| config.reserved_bytes = Some(500));
+    let mut cluster = RaftTestCluster::with(3, |config| config.reserved_bytes = Some(500));
     let leader = cluster.elect();
-    cluster.cut_off.extend(&cluster.followers(leader));
+    cluster.isolated.extend(&cluster.followers(leader));
     assert!((500..700).contains(&accepted_bytes(&mut cluster, leader)));
-    assert_eq!(cluster.answers[&30], Err(Refusal::Backpressure));
+    assert_eq!(cluster.responses[&30], Err(ProposalRejection::Backpressure));
 }
 
 #[test]
 fn commits_by_a_full_member_do_not_let_the_leader_outrun_a_member_with_space() {
-    let mut cluster = Cluster::with(3, |config| config.uncommitted_bytes_max = 500);
+    let mut cluster = RaftTestCluster::with(3, |config| config.uncommitted_bytes_max = 500);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
     cluster.set_disk_full(followers[0], true);
     cluster.run(SECOND);
     cluster.stall(followers[1]);
     assert!((500..700).contains(&accepted_bytes(&mut cluster, leader)));
-    assert!(cluster.answers[&1].is_ok());
+    assert!(cluster.responses[&1].is_ok());
     cluster.resume_disk(followers[1]);
     cluster.submit(leader, 31);
-    assert!(cluster.answers[&31].is_ok());
+    assert!(cluster.responses[&31].is_ok());
 }
 
 #[test]
 fn proposals_wait_until_a_quorum_has_answered_a_new_leader() {
-    let mut cluster = Cluster::with(3, |config| config.founding_wait = Duration::ZERO);
-    cluster.lost = |message| matches!(message.body, Body::AppendEntriesResponse(_));
+    let mut cluster = RaftTestCluster::with(3, |config| config.bootstrap_wait = Duration::ZERO);
+    cluster.lost = |message| matches!(message.body, ToyMessageBody::AppendEntriesResponse(_));
     let leader = cluster.elect();
-    let waits = |cluster: &Cluster| {
+    let waits = |cluster: &RaftTestCluster| {
         let raft = &cluster.members[&leader];
         (
             raft.proposals_wait_until(cluster.now).is_some(),
@@ -55,14 +55,14 @@ fn proposals_wait_until_a_quorum_has_answered_a_new_leader() {
 
 #[test]
 fn full_member_that_wins_an_election_hands_over_at_once() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let full = cluster.followers(leader)[0];
     cluster.set_disk_full(full, true);
     let now = cluster.now;
     cluster
         .raft(leader)
-        .transfer_leadership(now, 1, Some(listed(full).node));
+        .transfer_leadership(now, 1, Some(voter_config(full).node));
     cluster.flush(leader);
     cluster.deliver();
     assert_eq!(cluster.transferred[&1], Ok(id(full)));

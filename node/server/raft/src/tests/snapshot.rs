@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::Installed;
+use crate::SnapshotInstallOutcome;
 use crate::ids::OperationIndex;
 
-impl Cluster {
+impl RaftTestCluster {
     fn needs_snapshot(&self, leader: u64) -> Vec<u64> {
         let progress = self.members[&leader].progress();
         let needs = progress.filter(|(_, progress)| progress.needs_snapshot());
@@ -15,17 +15,17 @@ impl Cluster {
 }
 
 /// A cluster whose leader has compacted entries that a follower lacks: with the leader, the follower and the snapshot.
-fn cluster_with_lagging_follower() -> (Cluster, u64, u64, Snapshot) {
-    let mut cluster = Cluster::new(3);
+fn cluster_with_lagging_follower() -> (RaftTestCluster, u64, u64, TestRaftSnapshot) {
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let lagging = cluster.followers(leader)[0];
-    cluster.cut_off.insert(lagging);
+    cluster.isolated.insert(lagging);
     for request in 1..=5 {
         cluster.submit(leader, request);
     }
     let snapshot = cluster.compact(leader);
     cluster.submit(leader, 6);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.sent.clear();
     (cluster, leader, lagging, snapshot)
 }
@@ -47,10 +47,10 @@ fn s7_follower_without_compacted_entries_is_sent_a_snapshot() {
 #[test]
 fn s7_snapshot_is_requested_once_per_heartbeat_and_only_for_reachable_followers() {
     let (mut cluster, leader, lagging, _) = cluster_with_lagging_follower();
-    cluster.cut_off.insert(lagging);
+    cluster.isolated.insert(lagging);
     cluster.run(Duration::from_secs(10));
     assert_eq!(cluster.snapshots_requested, []);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(Duration::from_secs(1));
     // Every read sends a message to every follower.
     for request in 1..=50 {
@@ -64,14 +64,14 @@ fn s7_snapshot_is_requested_once_per_heartbeat_and_only_for_reachable_followers(
 
 #[test]
 fn s7_follower_with_a_nearly_full_log_gets_a_snapshot() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let follower = cluster.followers(leader)[0];
     for request in 1..=5 {
         cluster.submit(leader, request);
     }
     cluster.run(Duration::from_secs(2));
-    let wants = |cluster: &mut Cluster, lagging| {
+    let wants = |cluster: &mut RaftTestCluster, lagging| {
         cluster.snapshots_requested.clear();
         cluster.raft(follower).request_snapshot(lagging);
         cluster.run(Duration::from_secs(1));
@@ -104,7 +104,7 @@ fn s7_follower_with_a_nearly_full_log_gets_a_snapshot() {
     let log = cluster.members[&follower].log().last();
     assert_eq!(
         cluster.install(follower, snapshot.clone()),
-        Some(Installed::Unchanged)
+        Some(SnapshotInstallOutcome::Unchanged)
     );
     assert_eq!(cluster.members[&follower].log().last(), log, "the log stays");
     assert_eq!(wants(&mut cluster, None), []);
@@ -119,7 +119,10 @@ fn s7_follower_with_a_nearly_full_log_gets_a_snapshot() {
 fn s7_follower_continues_after_the_snapshot() {
     let (mut cluster, leader, lagging, snapshot) = cluster_with_lagging_follower();
     cluster.run(Duration::from_secs(1));
-    assert_eq!(cluster.install(lagging, snapshot), Some(Installed::LogReplaced));
+    assert_eq!(
+        cluster.install(lagging, snapshot),
+        Some(SnapshotInstallOutcome::LogReplaced)
+    );
     let log = cluster.members[&lagging].log();
     let leaders = cluster.members[&leader].log();
     assert_eq!(
@@ -133,7 +136,7 @@ fn s7_follower_continues_after_the_snapshot() {
         cluster.members[&leader].commit()
     );
     cluster.restart(lagging);
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.elect();
     let last = |n: &u64| cluster.members[n].log().last();
     assert_eq!(
@@ -152,13 +155,16 @@ fn s7_follower_that_still_lags_is_sent_a_newer_snapshot() {
     cluster.install(lagging, snapshot);
     cluster.run(Duration::from_secs(2));
     assert_eq!(cluster.needs_snapshot(leader), [lagging]);
-    assert_eq!(cluster.install(lagging, later), Some(Installed::LogReplaced));
+    assert_eq!(
+        cluster.install(lagging, later),
+        Some(SnapshotInstallOutcome::LogReplaced)
+    );
     assert_eq!(cluster.needs_snapshot(leader), []);
 }
 
 #[test]
 fn s7_leader_installs_no_snapshot() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let replicated_state = ReplicatedState::new(configuration(3));
     let now = cluster.now;
@@ -174,14 +180,20 @@ fn s7_leader_installs_no_snapshot() {
     let installed = cluster
         .raft(leader)
         .snapshot_installed(now, position, replicated_state);
-    assert_eq!(installed, Ok(Installed::Unchanged));
+    assert_eq!(installed, Ok(SnapshotInstallOutcome::Unchanged));
     assert_eq!(cluster.members[&leader].log().last(), last);
 }
 
 /// A joint configuration in the snapshot is in force.
 #[test]
 fn s7_snapshot_brings_its_configuration() {
-    let mut raft = member(3, 3, Config::new(id(3)), &Disk::default(), MonotonicTime(0));
+    let mut raft = member(
+        3,
+        3,
+        RaftConfig::new(id(3)),
+        &TestRaftDisk::default(),
+        MonotonicTime(0),
+    );
     let joint = configuration(3).next_toward(&configuration(2), LogIndex(4));
     assert!(joint.is_joint());
     let replicated_state = ReplicatedState::new(joint.clone());
@@ -191,7 +203,7 @@ fn s7_snapshot_brings_its_configuration() {
     };
     raft.observe_peer_term(MonotonicTime(1), Term(2));
     let installed = raft.snapshot_installed(MonotonicTime(1), position, replicated_state);
-    assert_eq!(installed, Ok(Installed::LogReplaced));
+    assert_eq!(installed, Ok(SnapshotInstallOutcome::LogReplaced));
     assert_eq!(
         (raft.configuration(), raft.committed_configuration()),
         (&joint, &joint)
@@ -203,24 +215,24 @@ fn s7_snapshot_brings_its_configuration() {
 fn s5_4_1_candidate_whose_log_is_replaced_becomes_a_follower() {
     for own in [vec![1, 1, 1], vec![1]] {
         let entries = entries_of(&own);
-        let disk = Disk::holding(HardState::default(), entries);
-        let mut raft = member(1, 3, Config::new(id(1)), &disk, MonotonicTime(0));
+        let disk = TestRaftDisk::holding(HardState::default(), entries);
+        let mut raft = member(1, 3, RaftConfig::new(id(1)), &disk, MonotonicTime(0));
         let now = raft.deadline();
         raft.tick(now);
         raft.observe_peer_term(now, Term(2));
         let now = raft.deadline();
         raft.tick(now);
-        assert_eq!(raft.role(), RoleName::PreCandidate);
+        assert_eq!(raft.role(), RaftRole::PreCandidate);
         let (position, replicated_state) = snapshot_at(&[2, 2, 2], 2);
         raft.prepare_snapshot(now, position).unwrap();
         raft.snapshot_installed(now, position, replicated_state).unwrap();
-        assert_eq!(raft.role(), RoleName::Follower, "{own:?}");
+        assert_eq!(raft.role(), RaftRole::Follower, "{own:?}");
     }
 }
 
 #[test]
 fn s5_1_member_adopts_a_higher_term_from_other_streams() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let now = cluster.now;
     let term = cluster.members[&leader].term();
@@ -233,7 +245,7 @@ fn s5_1_member_adopts_a_higher_term_from_other_streams() {
         cluster.raft(leader).observe_peer_term(now, heard);
         assert_eq!(cluster.members[&leader].term(), expected);
     }
-    assert_eq!(cluster.members[&leader].role(), RoleName::Follower);
+    assert_eq!(cluster.members[&leader].role(), RaftRole::Follower);
 }
 
 #[test]
@@ -256,8 +268,8 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
             commit: LogIndex(commit),
             ..HardState::default()
         };
-        let disk = Disk::holding(state, entries_of(&[1, 1, 1]));
-        let mut raft = member(1, 3, Config::new(id(1)), &disk, MonotonicTime(0));
+        let disk = TestRaftDisk::holding(state, entries_of(&[1, 1, 1]));
+        let mut raft = member(1, 3, RaftConfig::new(id(1)), &disk, MonotonicTime(0));
         assert!(
             raft.snapshot_installed(MonotonicTime(1), position, replicated_state)
                 .is_err(),
@@ -272,11 +284,11 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
 }
 
 /// The entries of a log of three voters, with operations of these terms.
-fn entries_of(terms: &[u64]) -> Vec<Entry> {
+fn entries_of(terms: &[u64]) -> Vec<LogEntry> {
     let mut replicated_state = ReplicatedState::new(configuration(3));
     let mut entries = Vec::new();
     for (at, &term) in (1..).zip(terms) {
-        let payload = Payload::Operation("op");
+        let payload = ToyPayload::Operation("op");
         let entry = replicated_state.next_entry(LogIndex(at), Term(term), payload);
         replicated_state.apply(&entry);
         entries.push(entry);
@@ -284,7 +296,7 @@ fn entries_of(terms: &[u64]) -> Vec<Entry> {
     entries
 }
 
-fn snapshot_at(terms: &[u64], index: usize) -> Snapshot {
+fn snapshot_at(terms: &[u64], index: usize) -> TestRaftSnapshot {
     let mut replicated_state = ReplicatedState::new(configuration(3));
     for entry in &entries_of(&terms[..index]) {
         replicated_state.apply(entry);
@@ -309,22 +321,25 @@ fn terms(first: u64, lengths: std::ops::Range<usize>) -> impl Strategy<Value = V
 }
 
 /// A follower with a log of which `committed` entries are committed, and its disk.
-fn follower(own: &[u64], committed: usize) -> (Replica, Disk) {
+fn follower(own: &[u64], committed: usize) -> (RaftReplica, TestRaftDisk) {
     let hard_state = HardState {
         term: Term(20),
         commit: LogIndex(committed as u64),
         ..HardState::default()
     };
-    let disk = Disk::holding(hard_state, entries_of(own));
-    (member(1, 3, Config::new(id(1)), &disk, MonotonicTime(0)), disk)
+    let disk = TestRaftDisk::holding(hard_state, entries_of(own));
+    (
+        member(1, 3, RaftConfig::new(id(1)), &disk, MonotonicTime(0)),
+        disk,
+    )
 }
 
-fn write(raft: &mut Replica, disk: &mut Disk) {
-    let tickets: Vec<Ticket> = raft
+fn write(raft: &mut RaftReplica, disk: &mut TestRaftDisk) {
+    let tickets: Vec<PersistTicket> = raft
         .flush(MonotonicTime(1))
         .iter()
         .filter_map(|effect| match effect {
-            Effect::Persist(persist) => {
+            ReplicaEffect::Persist(persist) => {
                 disk.write(persist);
                 Some(persist.ticket)
             }
@@ -353,7 +368,7 @@ proptest! {
         let (position, replicated_state) = snapshot_at(&leaders, at);
         let (mut raft, mut disk) = follower(&own, committed);
         raft.observe_peer_term(MonotonicTime(1), Term(40));
-        let restarted = |disk: &Disk| member(1, 3, Config::new(id(1)), disk, MonotonicTime(0));
+        let restarted = |disk: &TestRaftDisk| member(1, 3, RaftConfig::new(id(1)), disk, MonotonicTime(0));
 
         let Some(ticket) = raft.prepare_snapshot(MonotonicTime(1), position) else {
             prop_assert!(at <= committed);
@@ -373,7 +388,7 @@ proptest! {
 
         let installed = raft.snapshot_installed(MonotonicTime(1), position, replicated_state.clone()).unwrap();
         let keeps_tail = kept >= at;
-        prop_assert_eq!(installed, if keeps_tail { Installed::CommitAdvanced } else { Installed::LogReplaced });
+        prop_assert_eq!(installed, if keeps_tail { SnapshotInstallOutcome::CommitAdvanced } else { SnapshotInstallOutcome::LogReplaced });
         // Entries in a saved snapshot count as persisted without another write.
         prop_assert!(raft.persisted_index() >= raft.log().base().position.index);
         write(&mut raft, &mut disk);
@@ -389,15 +404,15 @@ proptest! {
 }
 
 /// A member whose log begins after entry 7 of term 3.
-fn after_a_snapshot() -> Replica {
+fn after_a_snapshot() -> RaftReplica {
     let position = LogPosition {
         index: LogIndex(7),
         term: Term(3),
     };
-    let log = Log::after_snapshot(position, ReplicatedState::new(configuration(3)), 1 << 20);
+    let log = ReplicaLog::after_snapshot(position, ReplicatedState::new(configuration(3)), 1 << 20);
     let random = ChaCha8Rng::seed_from_u64(1);
     new_replica(
-        Config::new(id(1)),
+        RaftConfig::new(id(1)),
         HardState::default(),
         log,
         random,
@@ -418,14 +433,14 @@ fn s7_entries_in_a_snapshot_are_committed() {
 #[test]
 fn s7_follower_skips_entries_that_its_snapshot_covers() {
     let mut raft = after_a_snapshot();
-    let entry = |log_index| Entry {
+    let entry = |log_index| LogEntry {
         log_index,
         term: Term(3),
         operation_index: OperationIndex(0),
         running_hash: 0,
-        payload: Payload::Noop,
+        payload: ToyPayload::Noop,
     };
-    let request = AppendEntries {
+    let request = ToyAppendEntries {
         previous: LogPosition {
             index: LogIndex(4),
             term: Term(2),
@@ -435,20 +450,21 @@ fn s7_follower_skips_entries_that_its_snapshot_covers() {
         round: 1,
         heartbeat: false,
         minimum_election_timeout: Duration::from_millis(1_500),
-        read_answers: Vec::new(),
+        read_responses: Vec::new(),
         previous_hash: None,
     };
-    let message = Message {
+    let message = ReplicaMessage {
         from: id(2),
         to: id(1),
         term: Term(3),
         level: FeatureLevel::FIRST,
-        body: Body::AppendEntries(request),
+        body: ToyMessageBody::AppendEntries(request),
         attachment: None,
     };
     raft.message(MonotonicTime(1), message);
     let effects = raft.flush(MonotonicTime(1));
-    let rejection = |effect: &Effect| matches!(effect, Effect::Notice(Notice::EntriesRejected { .. }));
+    let rejection =
+        |effect: &ReplicaEffect| matches!(effect, ReplicaEffect::Notice(RaftNotice::EntriesRejected { .. }));
     assert!(!effects.iter().any(rejection), "{effects:?}");
     assert_eq!(
         (raft.log().last().index, raft.commit()),

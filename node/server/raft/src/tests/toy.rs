@@ -9,35 +9,35 @@ use thiserror::Error;
 
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId, Term};
-use crate::log::{self, Base, Control};
-use crate::membership::{Configuration, Leader};
+use crate::log::{self, ControlPayload, LogBase};
+use crate::membership::{LeaderInfo, MembershipConfig};
 use crate::message::LogPosition;
-use crate::{Application, EffectOf, MessageOf, Raft, Shortage};
+use crate::{Raft, RaftApplication, RaftEffectOf, RaftMessageOf, SpaceShortage};
 
 /// The weight of an entry without its operation.
 const ENTRY_WEIGHT: usize = 96;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Payload {
+pub(super) enum ToyPayload {
     Noop,
-    Configuration(Configuration),
+    Configuration(MembershipConfig),
     FeatureLevel(FeatureLevel),
     Operation(&'static str),
 }
 
-impl From<Control> for Payload {
-    fn from(control: Control) -> Self {
+impl From<ControlPayload> for ToyPayload {
+    fn from(control: ControlPayload) -> Self {
         match control {
-            Control::Noop => Self::Noop,
-            Control::Configuration(configuration) => Self::Configuration(configuration),
-            Control::FeatureLevel(level) => Self::FeatureLevel(level),
+            ControlPayload::Noop => Self::Noop,
+            ControlPayload::Configuration(configuration) => Self::Configuration(configuration),
+            ControlPayload::FeatureLevel(level) => Self::FeatureLevel(level),
         }
     }
 }
 
-impl Payload {
+impl ToyPayload {
     /// The operation index and the running hash after this payload, given those before it.
-    fn continued(&self, index: OperationIndex, hash: u64) -> (OperationIndex, u64) {
+    fn index_and_hash_after(&self, index: OperationIndex, hash: u64) -> (OperationIndex, u64) {
         /// The multiplier of the FNV hash.
         const PRIME: u64 = 0x0100_0000_01b3;
         let Self::Operation(data) = self else {
@@ -49,25 +49,25 @@ impl Payload {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct LogEntry {
     pub(super) log_index: LogIndex,
     pub(super) term: Term,
     pub(super) operation_index: OperationIndex,
     pub(super) running_hash: u64,
-    pub(super) payload: Payload,
+    pub(super) payload: ToyPayload,
 }
 
-impl Entry {
+impl LogEntry {
     fn follows(&self, index: OperationIndex, hash: u64) -> bool {
-        self.payload.continued(index, hash) == (self.operation_index, self.running_hash)
+        self.payload.index_and_hash_after(index, hash) == (self.operation_index, self.running_hash)
     }
 }
 
-impl log::Entry for Entry {
-    type Payload = Payload;
+impl log::RaftEntry for LogEntry {
+    type Payload = ToyPayload;
 
-    fn end(&self) -> Base {
-        Base {
+    fn end(&self) -> LogBase {
+        LogBase {
             position: LogPosition {
                 index: self.log_index,
                 term: self.term,
@@ -78,24 +78,24 @@ impl log::Entry for Entry {
     }
 
     fn operation_count(&self) -> u64 {
-        matches!(self.payload, Payload::Operation(_)).into()
+        matches!(self.payload, ToyPayload::Operation(_)).into()
     }
 
     fn weight(&self) -> usize {
         match self.payload {
-            Payload::Operation(data) => ENTRY_WEIGHT + data.len(),
+            ToyPayload::Operation(data) => ENTRY_WEIGHT + data.len(),
             _ => ENTRY_WEIGHT,
         }
     }
 
     fn raised_level(&self) -> Option<FeatureLevel> {
         match self.payload {
-            Payload::FeatureLevel(level) => Some(level),
+            ToyPayload::FeatureLevel(level) => Some(level),
             _ => None,
         }
     }
 
-    fn is_intact(&self, before: &Base, _: Option<&Self>) -> bool {
+    fn is_intact(&self, before: &LogBase, _: Option<&Self>) -> bool {
         self.follows(before.operation_index, before.running_hash)
     }
 }
@@ -105,12 +105,12 @@ impl log::Entry for Entry {
 pub(super) struct ReplicatedState {
     pub(super) operation_index: OperationIndex,
     pub(super) running_hash: u64,
-    configuration: Configuration,
+    configuration: MembershipConfig,
     feature_level: FeatureLevel,
 }
 
 impl ReplicatedState {
-    pub(super) fn new(configuration: Configuration) -> Self {
+    pub(super) fn new(configuration: MembershipConfig) -> Self {
         Self {
             operation_index: OperationIndex(0),
             running_hash: 0,
@@ -119,9 +119,10 @@ impl ReplicatedState {
         }
     }
 
-    pub(super) fn next_entry(&self, log_index: LogIndex, term: Term, payload: Payload) -> Entry {
-        let (operation_index, running_hash) = payload.continued(self.operation_index, self.running_hash);
-        Entry {
+    pub(super) fn next_entry(&self, log_index: LogIndex, term: Term, payload: ToyPayload) -> LogEntry {
+        let (operation_index, running_hash) =
+            payload.index_and_hash_after(self.operation_index, self.running_hash);
+        LogEntry {
             log_index,
             term,
             operation_index,
@@ -130,18 +131,18 @@ impl ReplicatedState {
         }
     }
 
-    pub(super) fn apply(&mut self, entry: &Entry) {
+    pub(super) fn apply(&mut self, entry: &LogEntry) {
         self.operation_index = entry.operation_index;
         self.running_hash = entry.running_hash;
         match &entry.payload {
-            Payload::Configuration(configuration) => self.configuration = configuration.clone(),
-            Payload::FeatureLevel(level) => self.feature_level = *level,
-            Payload::Noop | Payload::Operation(_) => {}
+            ToyPayload::Configuration(configuration) => self.configuration = configuration.clone(),
+            ToyPayload::FeatureLevel(level) => self.feature_level = *level,
+            ToyPayload::Noop | ToyPayload::Operation(_) => {}
         }
     }
 
-    pub(super) fn base(&self, position: LogPosition) -> Base {
-        Base {
+    pub(super) fn base(&self, position: LogPosition) -> LogBase {
+        LogBase {
             position,
             operation_index: self.operation_index,
             running_hash: self.running_hash,
@@ -151,17 +152,17 @@ impl ReplicatedState {
 
 #[derive(Debug, Error)]
 #[error("{0:?} does not continue the operations of the log")]
-pub(super) struct Mismatch(Entry);
+pub(super) struct ToyEntryMismatch(LogEntry);
 
 /// The state at the end of a log.
 #[derive(Debug)]
-pub(super) struct LogState {
+pub(super) struct ToyLogState {
     latest: ReplicatedState,
     /// The state before each uncommitted entry, oldest first.
     earlier: VecDeque<ReplicatedState>,
 }
 
-impl LogState {
+impl ToyLogState {
     /// Flips a bit in the running hash, as damaged memory would.
     pub(super) fn flip_hash(&mut self) {
         self.latest.running_hash ^= 1 << 17;
@@ -172,10 +173,10 @@ impl LogState {
     }
 }
 
-impl log::State for LogState {
-    type Entry = Entry;
+impl log::RaftLogState for ToyLogState {
+    type Entry = LogEntry;
     type Replicated = ReplicatedState;
-    type Mismatch = Mismatch;
+    type Mismatch = ToyEntryMismatch;
 
     fn new(latest: ReplicatedState) -> Self {
         Self {
@@ -190,19 +191,19 @@ impl log::State for LogState {
 
     fn start(&mut self, _: Planted) {}
 
-    fn next_entry(&self, index: LogIndex, term: Term, payload: Payload) -> Entry {
+    fn next_entry(&self, index: LogIndex, term: Term, payload: ToyPayload) -> LogEntry {
         self.latest.next_entry(index, term, payload)
     }
 
-    fn check(&self, entry: &Entry) -> Result<(), Mismatch> {
+    fn check(&self, entry: &LogEntry) -> Result<(), ToyEntryMismatch> {
         if entry.follows(self.latest.operation_index, self.latest.running_hash) {
             Ok(())
         } else {
-            Err(Mismatch(entry.clone()))
+            Err(ToyEntryMismatch(entry.clone()))
         }
     }
 
-    fn apply(&mut self, entry: &Entry) {
+    fn apply(&mut self, entry: &LogEntry) {
         self.earlier.push_back(self.latest.clone());
         self.latest.apply(entry);
     }
@@ -230,15 +231,15 @@ impl log::State for LogState {
         &self.latest
     }
 
-    fn base(replicated: &ReplicatedState, position: LogPosition) -> Base {
+    fn base(replicated: &ReplicatedState, position: LogPosition) -> LogBase {
         replicated.base(position)
     }
 
-    fn configuration(&self) -> &Configuration {
+    fn configuration(&self) -> &MembershipConfig {
         &self.latest.configuration
     }
 
-    fn committed_configuration(&self, _: LogIndex) -> &Configuration {
+    fn committed_configuration(&self, _: LogIndex) -> &MembershipConfig {
         &self.committed().configuration
     }
 
@@ -253,17 +254,17 @@ impl log::State for LogState {
 
 /// An operation was committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Committed {
+pub(super) struct CommittedProposal {
     pub(super) operation_index: OperationIndex,
 }
 
 /// The reason why an operation was not committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum ProposalRejection {
     NotLeader {
-        leader: Option<Leader>,
+        leader: Option<LeaderInfo>,
     },
-    /// The leader [pauses](Raft::pause), for that reason.
+    /// The leader [pauses](Raft::pause_reason), for that reason.
     NotAppended(&'static str),
     DiskFull,
     LogFull,
@@ -273,82 +274,91 @@ pub(super) enum Refusal {
     LeadershipLost,
 }
 
-/// The only effect of the toy: the answer to a request.
+/// The only effect of the toy: the response to a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Answer(pub(super) RequestId, pub(super) Result<Committed, Refusal>);
+pub(super) struct ToyResponse(
+    pub(super) RequestId,
+    pub(super) Result<CommittedProposal, ProposalRejection>,
+);
 
-/// The application. It answers each request once its entry is committed.
+/// The application. It responds to each request once its entry is committed.
 #[derive(Debug, Default)]
-pub(super) struct Toy {
+pub(super) struct ToyApplication {
     /// The requests whose entries are uncommitted, in the order of the log.
     waiting: VecDeque<(LogIndex, RequestId)>,
 }
 
-type Log = log::Log<LogState>;
-type Effect = EffectOf<Toy>;
+type ToyLog = log::RaftLog<ToyLogState>;
+type ToyEffect = RaftEffectOf<ToyApplication>;
 
-impl Application for Toy {
-    type Entry = Entry;
-    type State = LogState;
+impl RaftApplication for ToyApplication {
+    type Entry = LogEntry;
+    type State = ToyLogState;
     type Attachment = ();
-    type Effect = Answer;
+    type Effect = ToyResponse;
 
-    fn committed(&mut self, log: &Log, effects: &mut Vec<Effect>) {
+    fn committed(&mut self, log: &ToyLog, effects: &mut Vec<ToyEffect>) {
         while let Some((at, id)) = self.waiting.pop_front_if(|(at, _)| *at <= log.committed()) {
             let operation_index = log.operation_index_at(at);
-            effects.push(Effect::Application(Answer(id, Ok(Committed { operation_index }))));
+            effects.push(ToyEffect::Application(ToyResponse(
+                id,
+                Ok(CommittedProposal { operation_index }),
+            )));
         }
     }
 
-    fn confirmed(&mut self, _: &Log, _: impl FnOnce() -> Option<u64>, _: &mut Vec<Effect>) {}
+    fn confirmed(&mut self, _: &ToyLog, _: impl FnOnce() -> Option<u64>, _: &mut Vec<ToyEffect>) {}
 
-    fn stepped_down(&mut self, _: &'static str, _: &Log, effects: &mut Vec<Effect>) {
+    fn stepped_down(&mut self, _: &'static str, _: &ToyLog, effects: &mut Vec<ToyEffect>) {
         for (_, id) in self.waiting.drain(..) {
-            effects.push(Effect::Application(Answer(id, Err(Refusal::LeadershipLost))));
+            effects.push(ToyEffect::Application(ToyResponse(
+                id,
+                Err(ProposalRejection::LeadershipLost),
+            )));
         }
     }
 
     fn received(
         &mut self,
         _: MonotonicTime,
-        _: &MessageOf<Self>,
+        _: &RaftMessageOf<Self>,
         _: Term,
         _: Option<MemberId>,
-        _: &mut LogState,
+        _: &mut ToyLogState,
     ) {
     }
 
-    fn attachment(&mut self, _: MonotonicTime, _: &LogState) -> Option<()> {
+    fn attachment(&mut self, _: MonotonicTime, _: &ToyLogState) -> Option<()> {
         None
     }
 }
 
-impl Raft<Toy> {
-    /// Takes a client's operation. It is answered once its entry is committed, or it is refused.
+impl Raft<ToyApplication> {
+    /// Takes a client's operation. It gets its response once its entry is committed, or it is rejected.
     pub(super) fn submit(&mut self, now: MonotonicTime, id: RequestId, data: &'static str) {
         self.expire(now);
-        if let Some(refusal) = self.refusal(now) {
-            return self.emit(Answer(id, Err(refusal)));
+        if let Some(rejection) = self.proposal_rejection(now) {
+            return self.emit(ToyResponse(id, Err(rejection)));
         }
-        let at = self.append(Payload::Operation(data));
+        let at = self.append(ToyPayload::Operation(data));
         let (toy, _) = self.application_mut();
         toy.waiting.push_back((at, id));
     }
 
-    /// Asks consensus everything that an application has to ask before it appends.
-    fn refusal(&self, now: MonotonicTime) -> Option<Refusal> {
+    /// Makes all checks that consensus requires of an application before it appends.
+    fn proposal_rejection(&self, now: MonotonicTime) -> Option<ProposalRejection> {
         if !self.is_leader() {
-            return Some(Refusal::NotLeader {
+            return Some(ProposalRejection::NotLeader {
                 leader: self.known_leader(),
             });
         }
-        if let Some(why) = self.pause() {
-            return Some(Refusal::NotAppended(why));
+        if let Some(why) = self.pause_reason() {
+            return Some(ProposalRejection::NotAppended(why));
         }
         match self.shortage(now) {
-            Some(Shortage::Disk) => Some(Refusal::DiskFull),
-            Some(Shortage::Log) => Some(Refusal::LogFull),
-            None => (self.memory_left() == 0).then_some(Refusal::Backpressure),
+            Some(SpaceShortage::Disk) => Some(ProposalRejection::DiskFull),
+            Some(SpaceShortage::Log) => Some(ProposalRejection::LogFull),
+            None => (self.memory_left() == 0).then_some(ProposalRejection::Backpressure),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Stalled disks, full disks, full logs, and replicators that do not execute.
 
 use super::*;
-use crate::log::Base;
+use crate::log::LogBase;
 
-impl Cluster {
+impl RaftTestCluster {
     pub(super) fn set_disk_full(&mut self, n: u64, full: bool) {
         let now = self.now;
         self.raft(n).set_disk_full(now, full);
@@ -26,7 +26,7 @@ impl Cluster {
 
 #[test]
 fn leader_with_a_stalled_disk_hands_over() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let term = cluster.members[&leader].term();
     cluster.stall(leader);
@@ -43,7 +43,7 @@ fn leader_with_a_stalled_disk_hands_over() {
     let next = &cluster.members[&new];
     assert_eq!(
         (next.elected_by(), next.term()),
-        (Some(ElectedBy::Transfer), term + 1)
+        (Some(ElectionCause::Transfer), term + 1)
     );
     assert!(cluster.members[&leader].disk_stalled());
     assert_eq!(
@@ -61,7 +61,7 @@ fn leader_with_a_stalled_disk_hands_over() {
 
 #[test]
 fn cluster_replaces_a_leader_with_a_stalled_disk() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     cluster.stall(leader);
     cluster.submit(leader, 1);
@@ -77,8 +77,8 @@ fn cluster_replaces_a_leader_with_a_stalled_disk() {
 
 #[test]
 fn leader_with_a_stalled_disk_steps_down_if_the_transfer_fails() {
-    let mut cluster = Cluster::new(3);
-    cluster.lost = |message| message.body == Body::TimeoutNow;
+    let mut cluster = RaftTestCluster::new(3);
+    cluster.lost = |message| message.body == ToyMessageBody::TimeoutNow;
     let leader = cluster.elect();
     cluster.stall(leader);
     cluster.submit(leader, 1);
@@ -92,7 +92,7 @@ fn leader_with_a_stalled_disk_steps_down_if_the_transfer_fails() {
 #[test]
 fn leader_stays_if_all_disks_are_stalled() {
     for voters in [1, 2, 3, 5] {
-        let mut cluster = Cluster::new(voters);
+        let mut cluster = RaftTestCluster::new(voters);
         let leader = cluster.elect();
         let term = cluster.members[&leader].term();
         for n in 1..=voters {
@@ -114,7 +114,7 @@ fn leader_stays_if_all_disks_are_stalled() {
 
 #[test]
 fn leader_stays_if_all_disks_are_slower_than_the_timeout() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = RaftTestCluster::new(5);
     let leader = cluster.elect();
     let term = cluster.members[&leader].term();
     for round in 1..=10 {
@@ -139,7 +139,7 @@ fn leader_stays_if_all_disks_are_slower_than_the_timeout() {
 
 #[test]
 fn member_with_a_stalled_disk_does_not_campaign() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = RaftTestCluster::new(5);
     let leader = cluster.elect();
     let slow = cluster.followers(leader)[0];
     cluster.stall(slow);
@@ -154,24 +154,24 @@ fn member_with_a_stalled_disk_does_not_campaign() {
         .transfer_leadership(now, 7, Some(NodeNumber::try_from(slow).unwrap()));
     cluster.flush(leader);
     cluster.deliver();
-    let take_over = Message {
+    let take_over = ReplicaMessage {
         from: id(leader),
         to: id(slow),
         term,
         level: FeatureLevel::FIRST,
-        body: Body::TimeoutNow,
+        body: ToyMessageBody::TimeoutNow,
         attachment: None,
     };
     cluster.raft(slow).message(now, take_over);
     cluster.flush(slow);
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.run(20 * SECOND);
-    let asked = |m: &&Message| m.from == id(slow) && matches!(m.body, Body::RequestVote(_));
+    let asked = |m: &&ReplicaMessage| m.from == id(slow) && matches!(m.body, ToyMessageBody::RequestVote(_));
     assert_eq!(cluster.sent.iter().find(asked), None);
     let next = cluster.leader().unwrap();
     assert_ne!(next, slow);
     cluster.resume_disk(slow);
-    cluster.cut_off.insert(next);
+    cluster.isolated.insert(next);
     // Three of five members remain, and two of them hold the whole log.
     cluster.run(20 * SECOND);
     assert!(cluster.leader().is_some());
@@ -183,7 +183,7 @@ fn member_with_a_stalled_disk_does_not_campaign() {
 
 #[test]
 fn candidate_with_a_stalled_disk_does_not_become_leader() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = RaftTestCluster::new(5);
     let leader = cluster.elect();
     let target = cluster.followers(leader)[0];
     cluster.stall(target);
@@ -192,7 +192,7 @@ fn candidate_with_a_stalled_disk_does_not_become_leader() {
     cluster.raft(leader).transfer_leadership(now, 7, Some(node));
     cluster.flush(leader);
     cluster.deliver();
-    assert_eq!(cluster.members[&target].role(), RoleName::Candidate);
+    assert_eq!(cluster.members[&target].role(), RaftRole::Candidate);
     cluster.run(20 * SECOND);
     let next = cluster.leader().unwrap();
     assert_ne!(next, target);
@@ -200,14 +200,14 @@ fn candidate_with_a_stalled_disk_does_not_become_leader() {
 
 #[test]
 fn voter_with_a_stalled_disk_rejects_pre_votes() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
     cluster.stall(followers[0]);
     cluster.submit(leader, 1);
     cluster.run(2 * SECOND);
     let term = cluster.members[&leader].term();
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     cluster.run(60 * SECOND);
     assert_eq!(cluster.leader(), None);
     assert_eq!(
@@ -222,9 +222,9 @@ fn voter_with_a_stalled_disk_rejects_pre_votes() {
 
 #[test]
 fn members_with_slow_disks_still_elect_a_leader() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
-    cluster.cut_off.insert(leader);
+    cluster.isolated.insert(leader);
     let followers = cluster.followers(leader);
     // Each write takes seven seconds.
     for _ in 0..10 {
@@ -244,7 +244,7 @@ fn members_with_slow_disks_still_elect_a_leader() {
 
 #[test]
 fn leader_with_a_full_disk_hands_over_to_a_member_with_space() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = RaftTestCluster::new(5);
     let leader = cluster.elect();
     let full = cluster.followers(leader)[0];
     cluster.set_disk_full(full, true);
@@ -254,7 +254,7 @@ fn leader_with_a_full_disk_hands_over_to_a_member_with_space() {
     cluster.set_disk_full(leader, true);
     let next = cluster.leader().unwrap();
     assert!(next != leader && next != full);
-    assert_eq!(cluster.members[&next].elected_by(), Some(ElectedBy::Transfer));
+    assert_eq!(cluster.members[&next].elected_by(), Some(ElectionCause::Transfer));
     assert_eq!(cluster.notices_with("its own disk is full"), 1);
     cluster.submit(next, 2);
     assert_eq!(cluster.index_of(2), 2);
@@ -264,7 +264,7 @@ fn leader_with_a_full_disk_hands_over_to_a_member_with_space() {
 
 #[test]
 fn leader_rejects_proposals_while_a_majority_of_disks_is_full() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
     for &n in &followers {
@@ -273,8 +273,8 @@ fn leader_rejects_proposals_while_a_majority_of_disks_is_full() {
     cluster.run(2 * SECOND);
     cluster.submit(leader, 1);
     assert_eq!(
-        cluster.answers[&1],
-        Err(Refusal::DiskFull),
+        cluster.responses[&1],
+        Err(ProposalRejection::DiskFull),
         "the operation could not be committed"
     );
     cluster.set_disk_full(leader, true);
@@ -284,7 +284,7 @@ fn leader_rejects_proposals_while_a_majority_of_disks_is_full() {
     cluster.run(2 * SECOND);
     assert_eq!(cluster.leader(), Some(leader), "only one of three has space");
     cluster.submit(leader, 2);
-    assert_eq!(cluster.answers[&2], Err(Refusal::DiskFull));
+    assert_eq!(cluster.responses[&2], Err(ProposalRejection::DiskFull));
     cluster.set_disk_full(leader, false);
     cluster.submit(leader, 3);
     assert_eq!(cluster.index_of(3), 1);
@@ -293,7 +293,7 @@ fn leader_rejects_proposals_while_a_majority_of_disks_is_full() {
 /// Logs cannot be compacted while replicators do not execute.
 #[test]
 fn full_logs_are_handled_like_full_disks() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let first = cluster.elect();
     cluster.set_log_full(first, true);
     let second = cluster.leader().unwrap();
@@ -305,7 +305,7 @@ fn full_logs_are_handled_like_full_disks() {
     cluster.set_log_full(third, true);
     cluster.run(2 * SECOND);
     cluster.submit(second, 2);
-    assert_eq!(cluster.answers[&2], Err(Refusal::LogFull));
+    assert_eq!(cluster.responses[&2], Err(ProposalRejection::LogFull));
     cluster.set_log_full(third, false);
     cluster.run(2 * SECOND);
     cluster.submit(second, 3);
@@ -313,10 +313,10 @@ fn full_logs_are_handled_like_full_disks() {
 }
 
 /// Number of entries in messages to that member, from the `from`-th sent message on.
-fn entries_to(cluster: &Cluster, n: u64, from: usize) -> usize {
+fn entries_to(cluster: &RaftTestCluster, n: u64, from: usize) -> usize {
     let sent = cluster.sent[from..].iter().filter(|message| message.to == id(n));
     let batches = sent.filter_map(|message| match &message.body {
-        Body::AppendEntries(append) => Some(append.entries.len()),
+        ToyMessageBody::AppendEntries(append) => Some(append.entries.len()),
         _ => None,
     });
     batches.sum()
@@ -326,7 +326,7 @@ fn entries_to(cluster: &Cluster, n: u64, from: usize) -> usize {
 /// space commits.
 #[test]
 fn follower_with_a_full_log_is_sent_entries_only_if_a_quorum_needs_it() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let full = cluster.followers(leader)[0];
     let other = cluster.followers(leader)[1];
@@ -336,7 +336,7 @@ fn follower_with_a_full_log_is_sent_entries_only_if_a_quorum_needs_it() {
     let from = cluster.sent.len();
     for request in 1..=20 {
         cluster.submit(leader, request);
-        assert!(cluster.answers[&request].is_ok(), "a majority has space");
+        assert!(cluster.responses[&request].is_ok(), "a majority has space");
     }
     cluster.run(10 * SECOND);
     assert_eq!(
@@ -349,18 +349,18 @@ fn follower_with_a_full_log_is_sent_entries_only_if_a_quorum_needs_it() {
 
     // Entries that were accepted before the other member became unreachable, and no-ops of new terms, are committed
     // with this follower.
-    cluster.cut_off.insert(other);
+    cluster.isolated.insert(other);
     cluster.run(4 * SECOND);
-    let last = |cluster: &Cluster, n| cluster.members[&n].log().last();
+    let last = |cluster: &RaftTestCluster, n| cluster.members[&n].log().last();
     assert_eq!(last(&cluster, full), last(&cluster, leader));
     cluster.submit(leader, 21);
-    assert_eq!(cluster.answers[&21], Err(Refusal::LogFull));
+    assert_eq!(cluster.responses[&21], Err(ProposalRejection::LogFull));
 
     cluster.set_log_full(full, false);
-    cluster.cut_off.clear();
+    cluster.isolated.clear();
     cluster.run(4 * SECOND);
     cluster.submit(leader, 22);
-    assert!(cluster.answers[&22].is_ok());
+    assert!(cluster.responses[&22].is_ok());
     assert_eq!(last(&cluster, full), last(&cluster, leader));
     let sent = entries_to(&cluster, full, from);
     assert!(sent < 25, "each about once: {sent}");
@@ -371,19 +371,19 @@ fn follower_with_a_full_log_is_sent_entries_only_if_a_quorum_needs_it() {
 #[test]
 fn lagging_member_does_not_relieve_a_follower_with_a_full_log() {
     for lacks_log in [false, true] {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = RaftTestCluster::new(3);
         let leader = cluster.elect();
         let full = cluster.followers(leader)[0];
         let other = cluster.followers(leader)[1];
         if lacks_log {
-            cluster.cut_off.insert(other);
+            cluster.isolated.insert(other);
             for request in 100..120 {
                 cluster.submit(leader, request);
             }
             cluster.run(4 * SECOND);
             let commit = cluster.members[&leader].commit();
             let log = cluster.members[&leader].log();
-            let base = Base {
+            let base = LogBase {
                 position: log.last(),
                 operation_index: log.replicated_state().operation_index,
                 running_hash: log.replicated_state().running_hash,
@@ -392,19 +392,19 @@ fn lagging_member_does_not_relieve_a_follower_with_a_full_log() {
             cluster.raft(leader).compact_to(base);
         }
         cluster.set_log_full(full, true);
-        cluster.cut_off.clear();
+        cluster.isolated.clear();
         cluster.run(2 * SECOND);
         if !lacks_log {
             cluster.stall(other);
         }
         cluster.submit(leader, 1);
         cluster.run(60 * SECOND);
-        assert!(cluster.answers.contains_key(&1), "lacks log: {lacks_log}");
+        assert!(cluster.responses.contains_key(&1), "lacks log: {lacks_log}");
         // More entries would exceed the limit of the full log.
         cluster.submit(leader, 2);
         assert_eq!(
-            cluster.answers[&2],
-            Err(Refusal::LogFull),
+            cluster.responses[&2],
+            Err(ProposalRejection::LogFull),
             "lacks log: {lacks_log}"
         );
     }
@@ -412,37 +412,37 @@ fn lagging_member_does_not_relieve_a_follower_with_a_full_log() {
 
 #[test]
 fn unreachable_member_does_not_count_as_having_space() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
     cluster.set_disk_full(leader, true);
     cluster.run(SECOND);
     let leader = cluster.leader().unwrap();
     let unreachable = *followers.iter().find(|&&n| n != leader).unwrap();
-    cluster.cut_off.insert(unreachable);
+    cluster.isolated.insert(unreachable);
     cluster.run(4 * SECOND);
     assert_eq!(cluster.leader(), Some(leader));
     cluster.submit(leader, 1);
-    assert_eq!(cluster.answers[&1], Err(Refusal::DiskFull));
-    cluster.cut_off.clear();
+    assert_eq!(cluster.responses[&1], Err(ProposalRejection::DiskFull));
+    cluster.isolated.clear();
     cluster.run(2 * SECOND);
     cluster.submit(leader, 2);
     assert_eq!(cluster.index_of(2), 1);
 }
 
 /// Lets a member's replicator fail to execute from now on.
-fn fail_execution(cluster: &mut Cluster, n: u64) {
+fn fail_execution(cluster: &mut RaftTestCluster, n: u64) {
     let now = cluster.now;
     cluster.raft(n).set_execution_failure(Some(now));
 }
 
-fn resume_execution(cluster: &mut Cluster, n: u64) {
+fn resume_execution(cluster: &mut RaftTestCluster, n: u64) {
     cluster.raft(n).set_execution_failure(None);
 }
 
 #[test]
 fn leader_whose_replicator_does_not_execute_hands_over() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = RaftTestCluster::new(3);
     let first = cluster.elect();
     cluster.run(20 * SECOND);
     let others = cluster.followers(first);
@@ -454,7 +454,7 @@ fn leader_whose_replicator_does_not_execute_hands_over() {
     assert_eq!(cluster.leader(), Some(others[1]), "the only member that executes");
     assert_eq!(
         cluster.members[&others[1]].elected_by(),
-        Some(ElectedBy::Transfer)
+        Some(ElectionCause::Transfer)
     );
     assert_eq!(cluster.notices_with("its own replicator does not execute"), 1);
 
@@ -473,8 +473,8 @@ fn leader_whose_replicator_does_not_execute_hands_over() {
 
 #[test]
 fn leader_stays_if_no_other_member_would_execute() {
-    type Prepare = fn(&mut Cluster, u64);
-    let cases: [(&str, Prepare); 3] = [
+    type ClusterSetupFn = fn(&mut RaftTestCluster, u64);
+    let cases: [(&str, ClusterSetupFn); 3] = [
         ("all fail", fail_execution),
         ("the others have full disks", |cluster, n| {
             cluster.set_disk_full(n, true);
@@ -483,7 +483,7 @@ fn leader_stays_if_no_other_member_would_execute() {
     ];
     for (name, prepare) in cases {
         let voters = if name.contains("only") { 1 } else { 3 };
-        let mut cluster = Cluster::new(voters);
+        let mut cluster = RaftTestCluster::new(voters);
         let leader = cluster.elect();
         cluster.run(20 * SECOND);
         let term = cluster.members[&leader].term();
@@ -497,11 +497,11 @@ fn leader_stays_if_no_other_member_would_execute() {
     }
 }
 
-/// Each attempt holds up proposals until it is given up.
+/// Each attempt blocks proposals until it is aborted.
 #[test]
 fn failed_handover_of_execution_is_not_repeated_at_once() {
-    let mut cluster = Cluster::new(3);
-    cluster.lost = |message| message.body == Body::TimeoutNow;
+    let mut cluster = RaftTestCluster::new(3);
+    cluster.lost = |message| message.body == ToyMessageBody::TimeoutNow;
     let leader = cluster.elect();
     cluster.run(20 * SECOND);
     fail_execution(&mut cluster, leader);
@@ -512,9 +512,9 @@ fn failed_handover_of_execution_is_not_repeated_at_once() {
     assert_eq!(cluster.index_of(1), 1);
 }
 
-impl Cluster {
-    /// Reports each second that the replicators of these members are away.
-    fn miss_replicators(&mut self, members: &[u64], seconds: u32) {
+impl RaftTestCluster {
+    /// Reports each second that the replicators of these members are unavailable.
+    fn report_replicators_unavailable(&mut self, members: &[u64], seconds: u32) {
         for &n in members {
             self.connect_replicator(n, None);
             fail_execution(self, n);
@@ -523,7 +523,7 @@ impl Cluster {
         for _ in 0..seconds {
             for &n in members {
                 let now = self.now;
-                self.raft(n).hand_over_for_replicator(now);
+                self.raft(n).transfer_leadership_for_replicator(now);
                 self.flush(n);
                 self.deliver();
             }
@@ -534,35 +534,35 @@ impl Cluster {
 
 #[test]
 fn leader_without_its_replicator_hands_over_until_no_voter_has_one() {
-    let mut cluster = Cluster::new(3).with_replicators();
+    let mut cluster = RaftTestCluster::new(3).with_replicators();
     let first = cluster.elect();
     let [second, third] = cluster.followers(first).try_into().unwrap();
     fail_execution(&mut cluster, third);
-    cluster.miss_replicators(&[first], 1);
+    cluster.report_replicators_unavailable(&[first], 1);
     assert_eq!(cluster.leader(), Some(second));
-    cluster.miss_replicators(&[first, second], 1);
+    cluster.report_replicators_unavailable(&[first, second], 1);
     assert_eq!(cluster.leader(), Some(third), "only its executor fails");
-    cluster.miss_replicators(&[first, second, third], 300);
+    cluster.report_replicators_unavailable(&[first, second, third], 300);
     assert_eq!(cluster.notices_with("hands leadership over"), 2);
 }
 
 #[test]
 fn failed_handover_for_the_replicator_is_not_repeated_at_once() {
-    let mut cluster = Cluster::new(3).with_replicators();
-    cluster.lost = |message| message.body == Body::TimeoutNow;
+    let mut cluster = RaftTestCluster::new(3).with_replicators();
+    cluster.lost = |message| message.body == ToyMessageBody::TimeoutNow;
     let leader = cluster.elect();
-    cluster.miss_replicators(&[leader], 7);
+    cluster.report_replicators_unavailable(&[leader], 7);
     assert_eq!(cluster.notices_with("clients need its replicator"), 1);
 }
 
 #[test]
 fn planned_transfer_waits_for_the_runtime_and_holds_up_no_proposal() {
-    type Cause = fn(&mut Cluster, u64);
-    let causes: [Cause; 2] = [fail_execution, |cluster, n| {
-        cluster.change(n, 9, &[Change::Demote(id(n))]);
+    type TransferTriggerFn = fn(&mut RaftTestCluster, u64);
+    let causes: [TransferTriggerFn; 2] = [fail_execution, |cluster, n| {
+        cluster.change(n, 9, &[MemberChangeStep::Demote(id(n))]);
     }];
     for cause in causes {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = RaftTestCluster::new(3);
         let leader = cluster.elect();
         cluster.raft(leader).set_prepares_transfers(true);
         cause(&mut cluster, leader);

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftlog_access::Permission;
-use raftlog_core::{HistoryState, Leader, MembershipChange, NodeInput};
+use raftlog_core::{HistoryState, LeaderInfo, MembershipChange, NodeInput};
 use raftlog_health::{HistoryLossRejection, HistoryReplicas, history, member, words};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::change::Change;
+use raftlog_raft::membership::change::MemberChangeStep;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
@@ -70,7 +70,7 @@ impl ClusterService {
     /// Rejects a change that may remove the last copy of the history.
     pub(super) async fn check_removals(&self, change: &MembershipChange) -> Result<(), Status> {
         let leaving = change.changes.iter().filter_map(|change| match change {
-            Change::Remove(id) => Some(id.get()),
+            MemberChangeStep::Remove(id) => Some(id.get()),
             _ => None,
         });
         let leaving: Vec<u64> = leaving.collect();
@@ -79,7 +79,7 @@ impl ClusterService {
             && change
                 .changes
                 .iter()
-                .any(|change| matches!(change, Change::AddLearner(_)));
+                .any(|change| matches!(change, MemberChangeStep::AddLearner(_)));
         if leaving.is_empty() || plans_replacement || !may_have_moved_history(&self.core.published()) {
             return Ok(());
         }
@@ -125,7 +125,7 @@ impl ClusterService {
                 message,
             ));
         };
-        let receiver = Leader {
+        let receiver = LeaderInfo {
             member_id: member.id,
             node: member.node,
             client_address: member.client_address.clone(),

@@ -33,7 +33,7 @@ use crate::replicator::hashes::OptionalReplicatorClient;
 use crate::replicator::member_history::HistoryRequestRouter;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::wire;
-use raftlog_core::{CompletedSnapshot, Leader, NodeInput, NodeOutput, NodeRole};
+use raftlog_core::{CompletedSnapshot, LeaderInfo, NodeInput, NodeOutput, NodeRole};
 
 /// Maximum time for a snapshot, and the default if the caller sets no deadline.
 const SNAPSHOT_WITHIN_MAX: Duration = Duration::from_hours(1);
@@ -116,7 +116,7 @@ impl ClusterService {
     pub(super) async fn to_leader<T>(
         &self,
         message: T,
-        leader: &Leader,
+        leader: &LeaderInfo,
         origin: &RequestOrigin,
         timeout: Option<Duration>,
     ) -> Result<(String, ClusterClient<Channel>, Request<T>), Status> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use raftlog_core::MembershipChange;
 use raftlog_health::member;
 use raftlog_proto::{error, reason};
-use raftlog_raft::membership::Member;
-use raftlog_raft::membership::change::Change;
+use raftlog_raft::membership::RaftMember;
+use raftlog_raft::membership::change::MemberChangeStep;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -28,9 +28,10 @@ impl ClusterService {
         timeout: Option<Duration>,
     ) -> Result<(), Status> {
         let own = self.core.published();
-        let is_promoted =
-            |member: &&Member| !member.voter && change.changes.contains(&Change::Promote(member.id));
-        let learners: Vec<&Member> = own.configuration.members().iter().filter(is_promoted).collect();
+        let is_promoted = |member: &&RaftMember| {
+            !member.voter && change.changes.contains(&MemberChangeStep::Promote(member.id))
+        };
+        let learners: Vec<&RaftMember> = own.configuration.members().iter().filter(is_promoted).collect();
         if change.force || learners.is_empty() {
             return Ok(());
         }
@@ -63,7 +64,7 @@ impl ClusterService {
         Ok(())
     }
 
-    async fn promotion_blocker(&self, learner: &Member, limit: Duration) -> Option<String> {
+    async fn promotion_blocker(&self, learner: &RaftMember, limit: Duration) -> Option<String> {
         match self.members.fetch(learner, limit).await {
             Ok(status) => member::promotion_obstacle(&status?),
             Err(failure) => Some(format!(

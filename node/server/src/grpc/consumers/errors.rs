@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use raftlog_net::streams::StreamLimitError;
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::Holdback;
+use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::NodeNumber;
 use tonic::{Code, Status};
 
@@ -51,7 +51,9 @@ pub(super) fn from_replicator(status: &Status, node: NodeNumber) -> Status {
         // The client gets the replicator's error, but not the metadata of the connection to the replicator.
         Some(_) => Status::with_details(status.code(), status.message(), status.details().to_vec().into()),
         None if error::never_sent(status) => no_replicator(raftlog_text::root_cause(status)),
-        None if status.code() == Code::Unimplemented => feature_unavailable(Holdback::OldReplicator(node)),
+        None if status.code() == Code::Unimplemented => {
+            feature_unavailable(FeatureLevelBlocker::OldReplicator(node))
+        }
         None => connection_broken(),
     }
 }

@@ -24,12 +24,12 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message as _;
 use raftlog_access::CallerIdentity;
-use raftlog_core::Leader;
+use raftlog_core::LeaderInfo;
 use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
 use raftlog_net::streams::{self, PIECE_BYTES, StreamLimiter};
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::MemberId;
 use raftlog_replicate_log::relayed::PULLS_MAX;
 use tokio::sync::{Semaphore, watch};
@@ -303,7 +303,7 @@ impl ConsumerRouter {
     async fn forward(
         &self,
         request: &Request,
-        leader: &Leader,
+        leader: &LeaderInfo,
         origin: &RequestOrigin,
     ) -> Result<Bytes, Status> {
         let hop = ForwardingHop {
@@ -323,9 +323,9 @@ impl ConsumerRouter {
         let call = encoded::call(connection.channel, path, request);
         match self.forwarder.await_response(leader, call).await {
             Err(status) if status.code() == Code::Unimplemented && is_new => Err(errors::unknown_to_leader()),
-            Err(status) if status.code() == Code::Unimplemented => {
-                Err(errors::feature_unavailable(Holdback::OldNode(leader.node)))
-            }
+            Err(status) if status.code() == Code::Unimplemented => Err(errors::feature_unavailable(
+                FeatureLevelBlocker::OldNode(leader.node),
+            )),
             response => response,
         }
     }

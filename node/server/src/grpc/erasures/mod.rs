@@ -9,13 +9,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use raftlog_access::{CallerIdentity, Permission, audit_erasure};
 use raftlog_application::entry::SubmissionOperations;
-use raftlog_core::Leader;
+use raftlog_core::LeaderInfo;
 use raftlog_proto::v1::history_question::Wanted;
 use raftlog_proto::v1::{self, ErasureState, erasures_client::ErasuresClient, erasures_server::Erasures};
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::Holdback;
+use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -132,7 +132,7 @@ impl ErasureService {
     fn to_leader<T>(
         &self,
         message: T,
-        leader: &Leader,
+        leader: &LeaderInfo,
         origin: &RequestOrigin,
         needed: ForwardedAuthRequirement,
     ) -> Result<(ErasuresClient<Channel>, Request<T>), Status> {
@@ -151,13 +151,13 @@ impl ErasureService {
 
     async fn await_response<T>(
         &self,
-        leader: &Leader,
+        leader: &LeaderInfo,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
         match self.operations.forwarder.await_response(leader, call).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                Err(preconditions::feature_unavailable(Holdback::OldNode(leader.node)))
-            }
+            Err(status) if status.code() == Code::Unimplemented => Err(preconditions::feature_unavailable(
+                FeatureLevelBlocker::OldNode(leader.node),
+            )),
             answer => answer.map(Response::into_inner),
         }
     }
@@ -271,7 +271,7 @@ impl ErasureService {
         })
     }
 
-    async fn query_member(&self, member: &Member, request: v1::GetErasureRequest) -> v1::MemberErasure {
+    async fn query_member(&self, member: &RaftMember, request: v1::GetErasureRequest) -> v1::MemberErasure {
         let question = v1::HistoryQuestion {
             wanted: Some(Wanted::Erasure(request)),
             ..Default::default()

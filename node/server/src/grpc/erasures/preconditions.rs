@@ -2,7 +2,7 @@
 
 use raftlog_core::NodeCoreStatus;
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_replicate_log::erasure::PENDING_MAX;
 use tonic::Code;
 
@@ -23,7 +23,9 @@ pub(super) fn check_level(leader: &NodeCoreStatus) -> Result<(), tonic::Status> 
         return Ok(());
     }
     Err(feature_unavailable(
-        leader.feature_level_blocker.unwrap_or(Holdback::Raising),
+        leader
+            .feature_level_blocker
+            .unwrap_or(FeatureLevelBlocker::Raising),
     ))
 }
 
@@ -79,7 +81,7 @@ pub(super) fn check_cluster(leader: &NodeCoreStatus) -> Result<(), tonic::Status
     Ok(())
 }
 
-pub(super) fn feature_unavailable(why: Holdback) -> tonic::Status {
+pub(super) fn feature_unavailable(why: FeatureLevelBlocker) -> tonic::Status {
     let level = FeatureLevel::CHUNKS;
     let message = format!("erasure needs feature level {level}, which the cluster does not have yet: {why}");
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)

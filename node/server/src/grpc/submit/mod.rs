@@ -16,11 +16,11 @@ pub(crate) mod stream;
 
 use raftlog_access::{Permission, PrefixAccessLimits};
 use raftlog_application::entry::SubmissionOperations;
-use raftlog_core::{Leader, Proposal};
+use raftlog_core::{LeaderInfo, Proposal};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::AppendRequest;
 use raftlog_proto::v1::operations_client::OperationsClient;
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::OperationIndex;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -169,7 +169,7 @@ impl OperationsService {
     async fn forward<C: SubmitRpc>(
         &self,
         call: C,
-        leader: &Leader,
+        leader: &LeaderInfo,
         origin: &RequestOrigin,
     ) -> Result<C::Response, Status> {
         let needed = call.auth_requirement();
@@ -191,9 +191,12 @@ impl OperationsService {
             .await
             .ok_or_else(C::timed_out)?
         {
-            Err(status) if C::NEEDS_ATTRIBUTES && status.code() == Code::Unimplemented => Err(
-                rejection::feature_unavailable(FeatureLevel::ATTRIBUTES, Holdback::OldNode(leader.node)),
-            ),
+            Err(status) if C::NEEDS_ATTRIBUTES && status.code() == Code::Unimplemented => {
+                Err(rejection::feature_unavailable(
+                    FeatureLevel::ATTRIBUTES,
+                    FeatureLevelBlocker::OldNode(leader.node),
+                ))
+            }
             answer => answer.map(Response::into_inner),
         }
     }

@@ -7,7 +7,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 
 use crate::disk::{Disk, DiskErrorKind, FileName, Op, Outcome};
 use crate::error::OpenError;
@@ -59,7 +59,7 @@ pub struct Identity {
     /// For a node: it belongs to a formed cluster, and may vote and acknowledge.
     pub formed: bool,
     /// For a node: the members with which the cluster was bootstrapped.
-    pub bootstrap: Vec<Member>,
+    pub bootstrap: Vec<RaftMember>,
     /// For a replicator: the member ID of its node.
     pub paired: Option<MemberId>,
     /// For a node: it continued alone with the log of a cluster that had lost its majority.
@@ -195,9 +195,9 @@ impl Identity {
 mod tests {
     use super::*;
 
-    fn member(id: u64, peer_address: &str) -> Member {
+    fn member(id: u64, peer_address: &str) -> RaftMember {
         let client_address = "node1:5001".to_owned();
-        Member {
+        RaftMember {
             id: MemberId::new(id).unwrap(),
             node: 1,
             peer_address: peer_address.into(),

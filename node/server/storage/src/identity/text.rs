@@ -4,7 +4,7 @@ use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 
 use super::{Binary, DIRECTORY_VERSION, Identity, RecoveredFrom};
 
@@ -194,7 +194,7 @@ impl<'a> Lines<'a> {
         Ok(Some(recovered))
     }
 
-    fn members(&mut self) -> Result<Vec<Member>, Problem> {
+    fn members(&mut self) -> Result<Vec<RaftMember>, Problem> {
         let mut members = Vec::new();
         loop {
             let offset = self.offset;
@@ -210,9 +210,9 @@ impl<'a> Lines<'a> {
     }
 }
 
-fn parse_member(text: &str) -> Option<Member> {
+fn parse_member(text: &str) -> Option<RaftMember> {
     let mut fields = text.split(' ');
-    let member = Member {
+    let member = RaftMember {
         id: fields.next()?.parse().ok()?,
         node: fields.next()?.parse().ok()?,
         voter: match fields.next()? {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::membership::Member;
+use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
@@ -120,8 +120,8 @@ impl HistoryCopyFixture {
     }
 }
 
-fn member(node: NodeNumber) -> Member {
-    Member {
+fn member(node: NodeNumber) -> RaftMember {
+    RaftMember {
         id: MemberId::new(node.into()).unwrap(),
         node,
         peer_address: String::new(),
