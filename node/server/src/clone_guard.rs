@@ -11,8 +11,8 @@ use anyhow::{anyhow, bail};
 use raftlog_core::NodeCoreStatus;
 use raftlog_net::home::HomeClusterName;
 use raftlog_raft::membership::RaftMember;
-use raftlog_storage::identity::Identity;
-use raftlog_storage::{Disk as _, DiskErrorKind, FileDisk, FileName, Op, Outcome};
+use raftlog_storage::identity::DataDirectoryIdentity;
+use raftlog_storage::{DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileDisk};
 
 use crate::config::NodeServerConfig;
 use crate::peers::connect::PeerDialer;
@@ -80,13 +80,13 @@ fn reject_outside_home(
     };
     // A recovered member is at home where it first starts. It may crash before the configuration says so.
     let new_home = MemberMarkerFile {
-        file: FileName::named("home"),
+        file: DataFileName::named("home"),
         text: format!("{} {here}\n", listed.id),
     };
     if new_home.is_stored(disk)? {
         return Ok(());
     }
-    let recovered = Identity::load(disk)?.and_then(|identity| identity.recovered);
+    let recovered = DataDirectoryIdentity::load(disk)?.and_then(|identity| identity.recovered);
     if recovered.is_some_and(|from| opened.last_log_index <= from.after + 1) {
         return new_home.store(disk);
     }
@@ -110,7 +110,7 @@ async fn reject_beside_original(
 ) -> anyhow::Result<()> {
     // Without the marker file, a later start would take over while the original restarts.
     let is_copy = MemberMarkerFile {
-        file: FileName::named("copy"),
+        file: DataFileName::named("copy"),
         text: format!("{}\n", listed.id),
     };
     if !is_copy.is_stored(disk)? {
@@ -134,26 +134,26 @@ async fn reject_beside_original(
 /// A small file in the data directory that records a fact, and that earlier versions ignore. Its text contains the member ID, so the marker
 /// no longer counts once a recovery has changed that ID.
 struct MemberMarkerFile {
-    file: FileName,
+    file: DataFileName,
     text: String,
 }
 
 impl MemberMarkerFile {
     fn is_stored(&self, disk: &mut FileDisk) -> anyhow::Result<bool> {
-        let read = Op::Read {
+        let read = DiskIoOp::Read {
             file: self.file,
             offset: 0,
             length: self.text.len(),
         };
         match disk.execute(&read) {
-            Ok(outcome) => Ok(matches!(outcome, Outcome::Data(data) if data == self.text)),
+            Ok(outcome) => Ok(matches!(outcome, DiskOpOutcome::Data(data) if data == self.text)),
             Err(error) if error.kind == DiskErrorKind::Missing => Ok(false),
             Err(error) => Err(error.into()),
         }
     }
 
     fn store(self, disk: &mut FileDisk) -> anyhow::Result<()> {
-        disk.execute(&Op::Replace {
+        disk.execute(&DiskIoOp::Replace {
             file: self.file,
             data: self.text.into(),
         })?;

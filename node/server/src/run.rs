@@ -18,9 +18,10 @@ use raftlog_process::clock;
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_storage::retain_all::RetainAll;
+use raftlog_storage::retain_all::RetainAllSetting;
 use raftlog_storage::{
-    Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError, quarantine,
+    DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileDisk, FilesLostError, LOCK_WAIT_MAX,
+    StorageOpenError, quarantine,
 };
 use raftlog_telemetry::http;
 use raftlog_telemetry::logging::LoggingHandle;
@@ -248,18 +249,18 @@ fn open_directory(
         )
     };
     let lock = || {
-        let waits = |error: &OpenError| {
-            let seconds = IN_USE_MAX.as_secs();
-            let error = error.logged();
+        let waits = |error: &StorageOpenError| {
+            let seconds = LOCK_WAIT_MAX.as_secs();
+            let error = error.log_text();
             tracing::info!("Node {} waits {seconds} s at most: {error}", config.node);
         };
-        FileDisk::open_within(directory, IN_USE_MAX, waits)
+        FileDisk::open_within(directory, LOCK_WAIT_MAX, waits)
     };
     let open_in = |mut disk: FileDisk| {
         let random = ChaCha8Rng::from_rng(&mut rand::rng());
         let was_removed = quarantine::holds_removed(directory)
             .map_err(|error| anyhow!("cannot list {}: {error}", directory.display()))?;
-        let retain_all = RetainAll::load(&mut disk, retain_all)?;
+        let retain_all = RetainAllSetting::load(&mut disk, retain_all)?;
         let decided = NodeConfig {
             was_removed,
             retain_all: retain_all.is_on(),
@@ -493,21 +494,21 @@ fn start_engine(
 
 fn start_disk_thread(
     disk: FileDisk,
-    completed: mpsc::Sender<Completion>,
-    report_loss: oneshot::Sender<FilesLost>,
+    completed: mpsc::Sender<DiskCompletion>,
+    report_loss: oneshot::Sender<FilesLostError>,
     metrics: &NodeMetrics,
 ) -> io::Result<DiskThread> {
     let queued_ops = metrics.queued_disk_ops.clone();
     let metrics = metrics.clone();
     let callbacks = DiskCallbacks {
-        executed: move |op: &Op, took: Duration| metrics.observe_disk(op, took),
-        completed: move |completion: Completion| {
+        executed: move |op: &DiskIoOp, took: Duration| metrics.observe_disk(op, took),
+        completed: move |completion: DiskCompletion| {
             queued_ops.dec();
             // Once the core has ended, it receives no completions, but queued operations are still executed.
             let _ = completed.blocking_send(completion);
             ControlFlow::Continue(())
         },
-        lost: move |files: FilesLost| drop(report_loss.send(files)),
+        lost: move |files: FilesLostError| drop(report_loss.send(files)),
     };
     DiskThread::start(disk, callbacks)
 }

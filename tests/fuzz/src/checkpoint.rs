@@ -6,7 +6,7 @@ use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, FileName, Wal, WalOptions};
+use raftlog_storage::{DataFileName, DiskBackend, Wal, WalAppend, WalOptions};
 
 use crate::changed;
 use crate::wal::OWNER;
@@ -28,7 +28,7 @@ pub fn checkpoint(data: &[u8]) {
 /// The last record that was skipped; `None` if the log was refused.
 fn skipped(change: &[u8]) -> Option<u64> {
     let mut disk = LOG.with(MemoryDisk::clone);
-    let is_checkpoint = |file: &FileName| file.to_string() == "checkpoint";
+    let is_checkpoint = |file: &DataFileName| file.to_string() == "checkpoint";
     let file = disk
         .names()
         .into_iter()
@@ -67,10 +67,10 @@ fn log() -> Option<MemoryDisk> {
             attributes: None,
             is_erased: false,
         });
-        wal.append(Append {
+        wal.append(WalAppend {
             records: vec![record],
             state: Some("a state".into()),
-            ..Append::default()
+            ..WalAppend::default()
         });
         carry_out(&mut wal, &mut disk)?;
         wal.checkpoint(index);

@@ -11,7 +11,7 @@ use raftlog_history::OperationRecord;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
 use raftlog_replicator::core::LogOperation;
-use raftlog_storage::Record;
+use raftlog_storage::WalRecord;
 
 /// The log index of replicated states.
 pub const REPLICATED_STATE_INDEX: u64 = 6;
@@ -49,10 +49,13 @@ pub(crate) fn decoded(bytes: Bytes) -> bool {
         assert_eq!(rewritten, written);
         is_valid = true;
     }
-    if let Ok(operation) = <OperationRecord as Record>::decode(bytes) {
+    if let Ok(operation) = <OperationRecord as WalRecord>::decode(bytes) {
         let mut written = Vec::new();
-        Record::encode(&operation, &mut written);
-        assert_eq!(<OperationRecord as Record>::decode(written.into()), Ok(operation));
+        WalRecord::encode(&operation, &mut written);
+        assert_eq!(
+            <OperationRecord as WalRecord>::decode(written.into()),
+            Ok(operation)
+        );
         is_valid = true;
     }
     is_valid

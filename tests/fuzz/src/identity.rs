@@ -2,11 +2,11 @@
 //!
 //! The whole input is the file. It is loaded twice: as it is, and with a valid CRC.
 
-use raftlog_storage::identity::Identity;
+use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, FileName};
+use raftlog_storage::{DataFileName, DiskBackend};
 
-const FILE: FileName = FileName::named("identity");
+const FILE: DataFileName = DataFileName::named("identity");
 const VOLUME_BYTES: u64 = 1 << 20;
 
 /// The target.
@@ -20,13 +20,13 @@ pub fn identity(data: &[u8]) {
 fn check_identity(file: &[u8]) {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     disk.overwrite(FILE, 0, file);
-    let Ok(Some(identity)) = Identity::load(&mut disk) else {
+    let Ok(Some(identity)) = DataDirectoryIdentity::load(&mut disk) else {
         return;
     };
     if disk.execute(&identity.store()).is_err() {
         return;
     }
-    let again = Identity::load(&mut disk);
+    let again = DataDirectoryIdentity::load(&mut disk);
     assert!(
         matches!(&again, Ok(Some(again)) if *again == identity),
         "{again:?} instead of {identity:?}"

@@ -25,7 +25,7 @@ use raftlog_raft::membership::RaftMember;
 use raftlog_replicator::core::LogOperation;
 use raftlog_server::fuzzing::{self, PeerMessageKind};
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, Op, OpId};
+use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpId};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -117,7 +117,7 @@ const CLIENT_STREAM: u64 = 1;
 struct Rig {
     node: NodeCore,
     disk: MemoryDisk,
-    disk_queue: VecDeque<(OpId, Op)>,
+    disk_queue: VecDeque<(DiskOpId, DiskIoOp)>,
     now: MonotonicTime,
     next_id: u64,
     /// The snapshot that the node requested last from its replicator.

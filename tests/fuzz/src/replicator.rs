@@ -17,9 +17,9 @@ use raftlog_replicator::core::{
     ReplicatorCoreEvent, ReplicatorStreamId, ToReplicator,
 };
 use raftlog_replicator::fuzzing;
-use raftlog_storage::identity::Identity;
+use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Op, OpId, Wal, WalOptions};
+use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpId, Wal, WalAppend, WalOptions};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
@@ -60,7 +60,7 @@ const VOLUME_BYTES: u64 = 64 << 20;
 struct Rig {
     core: ReplicatorCore,
     disk: MemoryDisk,
-    disk_queue: VecDeque<(OpId, Op)>,
+    disk_queue: VecDeque<(DiskOpId, DiskIoOp)>,
     executing: VecDeque<Vec<LogOperation>>,
     /// The executor has to release its operations.
     taken_back: bool,
@@ -105,12 +105,12 @@ pub(crate) fn run(data: &[u8]) -> Option<ReplicatorCore> {
 }
 
 fn change_state(disk: &mut MemoryDisk, change: &[u8]) -> Option<()> {
-    let options = WalOptions::new(Identity::load(disk).ok()??.log_owner().get());
+    let options = WalOptions::new(DataDirectoryIdentity::load(disk).ok()??.log_owner().get());
     let (mut wal, recovery) = Wal::<OperationRecord>::open(disk, options, &mut |_| Ok(())).ok()?;
     let state = changed(&recovery.state?, change);
-    wal.append(Append {
+    wal.append(WalAppend {
         state: Some(state.into()),
-        ..Append::default()
+        ..WalAppend::default()
     });
     while let Some((id, op)) = wal.next_op() {
         wal.complete(id, disk.execute(&op)).ok()?;

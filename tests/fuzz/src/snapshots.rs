@@ -12,8 +12,10 @@ use bytes::{Buf, Bytes};
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::fuzzing::{incoming_name, snapshot_file, snapshot_name};
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{DataLength, Manifest, SnapshotEvent, Snapshots, Whole};
-use raftlog_storage::{Disk, FileName};
+use raftlog_storage::snapshots::{
+    SnapshotChecksum, SnapshotEvent, SnapshotLengthMode, SnapshotStore, StoredSnapshotManifest,
+};
+use raftlog_storage::{DataFileName, DiskBackend};
 
 use crate::chunks;
 
@@ -29,22 +31,22 @@ pub fn snapshots(data: &[u8]) {
         };
         disk.overwrite(name(chunk.kind & 0x03), 0, &file);
     }
-    let Ok((mut snapshots, corruptions)) = Snapshots::open(&mut disk) else {
+    let Ok((mut snapshots, corruptions)) = SnapshotStore::open(&mut disk) else {
         return;
     };
-    let found: Vec<Manifest> = snapshots.manifests().cloned().collect();
+    let found: Vec<StoredSnapshotManifest> = snapshots.manifests().cloned().collect();
     for manifest in &found {
         let _ = read(&snapshots, &mut disk, manifest);
     }
-    let whole = found.iter().map(|manifest| manifest.index);
+    let checksum = found.iter().map(|manifest| manifest.index);
     let corrupt = corruptions.iter().map(|corruption| corruption.index);
-    let Some(index) = whole.chain(corrupt).max().unwrap_or_default().checked_add(1) else {
+    let Some(index) = checksum.chain(corrupt).max().unwrap_or_default().checked_add(1) else {
         return;
     };
     save_next(&mut snapshots, &mut disk, index.0);
 }
 
-fn name(kind: u8) -> FileName {
+fn name(kind: u8) -> DataFileName {
     match kind {
         0 | 1 => snapshot_name(u64::from(kind) + 1),
         _ => incoming_name(),
@@ -59,7 +61,7 @@ fn with_good_crcs(mut bytes: Bytes) -> Vec<u8> {
     let known = byte();
     let claimed = u64::from_le_bytes([byte(), byte(), byte(), 0, 0, 0, 0, 0]);
     let metadata = bytes.split_to(metadata.min(bytes.len()));
-    let whole = Whole {
+    let checksum = SnapshotChecksum {
         bytes: if known & 2 == 0 {
             claimed
         } else {
@@ -67,17 +69,21 @@ fn with_good_crcs(mut bytes: Bytes) -> Vec<u8> {
         },
         crc: crc32fast::hash(&bytes),
     };
-    let manifest = Manifest {
+    let manifest = StoredSnapshotManifest {
         index,
         term,
         metadata,
-        whole,
+        checksum,
     };
     snapshot_file(&manifest, known & 1 == 0, &bytes)
 }
 
 /// Reads the data of a snapshot; `None` if it is corrupt.
-fn read(snapshots: &Snapshots, disk: &mut MemoryDisk, manifest: &Manifest) -> Option<Vec<u8>> {
+fn read(
+    snapshots: &SnapshotStore,
+    disk: &mut MemoryDisk,
+    manifest: &StoredSnapshotManifest,
+) -> Option<Vec<u8>> {
     let mut data = Vec::new();
     loop {
         let piece = snapshots.read_now(disk, manifest.index, data.len() as u64).ok()?;
@@ -86,25 +92,25 @@ fn read(snapshots: &Snapshots, disk: &mut MemoryDisk, manifest: &Manifest) -> Op
         }
         data.extend_from_slice(&piece);
         assert!(
-            data.len() as u64 <= manifest.whole.bytes,
+            data.len() as u64 <= manifest.checksum.bytes,
             "a snapshot has no more data than its manifest says"
         );
     }
 }
 
-fn save_next(snapshots: &mut Snapshots, disk: &mut MemoryDisk, index: u64) {
+fn save_next(snapshots: &mut SnapshotStore, disk: &mut MemoryDisk, index: u64) {
     const DATA: &[u8] = b"the next snapshot";
-    let manifest = Manifest {
+    let manifest = StoredSnapshotManifest {
         index: LogIndex(index),
         term: Term(1),
         metadata: Bytes::from_static(b"metadata"),
-        whole: Whole {
+        checksum: SnapshotChecksum {
             bytes: DATA.len() as u64,
             crc: crc32fast::hash(DATA),
         },
     };
     let there = snapshots
-        .begin(manifest.clone(), DataLength::Announced)
+        .begin(manifest.clone(), SnapshotLengthMode::Announced)
         .expect("it is newer than all others");
     let rest = usize::try_from(there).ok().and_then(|there| DATA.get(there..));
     let rest = rest.expect("no more was received than the snapshot has");
@@ -119,7 +125,8 @@ fn save_next(snapshots: &mut Snapshots, disk: &mut MemoryDisk, index: u64) {
         saved |= events.contains(&SnapshotEvent::Saved(LogIndex(index)));
     }
     assert!(saved, "the disk had room, and no write failed");
-    let (again, corruptions) = Snapshots::open(disk).expect("snapshots that were opened can be opened again");
+    let (again, corruptions) =
+        SnapshotStore::open(disk).expect("snapshots that were opened can be opened again");
     assert_eq!(corruptions, [], "corruption of older snapshots is not reported");
     assert_eq!(again.newest(), Some(&manifest));
     assert_eq!(read(&again, disk, &manifest).as_deref(), Some(DATA));

@@ -11,7 +11,7 @@ use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_replicator::core::LogOperation;
 use raftlog_storage::fuzzing::{segment, segment_name};
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Record, Visit, Wal, WalEvent, WalOptions};
+use raftlog_storage::{DiskBackend, Wal, WalAppend, WalEvent, WalOptions, WalRecord, WalReplayItem};
 
 use crate::chunks;
 
@@ -54,7 +54,7 @@ pub fn wal(data: &[u8]) {
     });
 }
 
-fn check_recovery<R: Record + PartialEq + std::fmt::Debug>(
+fn check_recovery<R: WalRecord + PartialEq + std::fmt::Debug>(
     mut disk: MemoryDisk,
     index_max: u64,
     record: impl Fn(u64) -> R,
@@ -67,9 +67,9 @@ fn check_recovery<R: Record + PartialEq + std::fmt::Debug>(
         return;
     }
     let more = record(last + 1);
-    let ticket = wal.append(Append {
+    let ticket = wal.append(WalAppend {
         records: vec![more.clone()],
-        ..Append::default()
+        ..WalAppend::default()
     });
     let mut persisted = false;
     while let Some((id, op)) = wal.next_op() {
@@ -85,11 +85,11 @@ fn check_recovery<R: Record + PartialEq + std::fmt::Debug>(
     assert!(persisted, "the disk had room, and no write failed");
     let (_, after) = open::<R>(&mut disk).expect("a recovered log can be opened again");
     let mut expected = before;
-    expected.push(Visit::Record(more));
+    expected.push(WalReplayItem::Record(more));
     assert_eq!(after, expected);
 }
 
-fn open<R: Record>(disk: &mut MemoryDisk) -> Option<(Wal<R>, Vec<Visit<R>>)> {
+fn open<R: WalRecord>(disk: &mut MemoryDisk) -> Option<(Wal<R>, Vec<WalReplayItem<R>>)> {
     let mut visits = Vec::new();
     let opened = Wal::open(disk, WalOptions::new(OWNER), &mut |visit| {
         visits.push(visit);

@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, Outcome};
+use raftlog_storage::{
+    DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome,
+};
 use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
@@ -24,7 +26,7 @@ pub(crate) struct QueuedDisk {
     pub(crate) content: MemoryDisk,
     /// The space that other files leave.
     limit_bytes: u64,
-    queue: VecDeque<(OpId, Op)>,
+    queue: VecDeque<(DiskOpId, DiskIoOp)>,
     free_at: MonotonicTime,
     stalled_until: MonotonicTime,
     fails_next: bool,
@@ -35,7 +37,7 @@ pub(crate) struct QueuedDisk {
 
 /// The result of the next operation.
 pub(crate) enum Completion {
-    Done(OpId, Result<Outcome, DiskError>),
+    Done(DiskOpId, Result<DiskOpOutcome, DiskError>),
     /// The disk is stalled until that time.
     Later(MonotonicTime),
     Nothing,
@@ -58,8 +60,8 @@ impl QueuedDisk {
     /// Enqueues an operation and returns the time of its completion.
     pub(crate) fn submit(
         &mut self,
-        id: OpId,
-        op: Op,
+        id: DiskOpId,
+        op: DiskIoOp,
         now: MonotonicTime,
         latency: Duration,
     ) -> MonotonicTime {
@@ -99,13 +101,13 @@ impl QueuedDisk {
     }
 
     /// The operation that is executed next.
-    pub(crate) fn next_op(&self) -> Option<&Op> {
+    pub(crate) fn next_op(&self) -> Option<&DiskIoOp> {
         self.queue.front().map(|(_, op)| op)
     }
 
     /// Whether an operation replaces a chunk, and the new file does not fit beside the old one.
-    pub(crate) fn lacks_space_to_replace(&self, op: &Op) -> bool {
-        matches!(op, Op::Replace { file, data } if is_chunk(*file) && data.len() as u64 > self.free_bytes())
+    pub(crate) fn lacks_space_to_replace(&self, op: &DiskIoOp) -> bool {
+        matches!(op, DiskIoOp::Replace { file, data } if is_chunk(*file) && data.len() as u64 > self.free_bytes())
     }
 
     /// Executes the first operation in the queue.
@@ -116,7 +118,10 @@ impl QueuedDisk {
         let Some((id, op)) = self.queue.pop_front() else {
             return Completion::Nothing;
         };
-        let changes = !matches!(op, Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume);
+        let changes = !matches!(
+            op,
+            DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } | DiskIoOp::List | DiskIoOp::Volume
+        );
         if changes && std::mem::take(&mut self.fails_next) {
             self.has_failed = true;
             self.content.fail(&op, random);
@@ -151,7 +156,7 @@ impl QueuedDisk {
     /// Drops the queue after the process or the power of its host failed. Returns whether a sector was lost although a later
     /// sector survived.
     pub(crate) fn abandon(&mut self, power_fails: bool, random: &mut ChaCha8Rng) -> bool {
-        let pending: Vec<Op> = self.queue.drain(..).map(|(_, op)| op).collect();
+        let pending: Vec<DiskIoOp> = self.queue.drain(..).map(|(_, op)| op).collect();
         self.free_at = MonotonicTime(0);
         self.has_failed = false;
         if power_fails {
@@ -163,6 +168,6 @@ impl QueuedDisk {
     }
 }
 
-pub(crate) fn is_chunk(file: FileName) -> bool {
-    FileName::parse_chunk(&file.to_string()).is_some()
+pub(crate) fn is_chunk(file: DataFileName) -> bool {
+    DataFileName::parse_chunk(&file.to_string()).is_some()
 }

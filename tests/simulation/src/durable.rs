@@ -6,7 +6,7 @@ use raftlog_history::LogConfig;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Visit, Wal, WalOptions};
+use raftlog_storage::{Wal, WalOptions, WalReplayItem};
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -92,9 +92,9 @@ impl DurableNode {
         let mut entries = Vec::<LogEntry>::new();
         Wal::open(disk, WalOptions::new(node.member_id().get()), &mut |visit| {
             match visit {
-                Visit::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
-                Visit::Record(entry) => entries.push(entry),
-                Visit::State(_) => {}
+                WalReplayItem::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
+                WalReplayItem::Record(entry) => entries.push(entry),
+                WalReplayItem::State(_) => {}
             }
             Ok(())
         })?;

@@ -7,7 +7,7 @@ use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
-use raftlog_storage::FileName;
+use raftlog_storage::DataFileName;
 
 use crate::secrets;
 use crate::submissions::Submissions;
@@ -122,7 +122,7 @@ impl Erasures {
     pub(crate) fn stored(
         &self,
         process: &str,
-        found: &[(FileName, String)],
+        found: &[(DataFileName, String)],
         reported: OperationIndex,
     ) -> Verdict {
         for (file, secret) in found {

@@ -5,7 +5,7 @@ use std::io::BufRead as _;
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{FileName, Op};
+use raftlog_storage::{DataFileName, DiskIoOp};
 
 use crate::disk::is_chunk;
 
@@ -32,7 +32,7 @@ pub(crate) fn at_start(bytes: &[u8]) -> Option<&str> {
 }
 
 /// The secrets in all files of a disk, whether or not a process would read them.
-pub(crate) fn on_disk(disk: &MemoryDisk) -> Vec<(FileName, String)> {
+pub(crate) fn on_disk(disk: &MemoryDisk) -> Vec<(DataFileName, String)> {
     let names = disk.names().into_iter();
     names
         .flat_map(|file| in_file(file, disk.content(file).unwrap_or_default()))
@@ -40,15 +40,15 @@ pub(crate) fn on_disk(disk: &MemoryDisk) -> Vec<(FileName, String)> {
 }
 
 /// The secrets that a disk operation writes.
-pub(crate) fn written_by(op: &Op) -> Vec<(FileName, String)> {
+pub(crate) fn written_by(op: &DiskIoOp) -> Vec<(DataFileName, String)> {
     match op {
-        Op::Write { file, data, .. } => in_file(*file, &data.concat()),
-        Op::Create { file, head: data, .. } | Op::Replace { file, data } => in_file(*file, data),
+        DiskIoOp::Write { file, data, .. } => in_file(*file, &data.concat()),
+        DiskIoOp::Create { file, head: data, .. } | DiskIoOp::Replace { file, data } => in_file(*file, data),
         _ => Vec::new(),
     }
 }
 
-fn in_file(file: FileName, content: &[u8]) -> Vec<(FileName, String)> {
+fn in_file(file: DataFileName, content: &[u8]) -> Vec<(DataFileName, String)> {
     let mut found = BTreeSet::new();
     if file.to_string().starts_with("log-") {
         search(&without_stamps(content), &mut found);

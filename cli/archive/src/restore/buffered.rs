@@ -4,22 +4,22 @@
 //! directory belongs to no node before that.
 
 use bytes::Bytes;
-use raftlog_storage::{Disk, DiskError, FileName, Op, Outcome};
+use raftlog_storage::{DataFileName, DiskBackend, DiskError, DiskIoOp, DiskOpOutcome};
 
 /// Writes are joined up to this length.
 pub(super) const BUFFER_BYTES: u64 = 16 << 20;
 
 /// A disk whose writes are durable only after the next operation of another kind.
 pub(super) struct BufferedDisk<'a> {
-    disk: &'a mut dyn Disk,
-    waiting: Option<Op>,
+    disk: &'a mut dyn DiskBackend,
+    waiting: Option<DiskIoOp>,
     /// The offset after the write that waits.
     end: u64,
     written: Result<(), DiskError>,
 }
 
 impl<'a> BufferedDisk<'a> {
-    pub(super) fn new(disk: &'a mut dyn Disk) -> Self {
+    pub(super) fn new(disk: &'a mut dyn DiskBackend) -> Self {
         Self {
             disk,
             waiting: None,
@@ -36,13 +36,13 @@ impl<'a> BufferedDisk<'a> {
     }
 }
 
-impl Disk for BufferedDisk<'_> {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
-        let Op::Write { file, offset, data } = op else {
+impl DiskBackend for BufferedDisk<'_> {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
+        let DiskIoOp::Write { file, offset, data } = op else {
             self.flush()?;
             return self.disk.execute(op);
         };
-        if let Some(Op::Write {
+        if let Some(DiskIoOp::Write {
             file: open,
             offset: start,
             data: joined,
@@ -56,14 +56,14 @@ impl Disk for BufferedDisk<'_> {
             self.waiting = Some(op.clone());
         }
         self.end = offset + data.iter().map(Bytes::len).sum::<usize>() as u64;
-        Ok(Outcome::Done)
+        Ok(DiskOpOutcome::Done)
     }
 
     fn directory(&self) -> String {
         self.disk.directory()
     }
 
-    fn is_overwritten_in_place(&mut self, file: FileName) -> bool {
+    fn is_overwritten_in_place(&mut self, file: DataFileName) -> bool {
         self.disk.is_overwritten_in_place(file)
     }
 }
@@ -79,14 +79,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut disk = FileDisk::open(directory.path()).unwrap();
         let mut disk = BufferedDisk::new(&mut disk);
-        let file = FileName::named("file");
-        let missing = FileName::named("missing");
-        let write = |file, offset, data: &'static str| Op::Write {
+        let file = DataFileName::named("file");
+        let missing = DataFileName::named("missing");
+        let write = |file, offset, data: &'static str| DiskIoOp::Write {
             file,
             offset,
             data: vec![data.into()],
         };
-        let create = Op::Replace {
+        let create = DiskIoOp::Replace {
             file,
             data: Bytes::new(),
         };
@@ -99,7 +99,7 @@ mod tests {
         ] {
             disk.execute(&op).unwrap();
         }
-        for op in [Op::List, write(file, 0, "Z"), create] {
+        for op in [DiskIoOp::List, write(file, 0, "Z"), create] {
             assert!(disk.execute(&op).is_err(), "{op:?}");
         }
         assert_eq!(std::fs::read(directory.path().join("file")).unwrap(), b"aXcd");

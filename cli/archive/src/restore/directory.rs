@@ -8,27 +8,30 @@ use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::{
-    Append, Disk, Op, OpenError, Outcome, Wal, WalOptions,
-    identity::{Binary, Identity, RecoveredFrom},
+    DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalAppend, WalOptions,
+    identity::{DataDirectoryIdentity, PreRecoveryIdentity, ServerBinaryKind},
     retain_all,
-    snapshots::{CHUNK_BYTES, DataLength, Manifest, Refused, Snapshots, Whole},
+    snapshots::{
+        CHUNK_BYTES, SnapshotChecksum, SnapshotLengthMode, SnapshotStore, SnapshotStoreRejection,
+        StoredSnapshotManifest,
+    },
 };
 
 use super::{RestoredNodeIdentity, buffered::BUFFER_BYTES};
 use crate::error::ArchiveError;
 
-pub(super) fn manifest(last: LogPosition, metadata: Bytes, bytes: u64, crc: u32) -> Manifest {
-    Manifest {
+pub(super) fn manifest(last: LogPosition, metadata: Bytes, bytes: u64, crc: u32) -> StoredSnapshotManifest {
+    StoredSnapshotManifest {
         index: last.index,
         term: last.term,
         metadata,
-        whole: Whole { bytes, crc },
+        checksum: SnapshotChecksum { bytes, crc },
     }
 }
 
 /// A data directory without an identity, which no node accepts.
 pub(super) struct NodeDirectoryWriter<'a> {
-    disk: &'a mut dyn Disk,
+    disk: &'a mut dyn DiskBackend,
     wal: Wal<LogEntry>,
     member: MemberId,
     last: LogPosition,
@@ -36,7 +39,7 @@ pub(super) struct NodeDirectoryWriter<'a> {
 
 impl<'a> NodeDirectoryWriter<'a> {
     /// Writes the first batch of the log, which every member of a cluster has.
-    pub(super) fn create(disk: &'a mut dyn Disk, member: MemberId) -> Result<Self, ArchiveError> {
+    pub(super) fn create(disk: &'a mut dyn DiskBackend, member: MemberId) -> Result<Self, ArchiveError> {
         let options = WalOptions {
             fill_ahead_bytes: BUFFER_BYTES,
             ..WalOptions::new(member.get())
@@ -69,9 +72,9 @@ impl<'a> NodeDirectoryWriter<'a> {
     /// Begins a snapshot, after which the log continues.
     pub(super) fn receive(
         &mut self,
-        manifest: Manifest,
+        manifest: StoredSnapshotManifest,
     ) -> Result<RestoredSnapshotWriter<'_, 'a>, ArchiveError> {
-        self.begin(manifest, DataLength::Announced)
+        self.begin(manifest, SnapshotLengthMode::Announced)
     }
 
     /// Begins a snapshot whose length is not known yet.
@@ -80,15 +83,15 @@ impl<'a> NodeDirectoryWriter<'a> {
         last: LogPosition,
         metadata: Bytes,
     ) -> Result<RestoredSnapshotWriter<'_, 'a>, ArchiveError> {
-        self.begin(manifest(last, metadata, 0, 0), DataLength::Unknown)
+        self.begin(manifest(last, metadata, 0, 0), SnapshotLengthMode::Unknown)
     }
 
     fn begin(
         &mut self,
-        manifest: Manifest,
-        length: DataLength,
+        manifest: StoredSnapshotManifest,
+        length: SnapshotLengthMode,
     ) -> Result<RestoredSnapshotWriter<'_, 'a>, ArchiveError> {
-        let (mut snapshots, _) = Snapshots::open(self.disk).map_err(|error| failed(&error))?;
+        let (mut snapshots, _) = SnapshotStore::open(self.disk).map_err(|error| failed(&error))?;
         let last = LogPosition {
             index: manifest.index,
             term: manifest.term,
@@ -104,8 +107,8 @@ impl<'a> NodeDirectoryWriter<'a> {
 
     /// The size of the directory's volume.
     pub(super) fn volume_bytes(&mut self) -> Result<u64, ArchiveError> {
-        match self.disk.execute(&Op::Volume) {
-            Ok(Outcome::Volume(bytes)) => Ok(bytes),
+        match self.disk.execute(&DiskIoOp::Volume) {
+            Ok(DiskOpOutcome::Volume(bytes)) => Ok(bytes),
             Ok(other) => unreachable!("a disk answers with the size of its volume, not with {other:?}"),
             Err(error) => Err(ArchiveError::permanent(error.to_string())),
         }
@@ -132,10 +135,10 @@ impl<'a> NodeDirectoryWriter<'a> {
             ..HardState::default()
         };
         hard_state.encode(&mut state);
-        self.wal.append(Append {
+        self.wal.append(WalAppend {
             records,
             state: Some(state.into()),
-            ..Append::default()
+            ..WalAppend::default()
         });
         self.write_log()
     }
@@ -168,16 +171,16 @@ impl<'a> NodeDirectoryWriter<'a> {
             voter: true,
             ..node
         };
-        let identity = Identity {
+        let identity = DataDirectoryIdentity {
             cluster: Some(restored.cluster),
             formed: true,
-            recovered: Some(RecoveredFrom {
+            recovered: Some(PreRecoveryIdentity {
                 cluster: parent,
                 log_owner: restored.member,
                 after: self.last.index,
             }),
             bootstrap: vec![member.clone()],
-            ..Identity::new(Binary::Node, member.node, member.id)
+            ..DataDirectoryIdentity::new(ServerBinaryKind::Node, member.node, member.id)
         };
         let stored = self.disk.execute(&identity.store());
         stored
@@ -189,7 +192,7 @@ impl<'a> NodeDirectoryWriter<'a> {
 /// A snapshot that is being written.
 pub(super) struct RestoredSnapshotWriter<'f, 'a> {
     directory: &'f mut NodeDirectoryWriter<'a>,
-    snapshots: Snapshots,
+    snapshots: SnapshotStore,
     last: LogPosition,
     offset: u64,
 }
@@ -224,10 +227,10 @@ impl RestoredSnapshotWriter<'_, '_> {
     }
 }
 
-fn failed(error: &OpenError) -> ArchiveError {
+fn failed(error: &StorageOpenError) -> ArchiveError {
     ArchiveError::permanent(error.to_string())
 }
 
-fn rejected(rejected: Refused) -> ArchiveError {
+fn rejected(rejected: SnapshotStoreRejection) -> ArchiveError {
     ArchiveError::permanent(format!("the snapshot in the archive cannot be used: {rejected}"))
 }

@@ -39,7 +39,7 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::OperationPosition;
-use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
+use raftlog_storage::{DiskBackend, retain_all, snapshots::StoredSnapshotManifest as NodeManifest};
 use raftlog_time::UnixMicros;
 
 use crate::{
@@ -367,7 +367,7 @@ impl<'a> ArchiveRestore<'a> {
     /// Writes the data directory of `node`, which must be empty. `seen` is called with the length of each object that was read.
     pub async fn write(
         &self,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         node: RaftMember,
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),

@@ -9,7 +9,7 @@
 use raftlog_application::restored;
 use raftlog_core::HistoryStart;
 use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::RaftMember};
-use raftlog_storage::Disk;
+use raftlog_storage::DiskBackend;
 
 use super::{
     ArchiveRestore, BufferedDisk, LARGEST_VOLUME, LogRebuilder, NodeDirectoryWriter, RestoredNodeIdentity,
@@ -31,8 +31,8 @@ impl ArchiveRestore<'_> {
     /// Unless [`ArchiveRestore::can_move_history`].
     pub async fn write_moved(
         &self,
-        disk: &mut dyn Disk,
-        replicator: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
+        replicator: &mut dyn DiskBackend,
         node: RaftMember,
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),

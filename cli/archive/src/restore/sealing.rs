@@ -7,7 +7,7 @@ use raftlog_application::entry::LogEntry;
 use raftlog_history::{HistoryDirectoryWriter, OfflineHistoryError};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
-use raftlog_storage::Disk;
+use raftlog_storage::DiskBackend;
 
 use crate::{
     error::ArchiveError,
@@ -19,13 +19,13 @@ const COPIED_BYTES_MIN: usize = 16 << 10;
 
 /// The directory of a replicator that is being written.
 pub(super) struct RestoredChunkWriter<'a> {
-    disk: &'a mut dyn Disk,
+    disk: &'a mut dyn DiskBackend,
     writer: HistoryDirectoryWriter,
 }
 
 impl<'a> RestoredChunkWriter<'a> {
     /// For an empty directory with the ID `owner`, whose history begins after `base`.
-    pub(super) fn new(disk: &'a mut dyn Disk, owner: MemberId, base: OperationPosition) -> Self {
+    pub(super) fn new(disk: &'a mut dyn DiskBackend, owner: MemberId, base: OperationPosition) -> Self {
         let writer = HistoryDirectoryWriter::new(owner, base);
         Self { disk, writer }
     }

@@ -1,7 +1,7 @@
 //! Feature level 3: attributes, submissions, archivers of earlier versions, and clusters that retain all operations.
 
 use raftlog_application::replicated_state::ReplicatedStateDecoder;
-use raftlog_storage::{retain_all::RetainAll, snapshots::Snapshots};
+use raftlog_storage::{retain_all::RetainAllSetting, snapshots::SnapshotStore};
 
 use super::{
     corruption::offered,
@@ -68,11 +68,11 @@ pub(super) async fn replay(restore: &ArchiveRestore<'_>) -> (u64, ReplicatedStat
         .unwrap();
     let options = WalOptions::new(written.member.get());
     assert_eq!(
-        RetainAll::load(&mut disk, None).unwrap().is_on(),
+        RetainAllSetting::load(&mut disk, None).unwrap().is_on(),
         restore.whole_history_after().is_some(),
         "a node that starts without the flag keeps a whole history"
     );
-    let (snapshots, _) = Snapshots::open(&mut disk).unwrap();
+    let (snapshots, _) = SnapshotStore::open(&mut disk).unwrap();
     let compacted = Wal::<LogEntry>::compacted_through_of(&mut disk, written.member.get()).unwrap();
     // The state machine of a whole history can start from a snapshot within the log.
     let mut within = snapshots.newest().filter(|newest| newest.index > compacted);
@@ -96,8 +96,8 @@ pub(super) async fn replay(restore: &ArchiveRestore<'_>) -> (u64, ReplicatedStat
             state
         });
     let after = state.operation_index.0;
-    let mut visit = |visit: Visit<LogEntry>| {
-        if let Visit::Record(entry) = visit {
+    let mut visit = |visit: WalReplayItem<LogEntry>| {
+        if let WalReplayItem::Record(entry) = visit {
             state.check(&entry).unwrap();
             state.apply(&entry);
             if let Some(manifest) = within.take_if(|manifest| manifest.index == entry.log_index) {

@@ -189,7 +189,7 @@ async fn corruption_between_snapshot_and_target_is_refused_for_every_executor() 
             .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
             .await;
         assert!(written.unwrap_err().to_string().contains(&name), "{executor}");
-        assert!(Identity::load(&mut disk).unwrap().is_none());
+        assert!(DataDirectoryIdentity::load(&mut disk).unwrap().is_none());
     }
 }
 

@@ -3,7 +3,9 @@
 use raftlog_application::replicated_state::ReplicatedStateDecoder;
 use raftlog_core::HistoryStart;
 use raftlog_history::LogConfig;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome, snapshots::Snapshots};
+use raftlog_storage::{
+    DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, snapshots::SnapshotStore,
+};
 use rand::{SeedableRng as _, rngs::StdRng};
 
 use super::{attributes::prepare, *};
@@ -37,9 +39,9 @@ fn empty_disk() -> (tempfile::TempDir, FileDisk) {
 
 /// The operations in the log of a node, and its final state.
 fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::LogOperation>, ReplicatedState) {
-    let owner = Identity::load(disk).unwrap().unwrap().member.get();
+    let owner = DataDirectoryIdentity::load(disk).unwrap().unwrap().member.get();
     let compacted = Wal::<LogEntry>::compacted_through_of(disk, owner).unwrap();
-    let (snapshots, _) = Snapshots::open(disk).unwrap();
+    let (snapshots, _) = SnapshotStore::open(disk).unwrap();
     let mut state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member()]));
     if let Some(base) = snapshots.manifests().find(|it| it.index == compacted) {
         let offset = NodeSnapshotMetadata::decode(&base.metadata).unwrap().state_bytes;
@@ -48,8 +50,8 @@ fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::LogOperation>, 
         state = decoder.finish().unwrap();
     }
     let mut operations = Vec::new();
-    let mut visit = |visit: Visit<LogEntry>| {
-        if let Visit::Record(entry) = visit {
+    let mut visit = |visit: WalReplayItem<LogEntry>| {
+        if let WalReplayItem::Record(entry) = visit {
             state.check(&entry).unwrap();
             state.apply(&entry);
             raftlog_replicate_log::LogOperation::extend_from(&mut operations, &entry);
@@ -178,11 +180,11 @@ struct FailingRestoreDisk<'a> {
     left: &'a AtomicU64,
 }
 
-impl Disk for FailingRestoreDisk<'_> {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+impl DiskBackend for FailingRestoreDisk<'_> {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         if self.left.load(Ordering::Relaxed) == 0 {
-            let read = Op::Read {
-                file: FileName::named("missing"),
+            let read = DiskIoOp::Read {
+                file: DataFileName::named("missing"),
                 offset: 0,
                 length: 1,
             };
@@ -192,7 +194,7 @@ impl Disk for FailingRestoreDisk<'_> {
         }
         self.left.fetch_sub(1, Ordering::Relaxed);
         match op {
-            Op::Volume => Ok(Outcome::Volume(8 << 20)),
+            DiskIoOp::Volume => Ok(DiskOpOutcome::Volume(8 << 20)),
             _ => self.disk.execute(op),
         }
     }
@@ -201,7 +203,7 @@ impl Disk for FailingRestoreDisk<'_> {
         self.disk.directory()
     }
 
-    fn is_overwritten_in_place(&mut self, file: FileName) -> bool {
+    fn is_overwritten_in_place(&mut self, file: DataFileName) -> bool {
         self.disk.is_overwritten_in_place(file)
     }
 }
@@ -219,11 +221,14 @@ async fn an_interrupted_restore_leaves_no_node_and_can_be_recognized() {
         let written = restore
             .write_moved(&mut first, &mut second, member(), &mut rand::rng(), &mut |_| {})
             .await;
-        assert_eq!(Identity::load(&mut node).unwrap().is_some(), written.is_ok());
+        assert_eq!(
+            DataDirectoryIdentity::load(&mut node).unwrap().is_some(),
+            written.is_ok()
+        );
         let has_only_its_lock = directory.path().read_dir().unwrap().count() == 1;
         assert!(has_only_its_lock || HistoryStart::load(&mut node).unwrap().is_some());
         if written.is_ok() {
-            return assert!(Identity::load(&mut replicator).unwrap().is_some());
+            return assert!(DataDirectoryIdentity::load(&mut replicator).unwrap().is_some());
         }
     }
     panic!("no restore has succeeded");

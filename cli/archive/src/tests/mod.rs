@@ -31,7 +31,7 @@ use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
-use raftlog_storage::{FileDisk, Visit, Wal, WalOptions, identity::Identity};
+use raftlog_storage::{FileDisk, Wal, WalOptions, WalReplayItem, identity::DataDirectoryIdentity};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -591,7 +591,10 @@ async fn corrupt_truncated_exchanged_and_missing_objects_are_named() {
 }
 
 /// Restores to an operation, and returns the entries in the data directory.
-async fn restored(store: &ArchiveStore, target: RestoreTarget) -> (Option<Identity>, Vec<LogEntry>) {
+async fn restored(
+    store: &ArchiveStore,
+    target: RestoreTarget,
+) -> (Option<DataDirectoryIdentity>, Vec<LogEntry>) {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(directory.path()).unwrap();
     let restore = ArchiveRestore::prepare(store, CLUSTER, target).await.unwrap();
@@ -601,13 +604,13 @@ async fn restored(store: &ArchiveStore, target: RestoreTarget) -> (Option<Identi
     let mut entries = Vec::new();
     let options = WalOptions::new(written.unwrap().member.get());
     let mut visit = |visit| {
-        if let Visit::Record(entry) = visit {
+        if let WalReplayItem::Record(entry) = visit {
             entries.push(entry);
         }
         Ok(())
     };
     Wal::open(&mut disk, options, &mut visit).unwrap();
-    (Identity::load(&mut disk).unwrap(), entries)
+    (DataDirectoryIdentity::load(&mut disk).unwrap(), entries)
 }
 
 /// The snapshot is that of a node whose volume was rolled back: its operations are others.

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raftlog_storage::{FileDisk, identity::Identity};
+use raftlog_storage::{FileDisk, identity::DataDirectoryIdentity};
 use tempfile::TempDir;
 
 use crate::failure::CliError;
@@ -86,7 +86,7 @@ impl LocalDataDirectory {
             return None;
         }
         let mut disk = FileDisk::open(&directory).ok()?;
-        Some(Identity::load(&mut disk).ok()??.node)
+        Some(DataDirectoryIdentity::load(&mut disk).ok()??.node)
     }
 
     pub(super) fn remove(self) -> Result<(), CliError> {

@@ -8,7 +8,7 @@ use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{
     LogOperation, NotExecutedReason, OperationPosition, OutputBatch, ParkedSetReport, ReplicatorStreamId,
 };
-use raftlog_storage::{FileName, Op, OpId};
+use raftlog_storage::{DataFileName, DiskIoOp, DiskOpId};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 
@@ -21,7 +21,7 @@ use crate::snapshot_header::STATE_HEADER_BYTES;
 #[derive(Debug)]
 pub enum ExecutionEffect {
     /// Execute this operation on the disk, after the earlier ones.
-    Disk(OpId, Op),
+    Disk(DiskOpId, DiskIoOp),
     /// Send the node the parked set. Only the latest matters.
     Parking(ReplicatorStreamId, ParkedSetReport),
     /// Send this request to the executor.
@@ -198,7 +198,7 @@ pub enum ExecutorSnapshotState {
         /// The first bytes of the state.
         head: Bytes,
         /// The file with the parked operations.
-        file: FileName,
+        file: DataFileName,
         /// How much of the file follows.
         bytes: u64,
     },

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
-use raftlog_storage::{FileName, Op, OpId, Ticket};
+use raftlog_storage::{DataFileName, DiskIoOp, DiskOpId, WalAppendTicket};
 use thiserror::Error;
 
 use crate::log::chunks::DamagedChunk;
@@ -17,7 +17,7 @@ use crate::log::request::DiskReadPurpose;
 #[derive(Debug)]
 pub enum LogEffect {
     /// Execute this operation on the disk, after the earlier ones.
-    Disk(OpId, Op),
+    Disk(DiskOpId, DiskIoOp),
     /// Run this, and pass the result to [`ReplicatorLog::compressed`](crate::ReplicatorLog::compressed). At most two are pending at a time.
     Compress(CompressionJob),
     /// Carry this out, and pass the result to [`ReplicatorLog::searched`](crate::ReplicatorLog::searched). Only one is pending at a time.
@@ -39,7 +39,7 @@ pub enum LogEffect {
 #[derive(Debug)]
 pub enum LogEvent {
     /// Pass this to [`ReplicatorLog::persisted`](crate::ReplicatorLog::persisted).
-    Persisted(Ticket),
+    Persisted(WalAppendTicket),
     /// The response to a read. It is empty if the first operation was dropped meanwhile.
     Read(DiskReadPurpose, Vec<LogOperation>),
     /// The read for this [`DiskReadPurpose::Fetch`] needs a damaged chunk.
@@ -118,7 +118,7 @@ pub enum LogNotice {
         /// The replicator's node.
         node: NodeNumber,
         /// The file of the chunk.
-        file: FileName,
+        file: DataFileName,
     },
     /// A chunk was found to be damaged.
     Damaged {

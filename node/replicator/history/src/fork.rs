@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_storage::{Disk, FileDisk, FileName, quarantine};
+use raftlog_storage::{DataFileName, DiskBackend, FileDisk, quarantine};
 
 use crate::{ForkExecutionPolicy, HistoryForkPoint, SharedHistoryOutcome, keep_shared, subjects};
 
@@ -85,7 +85,7 @@ pub fn is_interrupted(directory: &Path) -> io::Result<bool> {
 /// Brings the shared operations back after [`move_aside`], if a fork was recorded. Returns the subdirectory that they came from.
 pub fn complete(
     directory: &Path,
-    disk: &mut dyn Disk,
+    disk: &mut dyn DiskBackend,
     executions: ForkExecutionPolicy,
 ) -> anyhow::Result<Option<(PathBuf, SharedHistoryOutcome)>> {
     let Some((aside, fork)) = source(directory)? else {
@@ -93,7 +93,7 @@ pub fn complete(
     };
     // The links become durable with the first segment, for which the directory is fsynced.
     let link = |name: &str| fs::hard_link(aside.join(name), directory.join(name)).is_ok();
-    let link_chunk = &mut |file: FileName| link(&file.to_string());
+    let link_chunk = &mut |file: DataFileName| link(&file.to_string());
     let kept = keep_shared(&mut FileDisk::open(&aside)?, disk, fork, executions, link_chunk)?;
     if kept != SharedHistoryOutcome::Nothing {
         // The index drops files that do not match the log, and builds missing files again.

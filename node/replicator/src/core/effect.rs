@@ -15,7 +15,7 @@ use raftlog_replicate_log::{
     LogOperation, OperationPosition, OutputBatch, ParkedSetReport, ReplicatorPosition, ReplicatorProgress,
     ReplicatorStreamId,
 };
-use raftlog_storage::{Op, OpId};
+use raftlog_storage::{DiskIoOp, DiskOpId};
 use thiserror::Error;
 
 use super::event::{FetchId, ReadIndexId};
@@ -25,7 +25,7 @@ use super::event::{FetchId, ReadIndexId};
 pub enum ReplicatorCoreEffect {
     /// Execute this operation on the disk. [`ReplicatorCoreEvent::Disk`](super::ReplicatorCoreEvent::Disk) returns the result. Operations
     /// reach the disk in this order.
-    Disk(OpId, Op),
+    Disk(DiskOpId, DiskIoOp),
     /// Run this, preferably on another thread. [`ReplicatorCoreEvent::Compressed`](super::ReplicatorCoreEvent::Compressed) returns the result. Only one is pending at a
     /// time.
     Compress(CompressionJob),

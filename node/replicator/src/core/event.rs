@@ -6,7 +6,7 @@ use raftlog_executors::ExecutorEvent;
 use raftlog_history::CompressionResult;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ChunkRange, NodeHandshake, ReplicatorStreamId, ToReplicator};
-use raftlog_storage::{DiskError, OpId, Outcome};
+use raftlog_storage::{DiskError, DiskOpId, DiskOpOutcome};
 use raftlog_time::UnixMicros;
 
 /// Identifies a request for operations ([`ReplicatorCoreEvent::Fetch`]). The driver chooses it and never reuses it.
@@ -40,7 +40,7 @@ pub enum ReplicatorCoreEvent {
         stream: ReplicatorStreamId,
     },
     /// The result of an [`ReplicatorCoreEffect::Disk`](super::ReplicatorCoreEffect::Disk).
-    Disk(OpId, Result<Outcome, DiskError>),
+    Disk(DiskOpId, Result<DiskOpOutcome, DiskError>),
     /// The result of an [`ReplicatorCoreEffect::Compress`](super::ReplicatorCoreEffect::Compress).
     Compressed(CompressionResult),
     /// The result of an [`ReplicatorCoreEffect::Search`](super::ReplicatorCoreEffect::Search).

@@ -18,7 +18,7 @@ use raftlog_replicate_log::{
     ErasureProgress, LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,
     ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
-use raftlog_storage::{Disk, OpenError};
+use raftlog_storage::{DiskBackend, StorageOpenError};
 
 use super::config::ReplicatorCoreConfig;
 use super::effect::{NodeStreamRejection, ReplicatorCoreEffect, ReplicatorNotice};
@@ -63,9 +63,9 @@ impl ReplicatorCore {
     /// these settings. Each error is one line.
     pub fn open(
         config: ReplicatorCoreConfig,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         random: &mut dyn rand::Rng,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, StorageOpenError> {
         let (pairing, mut log, state) = raftlog_history::open(&config.log, disk, random)?;
         let mut effects = Vec::new();
         if log.commit().index > OperationIndex(0) {

@@ -16,9 +16,10 @@ use raftlog_history::{ForkExecutionPolicy, LogConfig, SharedHistoryOutcome, fork
 use raftlog_net::listener::{self, ConnectionLimiter};
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
-use raftlog_storage::retain_all::{RetainAll, Warning};
+use raftlog_storage::retain_all::{RetainAllSetting, RetainAllWarning};
 use raftlog_storage::{
-    Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError,
+    DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileDisk, FilesLostError, LOCK_WAIT_MAX,
+    StorageOpenError,
 };
 use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::rate_limited_log::{RateLimitedLog, SuppressedLineMetrics};
@@ -66,14 +67,15 @@ pub(super) async fn run(
     // that clients go elsewhere.
     drop(ReplicatorListeners::bind(&config).await?);
     resume_quarantine(&config, &mut disk)?;
-    let retain_all = RetainAll::load(&mut disk, config.retain_all).map_err(anyhow::Error::msg)?;
+    let retain_all = RetainAllSetting::load(&mut disk, config.retain_all).map_err(anyhow::Error::msg)?;
     let core_config = core_config(&config, retain_all);
     let execution = core_config.execution.clone();
     let mut core =
         ReplicatorCore::open(core_config, &mut disk, &mut rand::rng()).map_err(anyhow::Error::msg)?;
     let warning = retain_all.store(&mut disk).map_err(anyhow::Error::msg)?;
     // The driver prints that warning once the promise has ended.
-    let warning = warning.filter(|warning| *warning != Warning::Ended || !core.position().has_promised);
+    let warning =
+        warning.filter(|warning| *warning != RetainAllWarning::Ended || !core.position().has_promised);
     let listeners = ReplicatorListeners::bind(&config).await?;
     if let Some((clients, _)) = listeners.grpc.first()
         && let Ok(ListenAddress::Tcp(address)) = clients.address()
@@ -240,22 +242,22 @@ pub(super) async fn run(
 fn start_disk_thread(
     disk: FileDisk,
     volume: VolumeMonitor,
-) -> io::Result<(DiskChannels, oneshot::Receiver<FilesLost>)> {
+) -> io::Result<(DiskChannels, oneshot::Receiver<FilesLostError>)> {
     let (completed, completions) = mpsc::channel(DiskThread::QUEUED_OPS_MAX);
     let (report_loss, lost) = oneshot::channel();
     let space = volume.changes();
     let callbacks = DiskCallbacks {
-        executed: move |op: &Op, _: Duration| {
-            if matches!(op, Op::Create { .. } | Op::Fill { .. }) {
+        executed: move |op: &DiskIoOp, _: Duration| {
+            if matches!(op, DiskIoOp::Create { .. } | DiskIoOp::Fill { .. }) {
                 volume.measure();
             }
         },
-        completed: move |completion: Completion| match completed.blocking_send(completion) {
+        completed: move |completion: DiskCompletion| match completed.blocking_send(completion) {
             Ok(()) => ControlFlow::Continue(()),
             // The driver has ended.
             Err(_) => ControlFlow::Break(()),
         },
-        lost: move |files: FilesLost| drop(report_loss.send(files)),
+        lost: move |files: FilesLostError| drop(report_loss.send(files)),
     };
     let channels = DiskChannels {
         operations: DiskThread::start(disk, callbacks)?.operations,
@@ -265,7 +267,7 @@ fn start_disk_thread(
     Ok((channels, lost))
 }
 
-fn core_config(config: &ReplicatorConfig, retain_all: RetainAll) -> core::ReplicatorCoreConfig {
+fn core_config(config: &ReplicatorConfig, retain_all: RetainAllSetting) -> core::ReplicatorCoreConfig {
     core::ReplicatorCoreConfig {
         log: LogConfig {
             retention: config.retention,
@@ -294,12 +296,13 @@ fn open_guard(config: &ReplicatorConfig) -> anyhow::Result<AccessGuard> {
 async fn open_directory(config: &ReplicatorConfig) -> anyhow::Result<FileDisk> {
     let node = config.node;
     let directory = config.data_dir.clone();
-    let waits = move |error: &OpenError| {
-        let seconds = IN_USE_MAX.as_secs();
-        let error = error.logged();
+    let waits = move |error: &StorageOpenError| {
+        let seconds = LOCK_WAIT_MAX.as_secs();
+        let error = error.log_text();
         info!(%error, "Node {node}: its replicator waits {seconds} s at most: {error}");
     };
-    let opening = tokio::task::spawn_blocking(move || FileDisk::open_within(&directory, IN_USE_MAX, waits));
+    let opening =
+        tokio::task::spawn_blocking(move || FileDisk::open_within(&directory, LOCK_WAIT_MAX, waits));
     let opened = opening
         .await
         .map_err(|error| anyhow!("opening the data directory failed: {error}"))?;

@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use raftlog_application::entry::LogEntry;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Outcome, Wal, WalEvent, WalOptions};
+use raftlog_storage::{DiskBackend, DiskOpOutcome, Wal, WalAppend, WalEvent, WalOptions};
 
 use super::HotPathBench;
 use super::entries::EntryGenerator;
@@ -24,9 +24,9 @@ fn open(disk: &mut MemoryDisk) -> (Wal<LogEntry>, u64) {
 }
 
 fn append(wal: &mut Wal<LogEntry>, entry: LogEntry) {
-    wal.append(Append {
+    wal.append(WalAppend {
         records: vec![entry],
-        ..Append::default()
+        ..WalAppend::default()
     });
 }
 
@@ -53,7 +53,7 @@ impl WalAppendBench {
         let mut is_persisted = false;
         while let Some((id, op)) = self.wal.next_op() {
             black_box(op);
-            let events = self.wal.complete(id, Ok(Outcome::Done));
+            let events = self.wal.complete(id, Ok(DiskOpOutcome::Done));
             let events = events.expect("the disk does not fail");
             is_persisted |= events.iter().any(|event| matches!(event, WalEvent::Persisted(_)));
         }

@@ -10,8 +10,8 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationInde
 use raftlog_raft::log::LogBase;
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
-use raftlog_storage::{Disk, OpenError};
+use raftlog_storage::identity::{DataDirectoryIdentity, PreRecoveryIdentity, ServerBinaryKind};
+use raftlog_storage::{DiskBackend, StorageOpenError};
 
 use super::api::SnapshotPolicy;
 use super::history_file::HistoryStart;
@@ -22,7 +22,7 @@ use super::recovery;
 /// A member whose process does not run, as its data directory describes it.
 #[derive(Debug)]
 pub struct OfflineMember {
-    identity: Identity,
+    identity: DataDirectoryIdentity,
     cluster: ClusterId,
     log: ReplicaLog,
     /// Its log on disk begins after this entry.
@@ -54,12 +54,12 @@ pub struct MemberIdentity {
 
 impl OfflineMember {
     /// Reads a data directory. Like a start of the node, this completes an interrupted write.
-    pub fn open(disk: &mut dyn Disk) -> Result<Self, OpenError> {
+    pub fn open(disk: &mut dyn DiskBackend) -> Result<Self, StorageOpenError> {
         let directory = disk.directory();
-        let rejected = |why: &str| OpenError::Identity(format!("data directory {directory} {why}"));
-        let identity = Identity::load(disk)?
+        let rejected = |why: &str| StorageOpenError::Identity(format!("data directory {directory} {why}"));
+        let identity = DataDirectoryIdentity::load(disk)?
             .ok_or_else(|| rejected("has no identity file: give the data directory of a node"))?;
-        identity.check(Binary::Node, identity.node, &directory)?;
+        identity.check(ServerBinaryKind::Node, identity.node, &directory)?;
         let cluster = identity.cluster.filter(|_| identity.formed);
         let cluster = cluster.ok_or_else(|| {
             rejected(
@@ -96,9 +96,9 @@ impl OfflineMember {
 
     /// Lets [`OfflineMember::force_new_cluster`] give it the number and the addresses of another member, to run beside that member's
     /// replicator.
-    pub fn take_place_of(&mut self, node: NodeNumber) -> Result<(), OpenError> {
+    pub fn take_place_of(&mut self, node: NodeNumber) -> Result<(), StorageOpenError> {
         if node != self.node() && (self.is_recovered() || self.members.node(node).is_none()) {
-            return Err(OpenError::Identity(format!(
+            return Err(StorageOpenError::Identity(format!(
                 "the cluster of node {} has no node {node}: give the --id of a member, and a directory that was not recovered yet",
                 self.node()
             )));
@@ -119,7 +119,7 @@ impl OfflineMember {
     }
 
     /// Like [`NodeInput::AcceptHistoryLoss`](crate::NodeInput::AcceptHistoryLoss), for a node that does not run.
-    pub fn accept_history_loss(disk: &mut dyn Disk) -> Result<(), OpenError> {
+    pub fn accept_history_loss(disk: &mut dyn DiskBackend) -> Result<(), StorageOpenError> {
         let mut file = MetadataFile::<HistoryStart>::open(disk)?;
         file.set(None);
         if let Some((_, op)) = file.next_op() {
@@ -155,17 +155,17 @@ impl OfflineMember {
     /// Makes it the only voter of a new cluster. This cannot be undone.
     pub fn force_new_cluster(
         &self,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         random: &mut dyn rand::Rng,
-    ) -> Result<MemberIdentity, OpenError> {
+    ) -> Result<MemberIdentity, StorageOpenError> {
         let voter = MemberIdentity {
             cluster: ClusterId::random(random),
             member: MemberId::random(random),
         };
-        let identity = Identity {
+        let identity = DataDirectoryIdentity {
             cluster: Some(voter.cluster),
             member: voter.member,
-            recovered: Some(RecoveredFrom {
+            recovered: Some(PreRecoveryIdentity {
                 cluster: self.cluster,
                 log_owner: self.identity.log_owner(),
                 after: self.last.index,
@@ -179,13 +179,16 @@ impl OfflineMember {
     }
 
     /// Completes an interrupted [`OfflineMember::force_new_cluster`].
-    pub fn complete(&self, disk: &mut dyn Disk) -> Result<(), OpenError> {
+    pub fn complete(&self, disk: &mut dyn DiskBackend) -> Result<(), StorageOpenError> {
         complete(disk, &self.identity)
     }
 }
 
 /// Appends the first entry of the new cluster that the identity records.
-pub(super) fn complete(disk: &mut dyn Disk, identity: &Identity) -> Result<(), OpenError> {
+pub(super) fn complete(
+    disk: &mut dyn DiskBackend,
+    identity: &DataDirectoryIdentity,
+) -> Result<(), StorageOpenError> {
     let log_budget = LogSizeBudget::of_disk(SnapshotPolicy::default(), disk)?;
     recovery::recover(
         disk,

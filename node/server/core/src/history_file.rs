@@ -6,7 +6,7 @@
 use bytes::{Buf as _, BufMut as _};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
-use raftlog_storage::{Disk, FileName, Op, OpId, OpenError};
+use raftlog_storage::{DataFileName, DiskBackend, DiskIoOp, DiskOpId, StorageOpenError};
 
 use crate::metadata_file::{self, MetadataFileValue};
 
@@ -21,20 +21,20 @@ pub struct HistoryStart {
 
 impl HistoryStart {
     /// Reads it from the directory of a node; `None` unless that has moved its history.
-    pub fn load(disk: &mut dyn Disk) -> Result<Option<Self>, OpenError> {
+    pub fn load(disk: &mut dyn DiskBackend) -> Result<Option<Self>, StorageOpenError> {
         metadata_file::load(disk)
     }
 
     /// The operation that writes it into the directory of a node.
-    pub fn store(&self) -> Op {
+    pub fn store(&self) -> DiskIoOp {
         metadata_file::store(self)
     }
 }
 
 impl MetadataFileValue for HistoryStart {
-    const FILE: FileName = FileName::named("history-start");
+    const FILE: DataFileName = DataFileName::named("history-start");
     const MAGIC: &[u8; 8] = b"raftlogh";
-    const WRITE_OP_ID: OpId = OpId(u64::MAX - 1);
+    const WRITE_OP_ID: DiskOpId = DiskOpId(u64::MAX - 1);
 
     fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.entry.0);
@@ -54,9 +54,9 @@ impl MetadataFileValue for HistoryStart {
 pub(crate) struct ErasureWatermark(pub(crate) OperationIndex);
 
 impl MetadataFileValue for ErasureWatermark {
-    const FILE: FileName = FileName::named("erased-through");
+    const FILE: DataFileName = DataFileName::named("erased-through");
     const MAGIC: &[u8; 8] = b"raftloge";
-    const WRITE_OP_ID: OpId = OpId(u64::MAX - 2);
+    const WRITE_OP_ID: DiskOpId = DiskOpId(u64::MAX - 2);
 
     fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.0.0);

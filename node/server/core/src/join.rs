@@ -8,7 +8,7 @@ use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
-use raftlog_storage::{Append, WalEvent};
+use raftlog_storage::{WalAppend, WalEvent};
 use raftlog_time::MonotonicTime;
 
 use super::api::{
@@ -110,7 +110,7 @@ impl NodeCore {
         };
         let mut state = Vec::new();
         HardState::default().encode(&mut state);
-        self.store.wal.append(Append {
+        self.store.wal.append(WalAppend {
             state: Some(state.into()),
             truncate_from: None,
             records: Vec::new(),

@@ -31,9 +31,9 @@ mod tests;
 use raftlog_application::RaftReplica;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex};
-use raftlog_storage::identity::Identity;
+use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::snapshots::SnapshotEvent;
-use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome, WalEvent};
+use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome, WalEvent};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
@@ -64,13 +64,13 @@ use log_budget::LogSizeBudget;
 use store::{NodeStorage, NodeStorageEvent};
 
 /// The ID of the operation that writes the identity file. The IDs of the log's operations count from 1.
-const STORE_IDENTITY: OpId = OpId(u64::MAX);
+const STORE_IDENTITY: DiskOpId = DiskOpId(u64::MAX);
 
 /// The deterministic core of one node.
 #[derive(Debug)]
 pub struct NodeCore {
     config: NodeConfig,
-    identity: Identity,
+    identity: DataDirectoryIdentity,
     store: NodeStorage,
     log_budget: LogSizeBudget,
     random: ChaCha8Rng,
@@ -293,7 +293,7 @@ impl NodeCore {
             .push(NodeOutput::Disk(STORE_IDENTITY, self.identity.store()));
     }
 
-    fn identity_stored(&mut self, now: MonotonicTime, result: Result<Outcome, DiskError>) {
+    fn identity_stored(&mut self, now: MonotonicTime, result: Result<DiskOpOutcome, DiskError>) {
         let full = match result {
             Ok(_) => None,
             Err(error) if error.kind == DiskErrorKind::Full => Some(error),
@@ -309,7 +309,7 @@ impl NodeCore {
         }
     }
 
-    fn disk_done(&mut self, now: MonotonicTime, id: OpId, result: Result<Outcome, DiskError>) {
+    fn disk_done(&mut self, now: MonotonicTime, id: DiskOpId, result: Result<DiskOpOutcome, DiskError>) {
         match self.store.complete(id, result) {
             Ok(events) => {
                 for event in events {

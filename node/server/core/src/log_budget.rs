@@ -1,7 +1,7 @@
 //! Limits on the size of a node's log, derived from the snapshot policy and the size of the volume.
 
 use raftlog_raft::ids::LogIndex;
-use raftlog_storage::{Disk, Op, OpenError, Outcome};
+use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError};
 
 use super::api::SnapshotPolicy;
 use super::log_size::LogSizeEstimator;
@@ -76,9 +76,12 @@ impl LogSizeBudget {
     }
 
     /// The budget for the volume that this disk is on.
-    pub(super) fn of_disk(policy: SnapshotPolicy, disk: &mut dyn Disk) -> Result<Self, OpenError> {
-        match disk.execute(&Op::Volume)? {
-            Outcome::Volume(bytes) => Ok(Self::new(policy, bytes)),
+    pub(super) fn of_disk(
+        policy: SnapshotPolicy,
+        disk: &mut dyn DiskBackend,
+    ) -> Result<Self, StorageOpenError> {
+        match disk.execute(&DiskIoOp::Volume)? {
+            DiskOpOutcome::Volume(bytes) => Ok(Self::new(policy, bytes)),
             other => unreachable!("the result of Op::Volume is the volume's size, not {other:?}"),
         }
     }

@@ -1,17 +1,19 @@
 //! A file with one small value next to a node's log. It has eight bytes that tell its kind, the value, and the CRC-32 of both.
 
 use bytes::BufMut as _;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, OpenError, Outcome};
+use raftlog_storage::{
+    DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome, StorageOpenError,
+};
 
 /// Longer than any such file.
 const READ_BYTES: usize = 512;
 
 /// A value with a file of its own.
 pub(crate) trait MetadataFileValue: Copy + PartialEq {
-    const FILE: FileName;
+    const FILE: DataFileName;
     const MAGIC: &[u8; 8];
     /// The ID of the operation that changes the file. The highest ID is that of the identity file.
-    const WRITE_OP_ID: OpId;
+    const WRITE_OP_ID: DiskOpId;
 
     fn encode(&self, out: &mut Vec<u8>);
 
@@ -19,21 +21,21 @@ pub(crate) trait MetadataFileValue: Copy + PartialEq {
 }
 
 /// Reads a value; `None` if its file does not exist.
-pub(crate) fn load<V: MetadataFileValue>(disk: &mut dyn Disk) -> Result<Option<V>, OpenError> {
-    let read = Op::Read {
+pub(crate) fn load<V: MetadataFileValue>(disk: &mut dyn DiskBackend) -> Result<Option<V>, StorageOpenError> {
+    let read = DiskIoOp::Read {
         file: V::FILE,
         offset: 0,
         length: READ_BYTES,
     };
     let bytes = match disk.execute(&read) {
-        Ok(Outcome::Data(bytes)) => bytes,
+        Ok(DiskOpOutcome::Data(bytes)) => bytes,
         Ok(other) => unreachable!("expected data, not {other:?}"),
         Err(error) if error.kind == DiskErrorKind::Missing => return Ok(None),
         Err(error) => return Err(error.into()),
     };
     let value = bytes.strip_prefix(V::MAGIC).and_then(V::decode);
     let intact = value.filter(|value| encode(value) == bytes);
-    intact.map(Some).ok_or_else(|| OpenError::Corrupt {
+    intact.map(Some).ok_or_else(|| StorageOpenError::Corrupt {
         file: format!("{}/{}", disk.directory(), V::FILE),
         offset: 0,
         problem: "it does not match its CRC".to_owned(),
@@ -41,8 +43,8 @@ pub(crate) fn load<V: MetadataFileValue>(disk: &mut dyn Disk) -> Result<Option<V
 }
 
 /// The operation that writes a value.
-pub(crate) fn store<V: MetadataFileValue>(value: &V) -> Op {
-    Op::Replace {
+pub(crate) fn store<V: MetadataFileValue>(value: &V) -> DiskIoOp {
+    DiskIoOp::Replace {
         file: V::FILE,
         data: encode(value).into(),
     }
@@ -73,7 +75,7 @@ enum MetadataWriteState {
 }
 
 impl<V: MetadataFileValue> MetadataFile<V> {
-    pub(crate) fn open(disk: &mut dyn Disk) -> Result<Self, OpenError> {
+    pub(crate) fn open(disk: &mut dyn DiskBackend) -> Result<Self, StorageOpenError> {
         let stored = load(disk)?;
         Ok(Self {
             stored,
@@ -99,19 +101,19 @@ impl<V: MetadataFileValue> MetadataFile<V> {
         }
     }
 
-    pub(crate) fn next_op(&mut self) -> Option<(OpId, Op)> {
+    pub(crate) fn next_op(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if self.change != Some(MetadataWriteState::Due) {
             return None;
         }
         self.change = Some(MetadataWriteState::InFlight);
         let op = self
             .wanted
-            .map_or(Op::Remove { file: V::FILE }, |value| store(&value));
+            .map_or(DiskIoOp::Remove { file: V::FILE }, |value| store(&value));
         Some((V::WRITE_OP_ID, op))
     }
 
     /// Takes the result of the operation. An error is fatal.
-    pub(crate) fn complete(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
+    pub(crate) fn complete(&mut self, result: Result<DiskOpOutcome, DiskError>) -> Result<(), DiskError> {
         match result {
             Ok(_) => {
                 self.stored = self.wanted;

@@ -4,8 +4,8 @@ use raftlog_application::RaftReplica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
-use raftlog_storage::identity::{Binary, Identity};
-use raftlog_storage::{Disk, OpenError};
+use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
+use raftlog_storage::{DiskBackend, StorageOpenError};
 use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
@@ -24,13 +24,13 @@ impl NodeCore {
     /// Opens a data directory. An empty directory gets a new member ID.
     pub fn open(
         config: NodeConfig,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         now: MonotonicTime,
         mut random: ChaCha8Rng,
-    ) -> Result<Self, OpenError> {
-        let found = Identity::load(disk)?;
+    ) -> Result<Self, StorageOpenError> {
+        let found = DataDirectoryIdentity::load(disk)?;
         if let Some(identity) = &found {
-            identity.check(Binary::Node, config.node, &disk.directory())?;
+            identity.check(ServerBinaryKind::Node, config.node, &disk.directory())?;
         }
         let is_new = found.is_none();
         let identity = found.unwrap_or_else(|| new_identity(&config, &mut random));
@@ -77,19 +77,19 @@ impl NodeCore {
     }
 }
 
-fn new_identity(config: &NodeConfig, random: &mut ChaCha8Rng) -> Identity {
+fn new_identity(config: &NodeConfig, random: &mut ChaCha8Rng) -> DataDirectoryIdentity {
     plant!(config.planted, LostDiskSameVoter, {
         let member = MemberId::new(u64::from(config.node) << 32).expect("nodes are numbered from 1");
-        return Identity::new(Binary::Node, config.node, member);
+        return DataDirectoryIdentity::new(ServerBinaryKind::Node, config.node, member);
     });
     let member = MemberId::random(random);
-    Identity::new(Binary::Node, config.node, member)
+    DataDirectoryIdentity::new(ServerBinaryKind::Node, config.node, member)
 }
 
 /// Starts a member of a cluster with the log that its disk holds.
 pub(super) fn start_member(
     config: &NodeConfig,
-    identity: &Identity,
+    identity: &DataDirectoryIdentity,
     cluster: ClusterId,
     log_budget: LogSizeBudget,
     recovered: RecoveredNodeState,

@@ -15,9 +15,11 @@ use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
-use raftlog_storage::snapshots::{DataLength, FileError, Refused, SnapshotFile, Snapshots};
-use raftlog_storage::{Append, Disk, OpenError, Wal, WalOptions};
+use raftlog_storage::identity::{DataDirectoryIdentity, PreRecoveryIdentity, ServerBinaryKind};
+use raftlog_storage::snapshots::{
+    SnapshotFile, SnapshotFileError, SnapshotLengthMode, SnapshotStore, SnapshotStoreRejection,
+};
+use raftlog_storage::{DiskBackend, StorageOpenError, Wal, WalAppend, WalOptions};
 use raftlog_time::UnixMicros;
 
 use super::api::OperationPosition;
@@ -31,7 +33,7 @@ use super::store::NodeStorage;
 pub enum SavedSnapshotError {
     /// The file cannot be read, or fails its checksums.
     #[error(transparent)]
-    File(#[from] FileError),
+    File(#[from] SnapshotFileError),
     /// The file is whole, and has content that this version cannot use.
     #[error("cannot use {file}: {why}")]
     Content {
@@ -42,7 +44,7 @@ pub enum SavedSnapshotError {
     },
     /// The data directory cannot be written. The file may be fine.
     #[error(transparent)]
-    Directory(#[from] OpenError),
+    Directory(#[from] StorageOpenError),
 }
 
 /// A snapshot file that was read and checked.
@@ -122,15 +124,15 @@ impl SavedSnapshot {
             feature_level,
             parent,
             state_bytes,
-            bytes: manifest.whole.bytes,
-            crc: manifest.whole.crc,
+            bytes: manifest.checksum.bytes,
+            crc: manifest.checksum.crc,
         })
     }
 
     /// Restores the data directory of `node`, which must be empty. The node becomes the only voter of a new cluster.
     pub fn restore(
         &self,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         node: RaftMember,
         random: &mut dyn rand::Rng,
     ) -> Result<MemberIdentity, SavedSnapshotError> {
@@ -140,7 +142,7 @@ impl SavedSnapshot {
         };
         begin_log(disk, voter.member)?;
         self.copy_to(disk)?;
-        let recovered = RecoveredFrom {
+        let recovered = PreRecoveryIdentity {
             cluster: self.cluster,
             log_owner: voter.member,
             after: self.last.index,
@@ -150,25 +152,25 @@ impl SavedSnapshot {
             voter: true,
             ..node
         };
-        let identity = Identity {
+        let identity = DataDirectoryIdentity {
             cluster: Some(voter.cluster),
             formed: true,
             recovered: Some(recovered),
             bootstrap: vec![member.clone()],
-            ..Identity::new(Binary::Node, member.node, member.id)
+            ..DataDirectoryIdentity::new(ServerBinaryKind::Node, member.node, member.id)
         };
-        disk.execute(&identity.store()).map_err(OpenError::Disk)?;
+        disk.execute(&identity.store()).map_err(StorageOpenError::Disk)?;
         force_new_cluster::complete(disk, &identity)?;
         Ok(voter)
     }
 
-    fn copy_to(&self, disk: &mut dyn Disk) -> Result<(), SavedSnapshotError> {
-        let failed = |rejected: Refused| unusable(&self.file, rejected.to_string());
+    fn copy_to(&self, disk: &mut dyn DiskBackend) -> Result<(), SavedSnapshotError> {
+        let failed = |rejected: SnapshotStoreRejection| unusable(&self.file, rejected.to_string());
         let manifest = self.file.manifest();
-        let (mut snapshots, _) = Snapshots::open(disk)?;
-        let begun = snapshots.begin(manifest.clone(), DataLength::Announced);
+        let (mut snapshots, _) = SnapshotStore::open(disk)?;
+        let begun = snapshots.begin(manifest.clone(), SnapshotLengthMode::Announced);
         let mut offset = begun.map_err(failed)?;
-        while offset < manifest.whole.bytes {
+        while offset < manifest.checksum.bytes {
             let data = self.file.read(offset)?;
             let received = snapshots.receive(offset, &data);
             received.map_err(failed)?;
@@ -191,10 +193,10 @@ fn unusable(file: &SnapshotFile, why: String) -> SavedSnapshotError {
 fn read_replicated_state(
     file: &SnapshotFile,
     contents: SnapshotContentsInfo,
-) -> Result<ReplicatedStateDecoder, FileError> {
+) -> Result<ReplicatedStateDecoder, SnapshotFileError> {
     let mut decoder = ReplicatedStateDecoder::new(file.manifest().index);
     let mut offset = contents.state_bytes;
-    let end = file.manifest().whole.bytes;
+    let end = file.manifest().checksum.bytes;
     while offset < end {
         let data = file.read(offset)?;
         offset += data.len() as u64;
@@ -204,15 +206,15 @@ fn read_replicated_state(
 }
 
 /// Writes the first batch of the log, which every member of a cluster has.
-fn begin_log(disk: &mut dyn Disk, owner: MemberId) -> Result<(), OpenError> {
+fn begin_log(disk: &mut dyn DiskBackend, owner: MemberId) -> Result<(), StorageOpenError> {
     let (wal, _) = Wal::<LogEntry>::open(disk, WalOptions::new(owner.get()), &mut |_| Ok(()))?;
-    let (snapshots, _) = Snapshots::open(disk)?;
+    let (snapshots, _) = SnapshotStore::open(disk)?;
     let mut store = NodeStorage::open(disk, wal, snapshots)?;
     let mut state = Vec::new();
     HardState::default().encode(&mut state);
-    store.wal.append(Append {
+    store.wal.append(WalAppend {
         state: Some(state.into()),
-        ..Append::default()
+        ..WalAppend::default()
     });
     store.write_now(disk)
 }

@@ -7,8 +7,11 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::LogBase;
-use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots};
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
+use raftlog_storage::snapshots::{SnapshotEvent, SnapshotStore, StoredSnapshotManifest};
+use raftlog_storage::{
+    DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome, FatalStorageError,
+    StorageOpenError, Wal, WalEvent,
+};
 
 use crate::headroom::ReplicatorDiskHeadroom;
 use crate::history_file::{ErasureWatermark, HistoryStart};
@@ -22,7 +25,7 @@ pub(super) const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct NodeStorage {
     pub(super) wal: Wal<LogEntry>,
-    pub(super) snapshots: Snapshots,
+    pub(super) snapshots: SnapshotStore,
     pub(super) history: MetadataFile<HistoryStart>,
     pub(super) erased: MetadataFile<ErasureWatermark>,
     /// Present while the member moves its history, once the volume was measured.
@@ -36,17 +39,17 @@ pub(super) enum NodeStorageEvent {
     Snapshot(SnapshotEvent),
 }
 
-fn contents_of(manifest: &Manifest) -> Option<(LogIndex, SnapshotContentsInfo)> {
+fn contents_of(manifest: &StoredSnapshotManifest) -> Option<(LogIndex, SnapshotContentsInfo)> {
     Some((manifest.index, SnapshotContentsInfo::of(manifest).ok()?))
 }
 
 impl NodeStorage {
     /// Joins the open log and snapshots of a disk, and reads its other files.
     pub(super) fn open(
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         wal: Wal<LogEntry>,
-        snapshots: Snapshots,
-    ) -> Result<Self, OpenError> {
+        snapshots: SnapshotStore,
+    ) -> Result<Self, StorageOpenError> {
         Ok(Self {
             wal,
             snapshots,
@@ -57,7 +60,7 @@ impl NodeStorage {
     }
 
     /// The next operation to submit. The log comes first, because commits wait for it.
-    pub(super) fn next_op(&mut self) -> Option<(OpId, Op)> {
+    pub(super) fn next_op(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         self.wal
             .next_op()
             .or_else(|| self.snapshots.next_op())
@@ -76,11 +79,12 @@ impl NodeStorage {
     }
 
     /// The result of an operation that would let the log grow into the [`ReplicatorDiskHeadroom`]. The log then acts as on a full disk.
-    pub(super) fn headroom_error(&self, id: OpId, op: &Op) -> Option<DiskError> {
+    pub(super) fn headroom_error(&self, id: DiskOpId, op: &DiskIoOp) -> Option<DiskError> {
         let is_at_limit = self.wal.disk_bytes() >= self.headroom?.log_bytes_max;
-        let grows_log = !Snapshots::is_own(id) && matches!(op, Op::Create { .. } | Op::Fill { .. });
+        let grows_log =
+            !SnapshotStore::is_own(id) && matches!(op, DiskIoOp::Create { .. } | DiskIoOp::Fill { .. });
         // An erasure needs a new segment, and then frees all others.
-        let is_for_erasure = self.wal.is_leaving_segments() && matches!(op, Op::Create { .. });
+        let is_for_erasure = self.wal.is_leaving_segments() && matches!(op, DiskIoOp::Create { .. });
         (is_at_limit && grows_log && !is_for_erasure).then(|| DiskError {
             kind: DiskErrorKind::Full,
             message: "the rest of the volume is left to the replicator".to_owned(),
@@ -90,16 +94,16 @@ impl NodeStorage {
     /// Takes the result of an operation.
     pub(super) fn complete(
         &mut self,
-        id: OpId,
-        result: Result<Outcome, DiskError>,
-    ) -> Result<Vec<NodeStorageEvent>, Fatal> {
+        id: DiskOpId,
+        result: Result<DiskOpOutcome, DiskError>,
+    ) -> Result<Vec<NodeStorageEvent>, FatalStorageError> {
         if id == ErasureWatermark::WRITE_OP_ID {
             self.erased.complete(result)?;
             Ok(Vec::new())
         } else if id == HistoryStart::WRITE_OP_ID {
             self.history.complete(result)?;
             Ok(Vec::new())
-        } else if Snapshots::is_own(id) {
+        } else if SnapshotStore::is_own(id) {
             let events = self.snapshots.complete(id, result)?;
             Ok(events.into_iter().map(NodeStorageEvent::Snapshot).collect())
         } else {
@@ -109,13 +113,13 @@ impl NodeStorage {
     }
 
     /// Executes all pending operations before it returns. Only for use while the node opens.
-    pub(super) fn write_now(&mut self, disk: &mut dyn Disk) -> Result<(), OpenError> {
+    pub(super) fn write_now(&mut self, disk: &mut dyn DiskBackend) -> Result<(), StorageOpenError> {
         while let Some((id, op)) = self.next_op() {
             let result = disk.execute(&op);
             self.complete(id, result)?;
         }
         if self.wal.is_pending() {
-            return Err(OpenError::Identity(format!(
+            return Err(StorageOpenError::Identity(format!(
                 "the disk of {} is full: make room and start again",
                 disk.directory()
             )));

@@ -16,7 +16,7 @@ use raftlog_proto::v1;
 use raftlog_raft::ProposalCapacity;
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::message::AppendEntriesResponse;
-use raftlog_storage::{Completion, Op, OpId};
+use raftlog_storage::{DiskCompletion, DiskIoOp, DiskOpId};
 use raftlog_time::MonotonicTime;
 use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -57,7 +57,7 @@ const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The parts that carry out the node's outputs.
 pub(crate) struct CoreIoHandles {
-    pub(crate) disk: SyncSender<(OpId, Op)>,
+    pub(crate) disk: SyncSender<(DiskOpId, DiskIoOp)>,
     pub(crate) peers: PeerOutbox,
     pub(crate) formation: ClusterFormationClient,
     pub(crate) hashes: OperationHashClient,
@@ -142,7 +142,7 @@ impl NodeCoreTask {
     pub(crate) async fn run(
         mut self,
         mut commands: mpsc::Receiver<NodeCoreCommand>,
-        mut completions: mpsc::Receiver<Completion>,
+        mut completions: mpsc::Receiver<DiskCompletion>,
         stop: CancellationToken,
     ) -> anyhow::Result<()> {
         let mut stopped = pin!(stop.cancelled());

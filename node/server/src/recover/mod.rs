@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use raftlog_storage::{FileDisk, OpenError, quarantine};
+use raftlog_storage::{FileDisk, StorageOpenError, quarantine};
 
 use crate::confirm::{UserConfirmation, confirm};
 use crate::flags::NodeRecoverArgs;
@@ -23,8 +23,8 @@ pub(crate) enum RecoverError {
     Failed(String),
 }
 
-impl From<OpenError> for RecoverError {
-    fn from(error: OpenError) -> Self {
+impl From<StorageOpenError> for RecoverError {
+    fn from(error: StorageOpenError) -> Self {
         Self::Failed(error.to_string())
     }
 }
@@ -174,7 +174,7 @@ fn write_report(
 }
 
 /// The error, with the directory of a removed member's data if the directory holds such data.
-fn with_hint(directory: &Path, error: &OpenError) -> RecoverError {
+fn with_hint(directory: &Path, error: &StorageOpenError) -> RecoverError {
     let holds_removed = quarantine::holds_removed(directory).unwrap_or_default();
     let hint = if holds_removed {
         "; a directory removed-... within it holds the data of a removed member and can be recovered as a data directory"

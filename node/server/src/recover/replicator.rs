@@ -9,8 +9,8 @@ use raftlog_core::{MemberIdentity, OfflineMember};
 use raftlog_history::{HistoryForkPoint, OfflineHistory, OfflineHistoryError, file_of, fork};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
-use raftlog_storage::identity::{Binary, Identity};
-use raftlog_storage::{Disk as _, FileDisk, quarantine};
+use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
+use raftlog_storage::{DiskBackend as _, FileDisk, quarantine};
 use serde_json::{Value, json};
 
 use super::RecoverError;
@@ -64,8 +64,8 @@ impl ReplicatorDirectory {
             )));
         }
         let mut disk = FileDisk::open(path)?;
-        if let Ok(Some(identity)) = Identity::load(&mut disk) {
-            identity.check(Binary::Replicator, identity.node, &disk.directory())?;
+        if let Ok(Some(identity)) = DataDirectoryIdentity::load(&mut disk) {
+            identity.check(ServerBinaryKind::Replicator, identity.node, &disk.directory())?;
         }
         let contents = read(path, &mut disk, member);
         Ok(Self {

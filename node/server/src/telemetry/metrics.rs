@@ -14,7 +14,7 @@ use raftlog_process::volume::VolumeSpace;
 use raftlog_proto::v1;
 use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_storage::Op;
+use raftlog_storage::DiskIoOp;
 use raftlog_time::UnixMicros;
 
 use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole};
@@ -465,17 +465,17 @@ impl NodeMetrics {
     }
 
     /// Records the duration of a disk operation.
-    pub(crate) fn observe_disk(&self, op: &Op, time: Duration) {
+    pub(crate) fn observe_disk(&self, op: &DiskIoOp, time: Duration) {
         let op = match op {
-            Op::Write { .. } => "write",
-            Op::Create { .. } => "create",
-            Op::Fill { .. } => "fill",
-            Op::Read { .. } | Op::Scan { .. } => "read",
-            Op::Replace { .. } => "replace",
-            Op::Rename { .. } => "rename",
-            Op::Remove { .. } => "remove",
-            Op::List => "list",
-            Op::Volume => "volume",
+            DiskIoOp::Write { .. } => "write",
+            DiskIoOp::Create { .. } => "create",
+            DiskIoOp::Fill { .. } => "fill",
+            DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } => "read",
+            DiskIoOp::Replace { .. } => "replace",
+            DiskIoOp::Rename { .. } => "rename",
+            DiskIoOp::Remove { .. } => "remove",
+            DiskIoOp::List => "list",
+            DiskIoOp::Volume => "volume",
         };
         self.disk_seconds
             .get_or_create(&DiskOpLabel { op })

@@ -5,7 +5,9 @@ use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::install_snapshot_response::{Answer, Installed, Refused};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{parent_from_wire, parent_to_wire};
-use raftlog_storage::snapshots::{DATA_BYTES_MAX, METADATA_BYTES_MAX, Manifest, Whole};
+use raftlog_storage::snapshots::{
+    DATA_BYTES_MAX, METADATA_BYTES_MAX, SnapshotChecksum, StoredSnapshotManifest,
+};
 
 use super::member::{configuration_from_wire, configuration_to_wire};
 use super::raft::term;
@@ -98,24 +100,27 @@ fn history_from_wire(offer: v1::HistoryOffer) -> Result<Box<HistoryOffer>, Malfo
     }))
 }
 
-pub(crate) fn manifest_to_wire(manifest: Manifest) -> v1::SnapshotManifest {
+pub(crate) fn manifest_to_wire(manifest: StoredSnapshotManifest) -> v1::SnapshotManifest {
     v1::SnapshotManifest {
         last_log_index: manifest.index.0,
         last_log_term: manifest.term.0,
         metadata: manifest.metadata,
-        bytes: manifest.whole.bytes,
-        crc: manifest.whole.crc,
+        bytes: manifest.checksum.bytes,
+        crc: manifest.checksum.crc,
     }
 }
 
-fn manifest_from_wire(offer: v1::SnapshotManifest, term: Term) -> Result<Manifest, MalformedMessageError> {
+fn manifest_from_wire(
+    offer: v1::SnapshotManifest,
+    term: Term,
+) -> Result<StoredSnapshotManifest, MalformedMessageError> {
     // The leader has no snapshot.
     if offer == v1::SnapshotManifest::default() {
-        return Ok(Manifest {
+        return Ok(StoredSnapshotManifest {
             index: LogIndex(0),
             term: Term(0),
             metadata: offer.metadata,
-            whole: Whole::default(),
+            checksum: SnapshotChecksum::default(),
         });
     }
     if offer.last_log_index == 0 {
@@ -130,11 +135,11 @@ fn manifest_from_wire(offer: v1::SnapshotManifest, term: Term) -> Result<Manifes
     if offer.bytes == 0 || offer.bytes > DATA_BYTES_MAX {
         return Err(MalformedMessageError("bytes"));
     }
-    Ok(Manifest {
+    Ok(StoredSnapshotManifest {
         index: LogIndex(offer.last_log_index),
         term: Term(offer.last_log_term),
         metadata: offer.metadata,
-        whole: Whole {
+        checksum: SnapshotChecksum {
             bytes: offer.bytes,
             crc: offer.crc,
         },
@@ -218,12 +223,12 @@ mod tests {
         )
     }
 
-    fn manifest() -> Manifest {
-        Manifest {
+    fn manifest() -> StoredSnapshotManifest {
+        StoredSnapshotManifest {
             index: LogIndex(7),
             term: Term(TERM),
             metadata: Bytes::from_static(b"m"),
-            whole: Whole { bytes: 5, crc: 11 },
+            checksum: SnapshotChecksum { bytes: 5, crc: 11 },
         }
     }
 
@@ -288,7 +293,7 @@ mod tests {
                 },
             )
         };
-        let offer = |change: fn(&mut Manifest)| {
+        let offer = |change: fn(&mut StoredSnapshotManifest)| {
             let mut manifest = manifest();
             change(&mut manifest);
             wire(SnapshotPart::Offer(manifest))
@@ -321,8 +326,8 @@ mod tests {
                 offer(|manifest| manifest.metadata = vec![0; METADATA_BYTES_MAX + 1].into()),
                 "metadata",
             ),
-            (offer(|manifest| manifest.whole.bytes = 0), "bytes"),
-            (offer(|manifest| manifest.whole.bytes = u64::MAX), "bytes"),
+            (offer(|manifest| manifest.checksum.bytes = 0), "bytes"),
+            (offer(|manifest| manifest.checksum.bytes = u64::MAX), "bytes"),
             (data(0, 1), "data: length"),
             (data(PART_BYTES_MAX + 1, 1), "data: length"),
             (data(1, 0), "last_log_index"),

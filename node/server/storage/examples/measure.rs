@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_storage::{Append, Disk, FileDisk, Visit, Wal, WalOptions};
+use raftlog_storage::{DiskBackend, FileDisk, Wal, WalAppend, WalOptions, WalReplayItem};
 
 const ROUNDS: u64 = 2000;
 
@@ -30,10 +30,10 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn measure(directory: &Path, mebibytes: u64) -> Result<(), Box<dyn Error>> {
-    print("fdatasync of 512 B", bare(&directory.join("bare"))?);
-    print("append of 256 B", appends(&directory.join("appends"))?);
-    print("fdatasync of 512 B", bare(&directory.join("bare"))?);
-    opening(&directory.join("opening"), mebibytes << 20)
+    print("fdatasync of 512 B", measure_raw_fsync(&directory.join("bare"))?);
+    print("append of 256 B", measure_appends(&directory.join("appends"))?);
+    print("fdatasync of 512 B", measure_raw_fsync(&directory.join("bare"))?);
+    measure_open(&directory.join("opening"), mebibytes << 20)
 }
 
 fn print(label: &str, mut times: Vec<Duration>) {
@@ -47,7 +47,7 @@ fn print(label: &str, mut times: Vec<Duration>) {
     );
 }
 
-fn bare(path: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
+fn measure_raw_fsync(path: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
     fs::write(path, vec![0; 4 << 20])?;
     let file = fs::OpenOptions::new().write(true).open(path)?;
     file.sync_all()?;
@@ -75,16 +75,16 @@ fn entry(log_index: u64, bytes: usize) -> LogEntry {
     }
 }
 
-fn appends(directory: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
+fn measure_appends(directory: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
     let mut disk = FileDisk::open(directory)?;
     let (mut wal, _) = Wal::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
     drive(&mut wal, &mut disk)?;
     let mut times = Vec::new();
     for index in 1..=ROUNDS {
         let start = Instant::now();
-        let ticket = wal.append(Append {
+        let ticket = wal.append(WalAppend {
             records: vec![entry(index, 256)],
-            ..Append::default()
+            ..WalAppend::default()
         });
         let (id, op) = wal.next_op().ok_or("an append has something to write")?;
         let result = disk.execute(&op);
@@ -97,16 +97,16 @@ fn appends(directory: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
     Ok(times)
 }
 
-fn opening(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
+fn measure_open(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
     let mut disk = FileDisk::open(directory)?;
     let (mut wal, _) = Wal::<LogEntry>::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
     let start = Instant::now();
     while wal.disk_bytes() < bytes {
         let next = wal.last_index().0 + 1;
         let records = (next..next + 256).map(|index| entry(index, 1000)).collect();
-        wal.append(Append {
+        wal.append(WalAppend {
             records,
-            ..Append::default()
+            ..WalAppend::default()
         });
         drive(&mut wal, &mut disk)?;
     }
@@ -117,7 +117,7 @@ fn opening(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
     let start = Instant::now();
     let mut records = 0_u64;
     let (_, recovery) = Wal::<LogEntry>::open(&mut disk, WalOptions::new(1), &mut |visit| {
-        records += u64::from(matches!(visit, Visit::Record(_)));
+        records += u64::from(matches!(visit, WalReplayItem::Record(_)));
         Ok(())
     })?;
     println!(

@@ -6,7 +6,7 @@ use crate::disk::{DiskError, DiskErrorKind};
 
 /// The reason why a data directory cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum OpenError {
+pub enum StorageOpenError {
     /// Another process uses it.
     #[error("data directory {directory} is in use by {holder}: stop it, or choose another --data-dir")]
     InUse {
@@ -71,9 +71,9 @@ pub enum OpenError {
     Identity(String),
 }
 
-impl OpenError {
+impl StorageOpenError {
     /// The error as part of a log line. Released log lines keep their words, because people alert on them.
-    pub fn logged(&self) -> String {
+    pub fn log_text(&self) -> String {
         match self {
             Self::InUse { directory, holder } => {
                 format!(
@@ -85,12 +85,12 @@ impl OpenError {
     }
 }
 
-/// Why the caller of [`crate::Wal::open`] refuses what the log contains. Its text is a phrase.
-pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
+/// Why the caller of [`crate::Wal::open`] rejects what the log contains. Its text is a phrase.
+pub type WalContentRejection = Box<dyn std::error::Error + Send + Sync>;
 
-/// A problem at an offset of the log. It becomes a phrase of [`OpenError::Corrupt`] or [`Fatal::Corrupt`].
+/// A problem at an offset of the log. It becomes a phrase of [`StorageOpenError::Corrupt`] or [`FatalStorageError::Corrupt`].
 #[derive(Debug, Error)]
-pub(crate) enum Problem {
+pub(crate) enum WalCorruptionKind {
     #[error("the file ends here, but was longer")]
     FileShortened,
     #[error("the segment's header is corrupt")]
@@ -102,7 +102,7 @@ pub(crate) enum Problem {
     #[error("batch {0} does not begin here")]
     BatchElsewhere(u64),
     #[error("found batch {found} instead of batch {expected}")]
-    OtherBatch { found: u64, expected: u64 },
+    BatchMismatch { found: u64, expected: u64 },
     #[error("a sector of a batch is missing")]
     SectorMissing,
     #[error("a batch does not match its CRC")]
@@ -112,7 +112,7 @@ pub(crate) enum Problem {
     #[error("record {0} is not where the map of its segment says")]
     RecordElsewhere(u64),
     #[error("an item is cut short")]
-    ItemCutShort,
+    ItemTruncated,
     #[error("unknown item kind {0}")]
     ItemKind(u8),
     #[error("it ends at record {last}, but is truncated at {from}")]
@@ -120,11 +120,11 @@ pub(crate) enum Problem {
     #[error("record {index} does not follow {last}")]
     RecordOutOfOrder { index: u64, last: u64 },
     #[error("record {index} contains index {own}")]
-    OtherIndex { index: u64, own: u64 },
+    IndexMismatch { index: u64, own: u64 },
     #[error("record {0}: {1:#}")]
-    Undecodable(u64, Refusal),
+    Undecodable(u64, WalContentRejection),
     #[error("{0:#}")]
-    Refused(Refusal),
+    Rejected(WalContentRejection),
 }
 
 /// A file was deleted, moved or replaced while the process used it. Report the error and exit.
@@ -133,7 +133,7 @@ pub(crate) enum Problem {
     "data directory {directory} has lost {file}, which was deleted, moved or replaced while in use, so nothing more is stored: put the \
      data back, or, if you can lose the operations that no other member has, move the rest away and start with an empty directory"
 )]
-pub struct FilesLost {
+pub struct FilesLostError {
     /// The directory.
     pub directory: String,
     /// The first file that was missed.
@@ -143,7 +143,7 @@ pub struct FilesLost {
 /// The log can no longer be used: report the error and exit. After a failed write or fsync, the content of the disk is
 /// unknown until the next start has checked it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Fatal {
+pub enum FatalStorageError {
     /// A read, a write or an fsync failed.
     #[error("{0}: the content of the disk is unknown until the next start; check the disk and start again")]
     Disk(#[source] DiskError),
@@ -160,13 +160,13 @@ pub enum Fatal {
         /// The problem at that offset.
         problem: String,
     },
-    /// Like [`Fatal::Corrupt`], for a log with checkpoints. Its next start may skip the corrupt offset, so this error already gives the
+    /// Like [`FatalStorageError::Corrupt`], for a log with checkpoints. Its next start may skip the corrupt offset, so this error already gives the
     /// advice that a start would give.
     #[error(transparent)]
-    CorruptHistory(OpenError),
+    CorruptHistory(StorageOpenError),
 }
 
-impl From<DiskError> for Fatal {
+impl From<DiskError> for FatalStorageError {
     fn from(error: DiskError) -> Self {
         match error.kind {
             DiskErrorKind::Lost => Self::Lost(error),
@@ -175,11 +175,11 @@ impl From<DiskError> for Fatal {
     }
 }
 
-impl From<Fatal> for OpenError {
-    fn from(fatal: Fatal) -> Self {
+impl From<FatalStorageError> for StorageOpenError {
+    fn from(fatal: FatalStorageError) -> Self {
         match fatal {
-            Fatal::Disk(error) | Fatal::Lost(error) => Self::Disk(error),
-            Fatal::Corrupt {
+            FatalStorageError::Disk(error) | FatalStorageError::Lost(error) => Self::Disk(error),
+            FatalStorageError::Corrupt {
                 file,
                 offset,
                 problem,
@@ -188,7 +188,7 @@ impl From<Fatal> for OpenError {
                 offset,
                 problem,
             },
-            Fatal::CorruptHistory(error) => error,
+            FatalStorageError::CorruptHistory(error) => error,
         }
     }
 }

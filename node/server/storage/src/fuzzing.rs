@@ -4,24 +4,24 @@
 use bytes::Bytes;
 use raftlog_raft::ids::LogIndex;
 
-use crate::disk::{FileName, SECTOR_BYTES};
+use crate::disk::{DataFileName, SECTOR_BYTES};
 use crate::snapshots;
-use crate::wal::format::{FsyncedLengths, Link, SegmentHeader, SegmentId, encode_batch};
+use crate::wal::format::{BatchChainLink, FsyncedLengths, SegmentHeader, SegmentId, encode_batch};
 
 pub use snapshots::fuzzing::snapshot_file;
 
 /// The name of the segment with this sequence.
-pub fn segment_name(sequence: u64) -> FileName {
-    FileName::segment(sequence)
+pub fn segment_name(sequence: u64) -> DataFileName {
+    DataFileName::segment(sequence)
 }
 
 /// The name of the snapshot at this index.
-pub fn snapshot_name(index: u64) -> FileName {
-    FileName::snapshot(LogIndex(index))
+pub fn snapshot_name(index: u64) -> DataFileName {
+    DataFileName::snapshot(LogIndex(index))
 }
 
 /// The name of an incomplete snapshot.
-pub fn incoming_name() -> FileName {
+pub fn incoming_name() -> DataFileName {
     snapshots::INCOMING
 }
 
@@ -44,7 +44,7 @@ pub fn segment(owner: u64, payloads: &[Bytes]) -> Vec<u8> {
         last_segment_bytes: SECTOR_BYTES,
     };
     let mut bytes = head.encode().to_vec();
-    let mut link = Link::default();
+    let mut link = BatchChainLink::default();
     for payload in payloads {
         let framed = encode_batch(segment_id, link, fsynced, std::slice::from_ref(payload));
         bytes.extend_from_slice(&framed.bytes);

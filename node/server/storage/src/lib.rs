@@ -1,18 +1,18 @@
 //! The write-ahead log of nodes and replicators, and their snapshots ([`snapshots`]). The log is a pure core: it
-//! returns [`Op`]s for a [`Disk`], and takes their results. Only [`FileDisk`] accesses real files.
+//! returns [`DiskIoOp`]s for a [`DiskBackend`], and takes their results. Only [`FileDisk`] accesses real files.
 //!
 //! ```
-//! use raftlog_application::entry::{Entry, Payload};
+//! use raftlog_application::entry::{LogEntry, Payload};
 //! use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-//! use raftlog_storage::{Append, Disk, FileDisk, Visit, Wal, WalEvent, WalOptions};
+//! use raftlog_storage::{WalAppend, DiskBackend, FileDisk, WalReplayItem, Wal, WalEvent, WalOptions};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let directory = tempfile::tempdir()?;
 //! let mut disk = FileDisk::open(directory.path())?;
-//! let (mut wal, _) = Wal::<Entry>::open(&mut disk, WalOptions::new(7), &mut |_| Ok(()))?;
+//! let (mut wal, _) = Wal::<LogEntry>::open(&mut disk, WalOptions::new(7), &mut |_| Ok(()))?;
 //!
-//! let entry = Entry { log_index: LogIndex(1), term: Term(1), operation_index: OperationIndex(0), running_hash: 0, payload: Payload::Noop };
-//! let ticket = wal.append(Append { records: vec![entry.clone()], ..Append::default() });
+//! let entry = LogEntry { log_index: LogIndex(1), term: Term(1), operation_index: OperationIndex(0), running_hash: 0, payload: Payload::Noop };
+//! let ticket = wal.append(WalAppend { records: vec![entry.clone()], ..WalAppend::default() });
 //! let mut events = Vec::new();
 //! while let Some((id, op)) = wal.next_op() {
 //!     // A runtime passes the operation to its I/O thread, and can append more records meanwhile.
@@ -23,7 +23,7 @@
 //!
 //! let mut found = Vec::new();
 //! Wal::open(&mut disk, WalOptions::new(7), &mut |visit| Ok(found.push(visit)))?;
-//! assert_eq!(found, vec![Visit::Record(entry)]);
+//! assert_eq!(found, vec![WalReplayItem::Record(entry)]);
 //! # Ok(())
 //! # }
 //! ```
@@ -110,7 +110,7 @@
 //! | | 4 | CRC-32 of all fields above |
 //!
 //! A batch that does not fit into the rest of its segment starts the next segment, and the chain continues across
-//! segments. An [`Append`] is only spread over several batches if it is longer than the maximum length of a batch.
+//! segments. An [`WalAppend`] is only spread over several batches if it is longer than the maximum length of a batch.
 //!
 //! Each field has its purpose:
 //!
@@ -144,7 +144,7 @@
 //! is created again. Versions that do not know the file ignore it, and read such a segment like any other.
 //! Where that file holds no space, as on ZFS, `reserve-ballast` holds it with random bytes, and shrinks when a write needs them.
 //!
-//! A failed write or fsync is [`Fatal`], because afterwards the system may show data that will never be on disk. The
+//! A failed write or fsync is [`FatalStorageError`], because afterwards the system may show data that will never be on disk. The
 //! only exception is a write (not an fsync) that fails because the disk is full, as on copy-on-write file systems:
 //! nothing was acknowledged, nothing follows the batch, and the same bytes are written to the same offset later.
 //!
@@ -175,8 +175,8 @@
 //! | --- | --- | --- |
 //! | nothing is written at the offset of the next batch | a clean end, or a batch that was never fsynced | its remains are dropped |
 //! | the header of the next batch, with an unwritten sector and no corrupt sector | the batch was never fsynced | dropped |
-//! | anything else at the offset of the next batch: a CRC or a stamp does not match | the batch is incomplete or corrupt, and these cases cannot be distinguished | dropped; [`Recovery::suspect_tail`] |
-//! | anywhere the header of a batch after the next batch, or any sector of the batch directly after the next batch | the next batch was fsynced, because only then another batch is written | refused as corrupt |
+//! | anything else at the offset of the next batch: a CRC or a stamp does not match | the batch is incomplete or corrupt, and these cases cannot be distinguished | dropped; [`WalRecoveryReport::suspect_tail`] |
+//! | anywhere the header of a batch after the next batch, or any sector of the batch directly after the next batch | the next batch was fsynced, because only then another batch is written | rejected as corrupt |
 //!
 //! A sector is unwritten if it contains only zeros, or is after the end of the file. In a directory with reused segments,
 //! a sector is also unwritten if its stamp is lower than the first batch of its segment, unless its other fields are
@@ -184,7 +184,7 @@
 //!
 //! A log whose end was cut off would look like a log with a clean end. Therefore each batch contains the lengths of its
 //! segment and of the last segment on disk before it was written. These lengths extend beyond the batch itself, and
-//! usually beyond many later batches. If a file is shorter or missing, the log is refused as corrupt. A crash can only
+//! usually beyond many later batches. If a file is shorter or missing, the log is rejected as corrupt. A crash can only
 //! leave longer files.
 //!
 //! Some losses cannot be detected, because all files to which the remaining batches refer still exist:
@@ -212,7 +212,7 @@
 //! these steps.
 //!
 //! A suspect tail may have been acknowledged. The file `suspect-tail` is created before the batch is dropped, and every
-//! [`Recovery`] reports it until the caller has received the lost entries from other members and calls
+//! [`WalRecoveryReport`] reports it until the caller has received the lost entries from other members and calls
 //! [`Wal::repaired`].
 //!
 //! # Checkpoints
@@ -220,7 +220,7 @@
 //! A log that is never compacted would take ever longer to open. [`Wal::checkpoint`] gives the index up to which the
 //! caller needs no records for that. From time to time, `checkpoint` is replaced with everything that reading these
 //! records would find out, and opening begins at a batch shortly before the next record. The skipped records can be read
-//! as usual. [`Wal::verify_in_background`] checks their batches while the log is in use, by reads that a [`Scanner`] executes
+//! as usual. [`Wal::verify_in_background`] checks their batches while the log is in use, by reads that a [`DiskScanner`] executes
 //! at a limited rate. In a long log, the file `verified` lets the next start continue with them. It is removed at the end.
 //!
 //! The checkpoint only saves time. It is ignored if it is corrupt, or if the log was compacted since. Versions that do not
@@ -229,9 +229,9 @@
 //! # Reading
 //!
 //! [`Wal::read`] finds the segment of a record by a sparse index of limited size. Everything is checked again when it is
-//! read; corruption is [`Fatal`]. Truncated records are never returned: a truncation always starts a
+//! read; corruption is [`FatalStorageError`]. Truncated records are never returned: a truncation always starts a
 //! new index entry, and an entry is only valid for indexes below that of the next entry. The first record of a segment
-//! also has its own entry, so that earlier segments can be dropped. Compacted records cannot be read: the answer
+//! also has its own entry, so that earlier segments can be dropped. Compacted records cannot be read: the response
 //! contains no records, even if the read had already started.
 //!
 //! Within the segment, its *map* leads to a *part* of about 8 KiB, which can be checked alone: a few short batches, or some
@@ -253,19 +253,19 @@ pub mod retain_all;
 pub mod snapshots;
 mod wal;
 
-/// [`quarantine`] under its first name.
+/// The former name of [`quarantine`].
 #[doc(hidden)]
 pub use quarantine as aside;
 
 #[cfg(any(test, feature = "simulation"))]
 pub use disk::simulated;
 pub use disk::{
-    Completion, DirectoryLock, Disk, DiskCallbacks, DiskError, DiskErrorKind, DiskThread, FileDisk, FileInfo,
-    FileName, IN_USE_MAX, LOCK_FILE, Op, Outcome, Scanner,
+    DataFileName, DirectoryLock, DiskBackend, DiskCallbacks, DiskCompletion, DiskError, DiskErrorKind,
+    DiskIoOp, DiskOpOutcome, DiskScanner, DiskThread, FileDisk, FileInfo, LOCK_FILE, LOCK_WAIT_MAX,
 };
-pub use error::{Fatal, FilesLost, OpenError, Refusal};
-pub use record::Record;
+pub use error::{FatalStorageError, FilesLostError, StorageOpenError, WalContentRejection};
+pub use record::WalRecord;
 pub use wal::{
-    Append, BATCH_BYTES_MAX, FORMAT_VERSION, OpId, RECORD_BYTES_MAX, Recovery, STATE_BYTES_MAX, Ticket,
-    Visit, Wal, WalEvent, WalOptions, sealed_segment_bytes,
+    BATCH_BYTES_MAX, DiskOpId, FORMAT_VERSION, RECORD_BYTES_MAX, STATE_BYTES_MAX, Wal, WalAppend,
+    WalAppendTicket, WalEvent, WalOptions, WalRecoveryReport, WalReplayItem, sealed_segment_bytes,
 };

@@ -7,14 +7,14 @@ use raftlog_application::codec::LogDecodeError;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::LogIndex;
 
-use crate::error::{Problem, Refusal};
+use crate::error::{WalContentRejection, WalCorruptionKind};
 
 /// A record with a consecutive index and an encoding for the disk.
-pub trait Record: Clone {
+pub trait WalRecord: Clone {
     /// The type of its index. A node's log counts entries and a replicator's log counts operations, so the two cannot be mixed up.
     type Index: Copy + Debug + Ord + From<u64> + Into<u64>;
     /// Why bytes are not such a record: a phrase such as `unknown entry kind 9`.
-    type Error: Debug + Into<Refusal>;
+    type Error: Debug + Into<WalContentRejection>;
 
     /// Its index: the index of the previous record plus 1.
     fn index(&self) -> Self::Index;
@@ -24,21 +24,21 @@ pub trait Record: Clone {
     fn bytes_hint(&self) -> usize {
         0
     }
-    /// Decodes the output of [`Record::encode`], and may share the buffer.
+    /// Decodes the output of [`WalRecord::encode`], and may share the buffer.
     fn decode(from: Bytes) -> Result<Self, Self::Error>;
 }
 
 /// Decodes a record that was read from the disk under this index. The log counts by that index and its caller by the record's own, so
 /// they must agree.
-pub(crate) fn decode_stored<R: Record>(index: u64, body: Bytes) -> Result<R, Problem> {
-    let record = R::decode(body).map_err(|error| Problem::Undecodable(index, error.into()))?;
+pub(crate) fn decode_stored<R: WalRecord>(index: u64, body: Bytes) -> Result<R, WalCorruptionKind> {
+    let record = R::decode(body).map_err(|error| WalCorruptionKind::Undecodable(index, error.into()))?;
     match record.index().into() {
         own if own == index => Ok(record),
-        own => Err(Problem::OtherIndex { index, own }),
+        own => Err(WalCorruptionKind::IndexMismatch { index, own }),
     }
 }
 
-impl Record for LogEntry {
+impl WalRecord for LogEntry {
     type Index = LogIndex;
     type Error = LogDecodeError;
 

@@ -5,20 +5,20 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
+use crate::disk::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 
-pub(crate) const FILE: FileName = FileName::named("retain-all");
+pub(crate) const FILE: DataFileName = DataFileName::named("retain-all");
 
 /// Whether a process keeps every operation, according to its flags and its data directory.
 #[derive(Debug, Clone, Copy)]
-pub struct RetainAll {
+pub struct RetainAllSetting {
     flag: Option<bool>,
     is_remembered: bool,
 }
 
 /// A warning about the setting. Its text is printed after the name of the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Warning {
+pub enum RetainAllWarning {
     /// Only the data directory has the setting.
     FlagMissing,
     /// The flags have ended the setting.
@@ -27,11 +27,11 @@ pub enum Warning {
     NotRemembered(DiskError),
 }
 
-impl RetainAll {
+impl RetainAllSetting {
     /// Reads the directory, and changes nothing. `flag` is `None` if the flags say nothing about retention.
-    pub fn load(disk: &mut dyn Disk, flag: Option<bool>) -> Result<Self, DiskError> {
-        let files = match disk.execute(&Op::List)? {
-            Outcome::Files(files) => files,
+    pub fn load(disk: &mut dyn DiskBackend, flag: Option<bool>) -> Result<Self, DiskError> {
+        let files = match disk.execute(&DiskIoOp::List)? {
+            DiskOpOutcome::Files(files) => files,
             other => unreachable!("expected files, not {other:?}"),
         };
         let name = FILE.to_string();
@@ -44,17 +44,19 @@ impl RetainAll {
         self.flag.unwrap_or(self.is_remembered)
     }
 
-    /// Records the setting for later starts. Call it once the directory is known to belong to this process: a start that is refused must
+    /// Records the setting for later starts. Call it once the directory is known to belong to this process: a start that is rejected must
     /// not end the setting of another member.
-    pub fn store(self, disk: &mut dyn Disk) -> Result<Option<Warning>, DiskError> {
+    pub fn store(self, disk: &mut dyn DiskBackend) -> Result<Option<RetainAllWarning>, DiskError> {
         match (self.flag, self.is_remembered) {
-            (None, true) => Ok(Some(Warning::FlagMissing)),
+            (None, true) => Ok(Some(RetainAllWarning::FlagMissing)),
             (Some(false), true) => {
-                disk.execute(&Op::Remove { file: FILE })?;
-                Ok(Some(Warning::Ended))
+                disk.execute(&DiskIoOp::Remove { file: FILE })?;
+                Ok(Some(RetainAllWarning::Ended))
             }
             (Some(true), false) => match remember(disk) {
-                Err(error) if error.kind == DiskErrorKind::Full => Ok(Some(Warning::NotRemembered(error))),
+                Err(error) if error.kind == DiskErrorKind::Full => {
+                    Ok(Some(RetainAllWarning::NotRemembered(error)))
+                }
                 remembered => remembered.map(|()| None),
             },
             (None | Some(false), false) | (Some(true), true) => Ok(None),
@@ -63,12 +65,12 @@ impl RetainAll {
 }
 
 /// Makes a process that starts in this directory keep every operation, unless its flags end that.
-pub fn remember(disk: &mut dyn Disk) -> Result<(), DiskError> {
+pub fn remember(disk: &mut dyn DiskBackend) -> Result<(), DiskError> {
     let data = Bytes::new();
-    disk.execute(&Op::Replace { file: FILE, data }).map(drop)
+    disk.execute(&DiskIoOp::Replace { file: FILE, data }).map(drop)
 }
 
-impl fmt::Display for Warning {
+impl fmt::Display for RetainAllWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::FlagMissing => f.write_str(
@@ -91,8 +93,8 @@ mod tests {
     use super::*;
     use crate::simulated::MemoryDisk;
 
-    fn start(disk: &mut MemoryDisk, flag: Option<bool>) -> (bool, Option<Warning>) {
-        let setting = RetainAll::load(disk, flag).unwrap();
+    fn start(disk: &mut MemoryDisk, flag: Option<bool>) -> (bool, Option<RetainAllWarning>) {
+        let setting = RetainAllSetting::load(disk, flag).unwrap();
         (setting.is_on(), setting.store(disk).unwrap())
     }
 
@@ -103,10 +105,10 @@ mod tests {
             (None, (false, None)),
             (Some(false), (false, None)),
             (Some(true), (true, None)),
-            (None, (true, Some(Warning::FlagMissing))),
-            (None, (true, Some(Warning::FlagMissing))),
+            (None, (true, Some(RetainAllWarning::FlagMissing))),
+            (None, (true, Some(RetainAllWarning::FlagMissing))),
             (Some(true), (true, None)),
-            (Some(false), (false, Some(Warning::Ended))),
+            (Some(false), (false, Some(RetainAllWarning::Ended))),
             (None, (false, None)),
         ]
         .into_iter()
@@ -122,7 +124,7 @@ mod tests {
         disk.fail_next(DiskErrorKind::Full);
         let started = start(&mut disk, Some(true));
         assert!(
-            matches!(started, (true, Some(Warning::NotRemembered(_)))),
+            matches!(started, (true, Some(RetainAllWarning::NotRemembered(_)))),
             "{started:?}"
         );
     }

@@ -17,7 +17,7 @@ use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_replicate_log::{PackedOperations, ToReplicator};
 use raftlog_replicator::core::LogOperation;
-use raftlog_storage::Record;
+use raftlog_storage::WalRecord;
 use raftlog_time::UnixMicros;
 
 use super::{encoded, member, node_hello, replicator_says, start, submit, wal_batch};

@@ -17,8 +17,8 @@ use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
 use raftlog_replicator::core::LogOperation;
-use raftlog_storage::Record;
-use raftlog_storage::identity::{Binary, Identity};
+use raftlog_storage::WalRecord;
+use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 
 use crate::{Chunk, input, node, replicator, wal};
 
@@ -85,12 +85,12 @@ fn member(node: u32) -> RaftMember {
 }
 
 fn identity() -> Vec<u8> {
-    let identity = Identity {
+    let identity = DataDirectoryIdentity {
         cluster: ClusterId::new(9),
         formed: true,
         bootstrap: vec![member(1), member(2)],
         paired: MemberId::new(3),
-        ..Identity::new(Binary::Node, 1, id(1))
+        ..DataDirectoryIdentity::new(ServerBinaryKind::Node, 1, id(1))
     };
     let text = identity.to_string();
     let (covered, _) = text.rsplit_once("crc = ").unwrap_or((&text, ""));

@@ -7,7 +7,7 @@ use processes::volume::{self, Volume};
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
-use raftlog_storage::{Disk as _, FileDisk, FileName, Op, Outcome};
+use raftlog_storage::{DataFileName, DiskBackend as _, DiskIoOp, DiskOpOutcome, FileDisk};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -341,8 +341,8 @@ async fn a_ballast_holds_the_reserve_where_preallocation_does_not() {
 /// btrfs writes changed blocks to a new location, unless the file was created for that.
 #[test_support::test]
 fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
-    const OLD: FileName = FileName::named("old");
-    const NEW: FileName = FileName::named("new");
+    const OLD: DataFileName = DataFileName::named("old");
+    const NEW: DataFileName = DataFileName::named("new");
     let volume = Volume::mount_file_system("btrfs", 256);
     let directory = volume.path().join("data");
     let mut disk = FileDisk::open(&directory).expect("it can be opened");
@@ -352,14 +352,14 @@ fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
     assert!(!disk.is_overwritten_in_place(OLD));
     disk.overwrite_in_place(OLD).expect("there is room");
     assert!(disk.is_overwritten_in_place(OLD));
-    let mut execute = |op: Op| disk.execute(&op).expect("there is room");
-    execute(Op::Create {
+    let mut execute = |op: DiskIoOp| disk.execute(&op).expect("there is room");
+    execute(DiskIoOp::Create {
         file: NEW,
         head: Bytes::new(),
         length: 4 << 20,
     });
-    let small = |byte: u8| Op::Replace {
-        file: FileName::named("small"),
+    let small = |byte: u8| DiskIoOp::Replace {
+        file: DataFileName::named("small"),
         // Shorter files are stored with the metadata.
         data: vec![byte; 64 << 10].into(),
     };
@@ -367,7 +367,7 @@ fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
     volume.fill(0);
     for file in [OLD, NEW] {
         for offset in (0..4 << 20).step_by(64 << 10) {
-            execute(Op::Write {
+            execute(DiskIoOp::Write {
                 file,
                 offset,
                 data: vec![Bytes::from_static(&[7; 512])],
@@ -375,7 +375,7 @@ fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
         }
     }
     execute(small(2));
-    let Outcome::Data(read) = execute(Op::Read {
+    let DiskOpOutcome::Data(read) = execute(DiskIoOp::Read {
         file: OLD,
         offset: 0,
         length: content.len(),

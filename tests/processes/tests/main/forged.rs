@@ -1,15 +1,15 @@
 //! Changes the contents of logs, and keeps all checksums valid.
 
 use bytes::Bytes;
-use raftlog_storage::identity::Identity;
-use raftlog_storage::{Append, Disk, FileDisk, Record, Visit, Wal, WalOptions};
+use raftlog_storage::identity::DataDirectoryIdentity;
+use raftlog_storage::{DiskBackend, FileDisk, Wal, WalAppend, WalOptions, WalRecord, WalReplayItem};
 use std::fs;
 use std::path::Path;
 
 /// Replaces the records and the last state in the log of a stopped process.
-pub(crate) fn rewrite<R: Record>(directory: &Path, change: impl FnOnce(&mut Vec<R>, &mut Bytes)) {
+pub(crate) fn rewrite<R: WalRecord>(directory: &Path, change: impl FnOnce(&mut Vec<R>, &mut Bytes)) {
     let mut disk = FileDisk::open(directory).expect("the directory is not in use");
-    let identity = Identity::load(&mut disk)
+    let identity = DataDirectoryIdentity::load(&mut disk)
         .expect("the identity can be read")
         .expect("there is an identity");
     let options = WalOptions::new(identity.log_owner().get());
@@ -17,9 +17,9 @@ pub(crate) fn rewrite<R: Record>(directory: &Path, change: impl FnOnce(&mut Vec<
     let mut state = Bytes::new();
     let opened = Wal::open(&mut disk, options, &mut |visit| {
         match visit {
-            Visit::Truncate(from) => records.retain(|record: &R| record.index() < from),
-            Visit::Record(record) => records.push(record),
-            Visit::State(last) => state = last,
+            WalReplayItem::Truncate(from) => records.retain(|record: &R| record.index() < from),
+            WalReplayItem::Record(record) => records.push(record),
+            WalReplayItem::State(last) => state = last,
         }
         Ok(())
     });
@@ -35,7 +35,7 @@ pub(crate) fn rewrite<R: Record>(directory: &Path, change: impl FnOnce(&mut Vec<
     }
     let mut disk = FileDisk::open(directory).expect("no process uses the directory");
     let (mut wal, _) = Wal::open(&mut disk, options, &mut |_| Ok(())).expect("an empty log can be opened");
-    wal.append(Append {
+    wal.append(WalAppend {
         truncate_from: None,
         records,
         state: Some(state),

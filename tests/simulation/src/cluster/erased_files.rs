@@ -2,7 +2,7 @@
 //! from then on everything that it writes. The report of a replicator alone covers that replicator's disk.
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_storage::FileName;
+use raftlog_storage::DataFileName;
 
 use super::Cluster;
 use super::processes::Process;
@@ -90,7 +90,7 @@ impl Cluster {
         self.judge_secrets(number, process, &found);
     }
 
-    fn judge_secrets(&mut self, number: NodeNumber, process: Process, found: &[(FileName, String)]) {
+    fn judge_secrets(&mut self, number: NodeNumber, process: Process, found: &[(DataFileName, String)]) {
         let promised = self.promised_erasure(number, process);
         let verdict = self
             .invariants

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::entry::{ChainedHashes, LogEntry, Payload, SubmissionOperations, running_hash};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex};
-use raftlog_storage::identity::Identity;
+use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk as _, Visit, Wal, WalOptions};
+use raftlog_storage::{DiskBackend as _, Wal, WalAppend, WalOptions, WalReplayItem};
 use rand::RngExt;
 
 use super::processes::Process;
@@ -131,15 +131,15 @@ impl Cluster {
 
 /// Reads the entries and the last state of a log.
 fn read(disk: &mut MemoryDisk) -> Option<(Vec<LogEntry>, Bytes)> {
-    let identity = Identity::load(disk).ok()??;
+    let identity = DataDirectoryIdentity::load(disk).ok()??;
     let options = WalOptions::new(identity.log_owner().get());
     let mut entries = Vec::<LogEntry>::new();
     let mut state = Bytes::new();
     let opened = Wal::open(disk, options, &mut |visit| {
         match visit {
-            Visit::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
-            Visit::Record(entry) => entries.push(entry),
-            Visit::State(last) => state = last,
+            WalReplayItem::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
+            WalReplayItem::Record(entry) => entries.push(entry),
+            WalReplayItem::State(last) => state = last,
         }
         Ok(())
     });
@@ -184,7 +184,7 @@ fn change(entries: &mut [LogEntry], changed: OperationIndex) {
 }
 
 fn write(disk: &mut MemoryDisk, entries: Vec<LogEntry>, state: Bytes) {
-    let identity = Identity::load(disk)
+    let identity = DataDirectoryIdentity::load(disk)
         .ok()
         .flatten()
         .expect("the identity was read before");
@@ -195,7 +195,7 @@ fn write(disk: &mut MemoryDisk, entries: Vec<LogEntry>, state: Bytes) {
     }
     let options = WalOptions::new(identity.log_owner().get());
     let (mut wal, _) = Wal::open(disk, options, &mut |_| Ok(())).expect("a new log can be created");
-    wal.append(Append {
+    wal.append(WalAppend {
         truncate_from: None,
         records: entries,
         state: Some(state),

@@ -15,7 +15,7 @@ use raftlog_raft::message::VoteResponse;
 use raftlog_replicate_log::{
     ConsumersControl, ReplicatorStartAction, StateSnapshot, ToReplicator, unpack_feed,
 };
-use raftlog_storage::Op;
+use raftlog_storage::DiskIoOp;
 use raftlog_time::MonotonicTime;
 
 use super::lookups::LOOKUP_WAIT;
@@ -236,11 +236,11 @@ impl Cluster {
         match output {
             NodeOutput::Disk(id, op) => {
                 match &op {
-                    Op::Read { .. } | Op::Scan { .. } => self.count(Seen::EntriesReadBack),
-                    Op::Create { file, .. } if !file.to_string().starts_with("map-") => {
+                    DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } => self.count(Seen::EntriesReadBack),
+                    DiskIoOp::Create { file, .. } if !file.to_string().starts_with("map-") => {
                         self.count(Seen::SegmentBegun);
                     }
-                    Op::Rename { to, .. } if to.to_string().starts_with("log-") => {
+                    DiskIoOp::Rename { to, .. } if to.to_string().starts_with("log-") => {
                         self.count(Seen::SegmentRecycled);
                     }
                     _ => {}

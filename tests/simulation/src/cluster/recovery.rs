@@ -17,7 +17,7 @@ use raftlog_replicator::core::{
     OutgoingExecutorSnapshot, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
     ReplicatorCoreEvent, ReplicatorStreamId,
 };
-use raftlog_storage::Disk as _;
+use raftlog_storage::DiskBackend as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};

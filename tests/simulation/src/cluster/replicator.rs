@@ -15,7 +15,7 @@ use raftlog_replicator::core::{
     FetchId, NodeStreamRejection, ReadIndexId, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorNotice,
     ReplicatorStreamId,
 };
-use raftlog_storage::{Op, OpId};
+use raftlog_storage::{DiskIoOp, DiskOpId};
 use rand::RngExt;
 
 use super::consumers::FIRST_FETCH;
@@ -240,11 +240,11 @@ impl Cluster {
         }
     }
 
-    fn submit_to_replicator_disk(&mut self, number: NodeNumber, id: OpId, op: Op) {
+    fn submit_to_replicator_disk(&mut self, number: NodeNumber, id: DiskOpId, op: DiskIoOp) {
         match op {
-            Op::Create { file, .. } if is_chunk(file) => self.count(Seen::ChunkWritten),
-            Op::Replace { file, .. } if is_chunk(file) => self.count(Seen::ChunkReplaced),
-            Op::Remove { file } if is_chunk(file) => self.count(Seen::ChunkRemoved),
+            DiskIoOp::Create { file, .. } if is_chunk(file) => self.count(Seen::ChunkWritten),
+            DiskIoOp::Replace { file, .. } if is_chunk(file) => self.count(Seen::ChunkReplaced),
+            DiskIoOp::Remove { file } if is_chunk(file) => self.count(Seen::ChunkRemoved),
             _ => {}
         }
         let takes = self.disk_takes();

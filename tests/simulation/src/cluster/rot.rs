@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raftlog_raft::ids::NodeNumber;
-use raftlog_storage::FileName;
+use raftlog_storage::DataFileName;
 use raftlog_storage::simulated::MemoryDisk;
 use rand::RngExt;
 
@@ -73,7 +73,7 @@ impl Cluster {
             };
             let offset = self.random.random_range(from..written);
             let before = sequence(&disk.content, file, offset);
-            disk.content.rot(file, offset);
+            disk.content.corrupt_byte(file, offset);
             // An older stamp may look like earlier content of a recycled file.
             disk.corrupt(if sequence(&disk.content, file, offset) < before {
                 Corruption::LooksUnwritten
@@ -95,23 +95,23 @@ impl Cluster {
         let data_bytes = SECTOR_BYTES - STAMP_BYTES;
         let at = self.random.random_range(0..bytes);
         let offset = begins + at / data_bytes * SECTOR_BYTES + STAMP_BYTES + at % data_bytes;
-        pod.node_disk.content.rot(file, offset);
+        pod.node_disk.content.corrupt_byte(file, offset);
         pod.node_disk.corrupt(Corruption::Evident);
         self.count(Seen::LastBatchRotted);
     }
 }
 
 /// The sequence of the batch in the stamp of the sector at an offset.
-fn sequence(disk: &MemoryDisk, file: FileName, offset: usize) -> Option<u64> {
+fn sequence(disk: &MemoryDisk, file: DataFileName, offset: usize) -> Option<u64> {
     let sector = disk.content(file)?.get(offset / SECTOR_BYTES * SECTOR_BYTES..)?;
     let stamp = sector.get(..STAMP_BYTES)?.try_into().ok()?;
     Some(u64::from_le_bytes(stamp) & !HEAD)
 }
 
 /// The last batch of a log: its file, its offset, and its size without stamps.
-fn last_batch(disk: &MemoryDisk) -> Option<(FileName, usize, usize)> {
+fn last_batch(disk: &MemoryDisk) -> Option<(DataFileName, usize, usize)> {
     let number = |field: &[u8]| field.try_into().ok().map(u64::from_le_bytes);
-    let mut last: Option<(u64, FileName, usize, usize)> = None;
+    let mut last: Option<(u64, DataFileName, usize, usize)> = None;
     for file in disk.names() {
         if !file.to_string().starts_with("log-") {
             continue;

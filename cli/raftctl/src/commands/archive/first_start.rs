@@ -8,7 +8,7 @@ use std::{
 
 use raftlog_core::HistoryStart;
 use raftlog_process::hostname::{hostname, node_number};
-use raftlog_storage::{FileDisk, LOCK_FILE, identity::Identity};
+use raftlog_storage::{FileDisk, LOCK_FILE, identity::DataDirectoryIdentity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -110,7 +110,7 @@ pub(super) fn report(result: &Value) {
 /// Returns false if the directory belongs to a node. A restore writes the identity last.
 fn clear_incomplete(directory: &Path, replicator: Option<&Path>) -> Result<bool, CliError> {
     let mut disk = FileDisk::open(directory).map_err(CliError::failed)?;
-    let identity = Identity::load(&mut disk).map_err(CliError::failed)?;
+    let identity = DataDirectoryIdentity::load(&mut disk).map_err(CliError::failed)?;
     if identity.is_some() {
         return Ok(false);
     }
@@ -127,7 +127,7 @@ fn clear_incomplete(directory: &Path, replicator: Option<&Path>) -> Result<bool,
 /// Fails if the replicator has ever connected to a node: then no interrupted restore has left these directories.
 fn clear_unused_replicator(directory: &Path) -> Result<(), CliError> {
     let mut disk = FileDisk::open(directory).map_err(CliError::failed)?;
-    let identity = Identity::load(&mut disk).map_err(CliError::failed)?;
+    let identity = DataDirectoryIdentity::load(&mut disk).map_err(CliError::failed)?;
     if identity.is_some_and(|identity| identity.paired.is_some()) {
         return Err(CliError::failed(format!(
             "{} belongs to a replicator that has run, and may have the only copy of its history: restore into another volume",
@@ -152,7 +152,7 @@ fn remove_files(directory: &Path) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::ids::MemberId;
-    use raftlog_storage::{Disk as _, identity::Binary};
+    use raftlog_storage::{DiskBackend as _, identity::ServerBinaryKind};
 
     use super::*;
 
@@ -183,7 +183,8 @@ mod tests {
         let replicator = directory.path().join("replicator");
         let write = |path: &Path, op| drop(FileDisk::open(path).unwrap().execute(&op).unwrap());
         let is_kept = || replicator.join("identity").exists();
-        let mut identity = Identity::new(Binary::Replicator, 1, MemberId::new(7).unwrap());
+        let mut identity =
+            DataDirectoryIdentity::new(ServerBinaryKind::Replicator, 1, MemberId::new(7).unwrap());
         write(&replicator, identity.store());
         assert!(clear_incomplete(&node, Some(&replicator)).unwrap());
         assert!(is_kept());
@@ -208,7 +209,7 @@ mod tests {
         assert!(clear_incomplete(&path, None).unwrap());
         assert!(!path.join("rest").exists());
 
-        let identity = Identity::new(Binary::Node, 1, MemberId::new(7).unwrap());
+        let identity = DataDirectoryIdentity::new(ServerBinaryKind::Node, 1, MemberId::new(7).unwrap());
         FileDisk::open(&path).unwrap().execute(&identity.store()).unwrap();
         fs::write(path.join("rest"), "x").unwrap();
         assert!(!clear_incomplete(&path, None).unwrap());

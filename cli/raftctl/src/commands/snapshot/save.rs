@@ -14,7 +14,7 @@ use raftlog_client::{Client, Endpoint};
 use raftlog_consumers::CHECKPOINT_INTERVAL;
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::ids::{LogIndex, Term};
-use raftlog_storage::snapshots::{Manifest, Saving, Whole};
+use raftlog_storage::snapshots::{SnapshotChecksum, SnapshotFileWriter, StoredSnapshotManifest};
 use tonic::{Code, Status};
 
 use super::{consumers, standard_output::SnapshotStdoutWriter};
@@ -36,7 +36,7 @@ enum DownloadError {
 
 /// The destination of a snapshot.
 enum SnapshotSaveTarget {
-    File(Box<Saving>),
+    File(Box<SnapshotFileWriter>),
     StandardOutput(Box<SnapshotStdoutWriter>),
     /// For the replicated state, which every node holds in memory too.
     Memory(Vec<u8>),
@@ -44,14 +44,15 @@ enum SnapshotSaveTarget {
 
 impl SnapshotSaveTarget {
     /// Returns the offset from which data are needed.
-    fn begin(file: &Path, manifest: &Manifest) -> anyhow::Result<(Self, u64)> {
+    fn begin(file: &Path, manifest: &StoredSnapshotManifest) -> anyhow::Result<(Self, u64)> {
         if is_standard_output(file) {
             Ok((
                 Self::StandardOutput(Box::new(SnapshotStdoutWriter::begin(manifest)?)),
                 0,
             ))
         } else {
-            let (saving, offset) = Saving::begin(file, manifest).map_err(|error| anyhow!("{error}"))?;
+            let (saving, offset) =
+                SnapshotFileWriter::begin(file, manifest).map_err(|error| anyhow!("{error}"))?;
             Ok((Self::File(Box::new(saving)), offset))
         }
     }
@@ -134,12 +135,12 @@ fn check_target(file: &Path) -> anyhow::Result<()> {
     }
 }
 
-fn manifest_of(snapshot: v1::SnapshotManifest) -> Manifest {
-    Manifest {
+fn manifest_of(snapshot: v1::SnapshotManifest) -> StoredSnapshotManifest {
+    StoredSnapshotManifest {
         index: LogIndex(snapshot.last_log_index),
         term: Term(snapshot.last_log_term),
         metadata: snapshot.metadata,
-        whole: Whole {
+        checksum: SnapshotChecksum {
             bytes: snapshot.bytes,
             crc: snapshot.crc,
         },
@@ -151,7 +152,7 @@ fn manifest_of(snapshot: v1::SnapshotManifest) -> Manifest {
 struct RemoteSnapshot<'a> {
     client: &'a Client,
     from: &'a Endpoint,
-    manifest: &'a Manifest,
+    manifest: &'a StoredSnapshotManifest,
     file: &'a Path,
 }
 
@@ -168,7 +169,7 @@ impl RemoteSnapshot<'_> {
     async fn save(self, caught_up: &[String]) -> Result<(), DownloadError> {
         let ending = self.tail_patch(caught_up).await?.unwrap_or_default();
         let mut manifest = self.manifest.clone();
-        manifest.whole.crc ^= ending.crc_change;
+        manifest.checksum.crc ^= ending.crc_change;
         let begun = tokio::task::block_in_place(|| SnapshotSaveTarget::begin(self.file, &manifest));
         let (target, offset) = begun.map_err(DownloadError::Failed)?;
         let target = download(self, target, offset, &ending.data).await?;
@@ -222,11 +223,11 @@ async fn download(
         ending,
         target,
         offset,
-        bar: transfer_bar("saving", manifest.whole.bytes),
+        bar: transfer_bar("saving", manifest.checksum.bytes),
     };
     let timeout = client.options().timeout;
     let mut last_data = Instant::now();
-    while download.offset < manifest.whole.bytes {
+    while download.offset < manifest.checksum.bytes {
         let before = download.offset;
         let result = download.receive_stream(timeout).await;
         if download.offset > before {
@@ -259,7 +260,7 @@ async fn download(
 struct SnapshotSaveDownload<'a> {
     client: &'a Client,
     from: &'a Endpoint,
-    manifest: &'a Manifest,
+    manifest: &'a StoredSnapshotManifest,
     ending: &'a [u8],
     target: SnapshotSaveTarget,
     /// Number of bytes received.
@@ -284,7 +285,7 @@ impl SnapshotSaveDownload<'_> {
     async fn receive_stream(&mut self, timeout: Duration) -> Result<(), DownloadStreamError> {
         let request = v1::DownloadSnapshotRequest {
             last_log_index: self.manifest.index.0,
-            crc: self.manifest.whole.crc,
+            crc: self.manifest.checksum.crc,
             offset: self.offset,
         };
         let opening = self.client.download_snapshot(self.from, request);
@@ -298,7 +299,7 @@ impl SnapshotSaveDownload<'_> {
             let next = next.map_err(|_| timed_out())?;
             match next.map_err(|status| classify(self.from, &status))? {
                 Some(chunk) => self.write(chunk)?,
-                None if self.offset == self.manifest.whole.bytes => return Ok(()),
+                None if self.offset == self.manifest.checksum.bytes => return Ok(()),
                 None => {
                     return Err(DownloadStreamError::Interrupted(
                         "the node ended the stream".to_owned(),
@@ -313,7 +314,7 @@ impl SnapshotSaveDownload<'_> {
         let mut data = Vec::from(chunk.data);
         let Some(following) = self
             .manifest
-            .whole
+            .checksum
             .bytes
             .checked_sub(self.offset + data.len() as u64)
         else {

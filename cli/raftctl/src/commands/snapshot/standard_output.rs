@@ -4,29 +4,29 @@ use std::io::{self, Stdout, Write};
 
 use anyhow::anyhow;
 use raftlog_storage::{
-    Disk, DiskError, DiskErrorKind, Op, Outcome,
-    snapshots::{DataLength, Manifest, Snapshots},
+    DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome,
+    snapshots::{SnapshotLengthMode, SnapshotStore, StoredSnapshotManifest},
 };
 
 /// A snapshot that is being written.
 pub(super) struct SnapshotStdoutWriter<W = Stdout> {
-    snapshots: Snapshots,
+    snapshots: SnapshotStore,
     pipe: PipeDiskAdapter<W>,
 }
 
 impl SnapshotStdoutWriter {
-    pub(super) fn begin(manifest: &Manifest) -> anyhow::Result<Self> {
+    pub(super) fn begin(manifest: &StoredSnapshotManifest) -> anyhow::Result<Self> {
         Self::to(io::stdout(), manifest)
     }
 }
 
 impl<W: Write> SnapshotStdoutWriter<W> {
-    fn to(output: W, manifest: &Manifest) -> anyhow::Result<Self> {
+    fn to(output: W, manifest: &StoredSnapshotManifest) -> anyhow::Result<Self> {
         let mut pipe = PipeDiskAdapter { output, written: 0 };
-        let (mut snapshots, _) = Snapshots::open(&mut pipe).map_err(incomplete)?;
+        let (mut snapshots, _) = SnapshotStore::open(&mut pipe).map_err(incomplete)?;
         // The header contains the announced length and CRC, so that it needs no change at the end.
         snapshots
-            .begin(manifest.clone(), DataLength::Announced)
+            .begin(manifest.clone(), SnapshotLengthMode::Announced)
             .map_err(incomplete)?;
         Ok(Self { snapshots, pipe })
     }
@@ -65,12 +65,12 @@ impl<W: Write> PipeDiskAdapter<W> {
     }
 }
 
-impl<W: Write> Disk for PipeDiskAdapter<W> {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+impl<W: Write> DiskBackend for PipeDiskAdapter<W> {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         let done = match op {
-            Op::List => return Ok(Outcome::Files(Vec::new())),
-            Op::Create { head, length, .. } if *length == head.len() as u64 => self.write(0, head),
-            Op::Write { offset, data, .. } => {
+            DiskIoOp::List => return Ok(DiskOpOutcome::Files(Vec::new())),
+            DiskIoOp::Create { head, length, .. } if *length == head.len() as u64 => self.write(0, head),
+            DiskIoOp::Write { offset, data, .. } => {
                 let mut pieces = data.iter().scan(*offset, |next, piece| {
                     let at = *next;
                     *next += piece.len() as u64;
@@ -79,10 +79,10 @@ impl<W: Write> Disk for PipeDiskAdapter<W> {
                 pieces.try_for_each(|(at, piece)| self.write(at, piece))
             }
             // The head is the same as at the start.
-            Op::Rename { .. } => self.output.flush(),
+            DiskIoOp::Rename { .. } => self.output.flush(),
             _ => Err(io::ErrorKind::Unsupported.into()),
         };
-        done.map(|()| Outcome::Done).map_err(|error| DiskError {
+        done.map(|()| DiskOpOutcome::Done).map_err(|error| DiskError {
             kind: DiskErrorKind::Failed,
             message: error.to_string(),
         })
@@ -92,7 +92,7 @@ impl<W: Write> Disk for PipeDiskAdapter<W> {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::ids::{LogIndex, Term};
-    use raftlog_storage::snapshots::{CHUNK_BYTES, Saving, Whole};
+    use raftlog_storage::snapshots::{CHUNK_BYTES, SnapshotChecksum, SnapshotFileWriter};
 
     use super::*;
 
@@ -101,17 +101,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for (bytes, crc) in CASES {
             let data = vec![b'x'; bytes];
-            let manifest = Manifest {
+            let manifest = StoredSnapshotManifest {
                 index: LogIndex(9),
                 term: Term(2),
                 metadata: vec![7; 600].into(),
-                whole: Whole {
+                checksum: SnapshotChecksum {
                     bytes: bytes as u64,
                     crc,
                 },
             };
             let file = directory.path().join(bytes.to_string());
-            let (mut saving, _) = Saving::begin(&file, &manifest).unwrap();
+            let (mut saving, _) = SnapshotFileWriter::begin(&file, &manifest).unwrap();
             let mut output = Vec::new();
             let mut printing = SnapshotStdoutWriter::to(&mut output, &manifest).unwrap();
             for (number, piece) in data.chunks(100_000).enumerate() {

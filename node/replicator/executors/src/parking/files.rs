@@ -14,22 +14,24 @@ use bytes::{Buf as _, Bytes};
 use raftlog_application::parked::ParkedSet;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, OpenError, Outcome};
+use raftlog_storage::{
+    DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome, StorageOpenError,
+};
 
 use super::format::{self, FRAME_BYTES_MAX, ParkedFailureRecord, ParkingManifest};
 use crate::effect::{ExecutionEffect, ExecutionEffectSink};
 
 /// ID of the operations on these files. Those of the log count from 1.
-pub const PARKING_FILES: OpId = OpId(u64::MAX - 1);
+pub const PARKING_FILES: DiskOpId = DiskOpId(u64::MAX - 1);
 /// Opening reads this much at a time, so that each read has at least one whole frame.
 const OPEN_READ_BYTES: usize = 2 * FRAME_BYTES_MAX;
 /// About this many bytes are read or written at a time.
 pub(super) const STEP_BYTES: usize = 1 << 20;
 
-const MANIFEST: FileName = FileName::named("parked");
-const ERRORS: FileName = FileName::named("parked-errors");
-const FIRST: FileName = FileName::named("parked-a");
-const SECOND: FileName = FileName::named("parked-b");
+const MANIFEST: DataFileName = DataFileName::named("parked");
+const ERRORS: DataFileName = DataFileName::named("parked-errors");
+const FIRST: DataFileName = DataFileName::named("parked-a");
+const SECOND: DataFileName = DataFileName::named("parked-b");
 
 /// The frames of copies, with the indexes of their operations.
 pub(super) type ParkedOperationFrames = Vec<(OperationIndex, Bytes)>;
@@ -37,7 +39,7 @@ pub(super) type ParkedOperationFrames = Vec<(OperationIndex, Bytes)>;
 /// A file with copies of parked operations.
 #[derive(Debug)]
 struct ParkedOperationsFile {
-    name: FileName,
+    name: DataFileName,
     /// The length that is on disk.
     bytes: u64,
     /// Offset and length of each frame, also of operations that are no longer parked.
@@ -45,7 +47,7 @@ struct ParkedOperationsFile {
 }
 
 impl ParkedOperationsFile {
-    fn new(name: FileName) -> Self {
+    fn new(name: DataFileName) -> Self {
         Self {
             name,
             bytes: 0,
@@ -62,7 +64,7 @@ impl ParkedOperationsFile {
 /// The purpose of the pending disk operation.
 #[derive(Debug)]
 enum ParkingIoPurpose {
-    Append(FileName, ParkedOperationFrames),
+    Append(DataFileName, ParkedOperationFrames),
     Manifest(Bytes),
     Errors(Bytes),
     /// These frames, each with its offset in the data and its length.
@@ -90,7 +92,7 @@ pub(super) struct ParkingFiles {
     manifest: Option<Bytes>,
     /// The file with the latest failures on disk; empty if there is none.
     errors: Bytes,
-    pending: Option<(Op, ParkingIoPurpose)>,
+    pending: Option<(DiskIoOp, ParkingIoPurpose)>,
     /// The pending operation has failed for lack of space, and waits for [`ParkingFiles::retry`].
     waits_for_space: bool,
     /// The last operation has failed for lack of space.
@@ -100,11 +102,11 @@ pub(super) struct ParkingFiles {
 impl ParkingFiles {
     /// Reads the manifest, and passes every copy to `visit`.
     pub(super) fn open(
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         mut visit: impl FnMut(&LogOperation, ParkedFailureRecord),
-    ) -> Result<(Self, Option<(ParkingManifest, ParkedSet)>), OpenError> {
+    ) -> Result<(Self, Option<(ParkingManifest, ParkedSet)>), StorageOpenError> {
         let directory = disk.directory();
-        let corrupt = |file: FileName, offset, problem: anyhow::Error| OpenError::Corrupt {
+        let corrupt = |file: DataFileName, offset, problem: anyhow::Error| StorageOpenError::Corrupt {
             file: format!("{directory}/{file}"),
             offset,
             problem: problem.to_string(),
@@ -162,13 +164,13 @@ impl ParkingFiles {
     }
 
     /// Removes the files that a crash before the first manifest has left. Their operations are still in the log or in a snapshot.
-    pub(super) fn remove_leftovers(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+    pub(super) fn remove_leftovers(&mut self, disk: &mut dyn DiskBackend) -> Result<(), DiskError> {
         if self.manifest.is_some() {
             return Ok(());
         }
         for file in [FIRST, SECOND, ERRORS] {
             if read(disk, file, 0, 1).is_ok() {
-                disk.execute(&Op::Remove { file })?;
+                disk.execute(&DiskIoOp::Remove { file })?;
             }
         }
         self.errors = Bytes::new();
@@ -184,7 +186,7 @@ impl ParkingFiles {
     }
 
     /// The file with the copies, and its length.
-    pub(super) fn current(&self) -> (FileName, u64) {
+    pub(super) fn current(&self) -> (DataFileName, u64) {
         (self.current.name, self.current.bytes)
     }
 
@@ -197,11 +199,11 @@ impl ParkingFiles {
         self.current.frames.contains_key(&index)
     }
 
-    fn other_name(&self) -> FileName {
+    fn other_name(&self) -> DataFileName {
         if self.current.name == FIRST { SECOND } else { FIRST }
     }
 
-    fn start(&mut self, op: Op, purpose: ParkingIoPurpose, effects: &mut dyn ExecutionEffectSink) {
+    fn start(&mut self, op: DiskIoOp, purpose: ParkingIoPurpose, effects: &mut dyn ExecutionEffectSink) {
         assert!(self.is_idle(), "one operation is pending at a time");
         effects.push(ExecutionEffect::Disk(PARKING_FILES, op.clone()));
         self.pending = Some((op, purpose));
@@ -218,12 +220,12 @@ impl ParkingFiles {
         let data = frames.iter().map(|(_, frame)| &frame[..]).collect::<Vec<_>>();
         let data = Bytes::from(data.concat());
         let op = match offset {
-            0 => Op::Create {
+            0 => DiskIoOp::Create {
                 file,
                 length: data.len() as u64,
                 head: data,
             },
-            _ => Op::Write {
+            _ => DiskIoOp::Write {
                 file,
                 offset,
                 data: vec![data],
@@ -255,7 +257,7 @@ impl ParkingFiles {
             frames.push((index, at, length));
             end = end.max(at + length);
         }
-        let op = Op::Read {
+        let op = DiskIoOp::Read {
             file: self.current.name,
             offset: start.expect("the first operation has a copy"),
             length: end,
@@ -286,7 +288,7 @@ impl ParkingFiles {
             }
             return true;
         }
-        let op = Op::Replace {
+        let op = DiskIoOp::Replace {
             file: MANIFEST,
             data: data.clone(),
         };
@@ -305,9 +307,9 @@ impl ParkingFiles {
             return false;
         }
         let op = if data.is_empty() {
-            Op::Remove { file: ERRORS }
+            DiskIoOp::Remove { file: ERRORS }
         } else {
-            Op::Replace {
+            DiskIoOp::Replace {
                 file: ERRORS,
                 data: data.clone(),
             }
@@ -321,7 +323,7 @@ impl ParkingFiles {
         let is_useless = matches!(self.other, SpareFileState::Obsolete);
         if is_useless {
             let file = self.other_name();
-            self.start(Op::Remove { file }, ParkingIoPurpose::Remove, effects);
+            self.start(DiskIoOp::Remove { file }, ParkingIoPurpose::Remove, effects);
         }
         is_useless
     }
@@ -370,7 +372,7 @@ impl ParkingFiles {
     /// Takes the result of the pending operation, and returns the frames if it was a read. An error is fatal.
     pub(super) fn done(
         &mut self,
-        result: Result<Outcome, DiskError>,
+        result: Result<DiskOpOutcome, DiskError>,
     ) -> anyhow::Result<ParkedOperationFrames> {
         self.is_full = false;
         if matches!(&result, Err(error) if error.kind == DiskErrorKind::Full) {
@@ -396,7 +398,7 @@ impl ParkingFiles {
             (Some(ParkingIoPurpose::Manifest(data)), _) => self.manifest = Some(data),
             (Some(ParkingIoPurpose::Errors(data)), _) => self.errors = data,
             (Some(ParkingIoPurpose::Remove), _) => self.other = SpareFileState::Absent,
-            (Some(ParkingIoPurpose::Read(frames)), Outcome::Data(data)) => {
+            (Some(ParkingIoPurpose::Read(frames)), DiskOpOutcome::Data(data)) => {
                 let frames = frames.into_iter().map(|(index, at, length)| {
                     let mut from = data.clone();
                     from.advance(at.min(from.len()));
@@ -423,9 +425,14 @@ impl ParkingFiles {
     }
 }
 
-fn read(disk: &mut dyn Disk, file: FileName, offset: u64, length: usize) -> Result<Bytes, DiskError> {
-    match disk.execute(&Op::Read { file, offset, length })? {
-        Outcome::Data(data) => Ok(data),
+fn read(
+    disk: &mut dyn DiskBackend,
+    file: DataFileName,
+    offset: u64,
+    length: usize,
+) -> Result<Bytes, DiskError> {
+    match disk.execute(&DiskIoOp::Read { file, offset, length })? {
+        DiskOpOutcome::Data(data) => Ok(data),
         other => unreachable!("data were asked for, not {other:?}"),
     }
 }

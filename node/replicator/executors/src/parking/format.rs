@@ -14,7 +14,7 @@ use raftlog_application::parked::ParkedSet;
 use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
-use raftlog_storage::{RECORD_BYTES_MAX, Record as _};
+use raftlog_storage::{RECORD_BYTES_MAX, WalRecord as _};
 use xxhash_rust::xxh3::xxh3_64;
 
 const FRAME_HEADER_BYTES: usize = 12;

@@ -40,7 +40,7 @@ use raftlog_replicate_log::{
     CommittedParkedSet, LeadershipUpdate, LogOperation, OperationPosition, ParkedSetReport,
     ReplicatorStreamId,
 };
-use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
+use raftlog_storage::{DiskBackend, DiskError, DiskOpOutcome, StorageOpenError};
 
 use super::config::ExecutionConfig;
 use super::effect::{ExecutionNotice, ExecutorSnapshotState};
@@ -130,9 +130,9 @@ impl ParkingCore {
     /// Reads the files of the data directory, whose log has this `state`. Fails if parked operations would be lost with `config`.
     pub fn open(
         config: &ExecutionConfig,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         state: &ReplicatorDurableState,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, StorageOpenError> {
         let (store, manifest) = ParkingStore::open(config, disk)?;
         let mut settled = Arc::clone(store.set());
         let on_leader = config.is_on_leader();
@@ -144,7 +144,7 @@ impl ParkingCore {
                 } else {
                     "every-node"
                 };
-                return Err(OpenError::Identity(format!(
+                return Err(StorageOpenError::Identity(format!(
                     "data directory {} holds parked operations, which would be lost: start the replicator with --on-failure park and \
                      --execute-on {execute_on}, and change these flags once 'raftctl parked retry --all' or \
                      'raftctl parked drop INDEX' has left none",
@@ -564,7 +564,7 @@ impl ParkingCore {
     }
 
     /// Takes the result of the disk operation [`PARKING_FILES`]. An error is fatal.
-    pub fn disk_done(&mut self, result: Result<Outcome, DiskError>) -> anyhow::Result<()> {
+    pub fn disk_done(&mut self, result: Result<DiskOpOutcome, DiskError>) -> anyhow::Result<()> {
         self.store.disk_done(result)
     }
 

@@ -11,7 +11,7 @@ use raftlog_history::{DiskReadPurpose, LogReadView};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
+use raftlog_storage::{DiskBackend, DiskError, DiskOpOutcome, StorageOpenError};
 use raftlog_time::UnixMicros;
 
 use super::files::{ParkedOperationFrames, ParkingFiles, STEP_BYTES};
@@ -109,8 +109,8 @@ pub(super) struct ParkingStore {
 impl ParkingStore {
     pub(super) fn open(
         config: &ExecutionConfig,
-        disk: &mut dyn Disk,
-    ) -> Result<(Self, Option<ParkingManifest>), OpenError> {
+        disk: &mut dyn DiskBackend,
+    ) -> Result<(Self, Option<ParkingManifest>), StorageOpenError> {
         let mut details = BTreeMap::new();
         let (mut files, found) = ParkingFiles::open(disk, |operation, failures| {
             details.insert(operation.index, ParkedOperationDetails::of(operation, failures));
@@ -384,7 +384,7 @@ impl ParkingStore {
     }
 
     /// Takes the result of a disk operation. An error is fatal.
-    pub(super) fn disk_done(&mut self, result: Result<Outcome, DiskError>) -> anyhow::Result<()> {
+    pub(super) fn disk_done(&mut self, result: Result<DiskOpOutcome, DiskError>) -> anyhow::Result<()> {
         let frames = self.files.done(result)?;
         if std::mem::take(&mut self.is_loading) {
             for (index, frame) in frames {

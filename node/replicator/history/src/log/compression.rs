@@ -7,7 +7,7 @@ use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
 use raftlog_raft::ids::MemberId;
 use raftlog_replicate_log::erasure::ErasureMask;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
-use raftlog_storage::Op;
+use raftlog_storage::DiskIoOp;
 
 use super::chunks::{ChunkFileError, StoredChunk, file_of};
 use super::erasure::audit::{InspectedChunk, inspect};
@@ -121,8 +121,8 @@ impl UnwrittenChunk {
     }
 
     /// The file needs no temporary name: it counts only once the state names it, and a start removes it otherwise.
-    pub(super) fn store(&self) -> Op {
-        Op::Create {
+    pub(super) fn store(&self) -> DiskIoOp {
+        DiskIoOp::Create {
             file: file_of(self.range),
             head: self.bytes.clone(),
             length: self.bytes.len() as u64,

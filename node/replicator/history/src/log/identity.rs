@@ -3,13 +3,13 @@
 //! directory.
 
 use raftlog_raft::ids::{ClusterId, MemberId};
-use raftlog_storage::identity::Identity;
-use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome};
+use raftlog_storage::identity::DataDirectoryIdentity;
+use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome};
 
 use crate::effect::{LogEffect, LogEffectSink};
 
 /// ID of the operation that writes the identity file. Those of the log count from 1.
-pub const STORE_IDENTITY: OpId = OpId(u64::MAX);
+pub const STORE_IDENTITY: DiskOpId = DiskOpId(u64::MAX);
 
 /// The cluster and the member that the data directory belongs to.
 #[derive(Debug)]
@@ -18,12 +18,12 @@ pub struct NodePairing {
     cluster: Option<ClusterId>,
     /// The member ID of the last paired node.
     member: Option<MemberId>,
-    stored: Identity,
-    storing: Option<Identity>,
+    stored: DataDirectoryIdentity,
+    storing: Option<DataDirectoryIdentity>,
 }
 
 impl NodePairing {
-    pub(super) fn new(stored: Identity) -> Self {
+    pub(super) fn new(stored: DataDirectoryIdentity) -> Self {
         Self {
             cluster: stored.cluster,
             member: stored.paired,
@@ -55,7 +55,7 @@ impl NodePairing {
 
     /// A batch of the log is on disk, so the identity file may record that there is a log.
     pub fn store(&mut self, effects: &mut dyn LogEffectSink) {
-        let wanted = Identity {
+        let wanted = DataDirectoryIdentity {
             cluster: self.cluster,
             paired: self.member,
             ..self.stored.clone()
@@ -67,7 +67,7 @@ impl NodePairing {
     }
 
     /// Takes the result of the write. An error is fatal.
-    pub fn stored(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
+    pub fn stored(&mut self, result: Result<DiskOpOutcome, DiskError>) -> Result<(), DiskError> {
         match (result, self.storing.take()) {
             (Ok(_), Some(stored)) => self.stored = stored,
             // The next batch of the log retries this.

@@ -24,7 +24,9 @@ use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
-use raftlog_storage::{DiskError, Fatal, OpId, Outcome, Ticket, Wal, WalEvent};
+use raftlog_storage::{
+    DiskError, DiskOpId, DiskOpOutcome, FatalStorageError, Wal, WalAppendTicket, WalEvent,
+};
 use raftlog_time::UnixMicros;
 
 use super::config::LogConfig;
@@ -83,7 +85,7 @@ pub struct ReplicatorLog {
     compaction: LogCompactionState,
     /// The write of a snapshot that replaces the log, and the state in it, whose base is above `commit`.
     /// Meanwhile the log ends at `commit`, and nothing else is written.
-    installing: Option<(Ticket, ReplicatorDurableState)>,
+    installing: Option<(WalAppendTicket, ReplicatorDurableState)>,
 }
 
 impl ReplicatorLog {
@@ -98,7 +100,7 @@ impl ReplicatorLog {
         // The process may have ended after it wrote the state and before it compacted the log.
         wal.compact(state.before_segments().index);
         if state.sealed.is_some() {
-            wal.keep_short(volume_bytes);
+            wal.use_short_segments(volume_bytes);
         }
         if state
             .sealed
@@ -510,9 +512,9 @@ impl ReplicatorLog {
     /// Takes the result of a disk operation.
     pub fn disk_done(
         &mut self,
-        id: OpId,
-        outcome: Result<Outcome, DiskError>,
-    ) -> Result<Vec<LogEvent>, Fatal> {
+        id: DiskOpId,
+        outcome: Result<DiskOpOutcome, DiskError>,
+    ) -> Result<Vec<LogEvent>, FatalStorageError> {
         if id == STORE_CHUNK {
             self.chunk_stored(outcome)?;
             return Ok(Vec::new());
@@ -526,7 +528,7 @@ impl ReplicatorLog {
             return Ok(Vec::new());
         }
         if self.chunks.awaits(id) {
-            if let Ok(Outcome::Files(files)) = &outcome
+            if let Ok(DiskOpOutcome::Files(files)) = &outcome
                 && self.erasures.erased_through > OperationIndex(0)
             {
                 self.wal.remove_restored(files);
@@ -562,7 +564,7 @@ impl ReplicatorLog {
     /// Everything up to `ticket` is on disk. Returns the position of a snapshot that has thereby replaced the log.
     pub fn persisted(
         &mut self,
-        ticket: Ticket,
+        ticket: WalAppendTicket,
         effects: &mut dyn LogEffectSink,
     ) -> Option<OperationPosition> {
         let node = self.config.node;

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationDecodeError};
-use raftlog_storage::Record;
+use raftlog_storage::WalRecord;
 
 /// An operation in the write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationRecord(pub LogOperation);
 
-impl Record for OperationRecord {
+impl WalRecord for OperationRecord {
     type Index = OperationIndex;
     type Error = OperationDecodeError;
 

@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use anyhow::bail;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
-use raftlog_storage::identity::{Binary, Identity};
-use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
+use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
+use raftlog_storage::{
+    DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalOptions, WalReplayItem,
+};
 
 use crate::config::LogConfig;
 use crate::log::ReplicatorLog;
@@ -37,13 +39,13 @@ struct LogRecoveryState {
 /// Returns the contents of the data directory, and the last state in its log.
 pub fn open(
     config: &LogConfig,
-    disk: &mut dyn Disk,
+    disk: &mut dyn DiskBackend,
     random: &mut dyn rand::Rng,
-) -> Result<(NodePairing, ReplicatorLog, ReplicatorDurableState), OpenError> {
+) -> Result<(NodePairing, ReplicatorLog, ReplicatorDurableState), StorageOpenError> {
     let directory = disk.directory();
-    let found = Identity::load(disk)?;
+    let found = DataDirectoryIdentity::load(disk)?;
     if let Some(identity) = &found {
-        identity.check(Binary::Replicator, config.node, &directory)?;
+        identity.check(ServerBinaryKind::Replicator, config.node, &directory)?;
     }
     let owner = found
         .as_ref()
@@ -60,13 +62,13 @@ pub fn open(
         planted: config.planted,
         ..WalOptions::new(owner.get())
     };
-    let volume_bytes = match disk.execute(&Op::Volume)? {
-        Outcome::Volume(bytes) => bytes,
+    let volume_bytes = match disk.execute(&DiskIoOp::Volume)? {
+        DiskOpOutcome::Volume(bytes) => bytes,
         other => unreachable!("the size of the volume was asked for, not {other:?}"),
     };
     let mut recovering = LogRecoveryState::default();
     let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| Ok(recovering.visit(visit)?))?;
-    Identity::check_log(found.as_ref(), &recovery, &directory)?;
+    DataDirectoryIdentity::check_log(found.as_ref(), &recovery, &directory)?;
     let identity = recovering.identity(found.as_ref(), config.node, owner);
     if found.as_ref() != Some(&identity) {
         disk.execute(&identity.store())?;
@@ -77,7 +79,7 @@ pub fn open(
     let erasures = std::mem::take(&mut recovering.erasures);
     let tail = recovering
         .tail(wal.compacted_through(), recovery.skipped_through.into())
-        .map_err(|problem| OpenError::Corrupt {
+        .map_err(|problem| StorageOpenError::Corrupt {
             file: format!("{directory}/log-start"),
             offset: 0,
             problem: problem.to_string(),
@@ -91,21 +93,27 @@ pub fn open(
 impl LogRecoveryState {
     /// The identity that the directory should have. The process may have ended after it wrote the log and before
     /// it updated the identity file.
-    fn identity(&self, found: Option<&Identity>, node: NodeNumber, owner: MemberId) -> Identity {
+    fn identity(
+        &self,
+        found: Option<&DataDirectoryIdentity>,
+        node: NodeNumber,
+        owner: MemberId,
+    ) -> DataDirectoryIdentity {
         let found = found.cloned();
-        let found = found.unwrap_or_else(|| Identity::new(Binary::Replicator, node, owner));
-        Identity {
+        let found =
+            found.unwrap_or_else(|| DataDirectoryIdentity::new(ServerBinaryKind::Replicator, node, owner));
+        DataDirectoryIdentity {
             cluster: self.state.cluster.or(found.cluster),
             paired: self.state.member.or(found.paired),
             ..found
         }
     }
 
-    fn visit(&mut self, visit: Visit<OperationRecord>) -> anyhow::Result<()> {
+    fn visit(&mut self, visit: WalReplayItem<OperationRecord>) -> anyhow::Result<()> {
         match visit {
-            Visit::Truncate(from) => self.truncate(from),
-            Visit::Record(OperationRecord(operation)) => self.record(&operation),
-            Visit::State(bytes) => self.state(ReplicatorDurableState::decode(bytes)?),
+            WalReplayItem::Truncate(from) => self.truncate(from),
+            WalReplayItem::Record(OperationRecord(operation)) => self.record(&operation),
+            WalReplayItem::State(bytes) => self.state(ReplicatorDurableState::decode(bytes)?),
         }
     }
 
@@ -345,23 +353,23 @@ mod tests {
         at.map_or(OperationPosition::default(), |at| log()[at].position())
     }
 
-    fn state(base: u64, executed: u64, commit: u64) -> Visit<OperationRecord> {
+    fn state(base: u64, executed: u64, commit: u64) -> WalReplayItem<OperationRecord> {
         let state = ReplicatorDurableState {
             base: position(base),
             executed: position(executed),
             commit: position(commit),
             ..ReplicatorDurableState::default()
         };
-        Visit::State(state.encode())
+        WalReplayItem::State(state.encode())
     }
 
-    fn record(index: usize) -> Visit<OperationRecord> {
-        Visit::Record(OperationRecord(log()[index - 1].clone()))
+    fn record(index: usize) -> WalReplayItem<OperationRecord> {
+        WalReplayItem::Record(OperationRecord(log()[index - 1].clone()))
     }
 
-    fn other(index: usize) -> Visit<OperationRecord> {
+    fn other(index: usize) -> WalReplayItem<OperationRecord> {
         let operation = &log()[index - 1];
-        Visit::Record(OperationRecord(LogOperation {
+        WalReplayItem::Record(OperationRecord(LogOperation {
             running_hash: 7,
             ..operation.clone()
         }))
@@ -369,7 +377,7 @@ mod tests {
 
     /// The commit position and last index of a log that begins after `compacted_through` and has these records.
     fn recover(
-        visits: Vec<Visit<OperationRecord>>,
+        visits: Vec<WalReplayItem<OperationRecord>>,
         compacted_through: u64,
     ) -> anyhow::Result<(OperationPosition, u64)> {
         let mut recovering = LogRecoveryState::default();
@@ -446,7 +454,7 @@ mod tests {
                     record(1),
                     record(2),
                     state(0, 1, 1),
-                    Visit::Truncate(OperationIndex(2)),
+                    WalReplayItem::Truncate(OperationIndex(2)),
                     state(7, 7, 7),
                 ],
                 0,
@@ -468,7 +476,7 @@ mod tests {
                 "a tail was replaced where the log begins",
                 vec![
                     other(5),
-                    Visit::Truncate(OperationIndex(5)),
+                    WalReplayItem::Truncate(OperationIndex(5)),
                     record(5),
                     state(4, 4, 4),
                 ],
@@ -522,7 +530,8 @@ mod tests {
             (log()[1].clone(), false),
             (altered, false),
         ] {
-            let visits = [first.clone(), second].map(|operation| Visit::Record(OperationRecord(operation)));
+            let visits =
+                [first.clone(), second].map(|operation| WalReplayItem::Record(OperationRecord(operation)));
             assert_eq!(recover(visits.into(), 0).is_ok(), is_valid);
         }
     }
@@ -560,7 +569,11 @@ mod tests {
             ),
             (
                 "a truncation of committed operations",
-                vec![record(1), state(0, 0, 1), Visit::Truncate(OperationIndex(1))],
+                vec![
+                    record(1),
+                    state(0, 0, 1),
+                    WalReplayItem::Truncate(OperationIndex(1)),
+                ],
                 0,
             ),
         ] {

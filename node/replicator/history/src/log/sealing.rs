@@ -11,7 +11,7 @@ use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, RetainedHistory};
-use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome};
+use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome};
 
 use super::ReplicatorLog;
 use super::compression::{
@@ -22,7 +22,7 @@ use super::request::DiskReadRequest;
 use crate::effect::{LogEffect, LogEffectSink, LogNotice};
 
 /// ID of the operation that writes a chunk. The two higher IDs are those of the identity file and of parked operations.
-pub(super) const STORE_CHUNK: OpId = OpId(u64::MAX - 2);
+pub(super) const STORE_CHUNK: DiskOpId = DiskOpId(u64::MAX - 2);
 /// A compression gets operations of at most a quarter of a segment, which bounds its memory and the excess of a chunk.
 const PIECES_PER_SEGMENT: u64 = 4;
 /// A chunk ends when it is half as long as a segment, so that a small volume gets small chunks.
@@ -69,7 +69,7 @@ impl ReplicatorLog {
     pub fn permit_sealing(&mut self, node_retains_all: bool, effects: &mut dyn LogEffectSink) {
         if self.config.retain_all && self.sealed.is_none() {
             self.sealed = Some(SealedHistoryState::through(self.base));
-            self.wal.keep_short(self.compaction.volume_bytes);
+            self.wal.use_short_segments(self.compaction.volume_bytes);
         }
         let Some(sealed) = &mut self.sealed else { return };
         if self.config.retain_all == node_retains_all {
@@ -253,11 +253,11 @@ impl ReplicatorLog {
     }
 
     /// Takes the result of [`STORE_CHUNK`]. An error is fatal.
-    pub(super) fn chunk_stored(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
+    pub(super) fn chunk_stored(&mut self, result: Result<DiskOpOutcome, DiskError>) -> Result<(), DiskError> {
         let ChunkSealingState::Storing(chunk) = std::mem::take(&mut self.sealing) else {
             unreachable!("sealing waits for its write");
         };
-        plant!(self.config.planted, SealedBeforeStored, let result = Ok(Outcome::Done));
+        plant!(self.config.planted, SealedBeforeStored, let result = Ok(DiskOpOutcome::Done));
         self.lacks_space_for_chunk = result.is_err();
         match result {
             Ok(_) => {

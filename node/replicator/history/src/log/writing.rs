@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
-use raftlog_storage::{Append, Ticket, Wal};
+use raftlog_storage::{Wal, WalAppend, WalAppendTicket};
 
 use super::durable_state::ReplicatorDurableState;
 use super::record::OperationRecord;
@@ -44,7 +44,7 @@ pub struct WalWriteState {
 
 #[derive(Debug)]
 struct InFlightWalWrite {
-    ticket: Ticket,
+    ticket: WalAppendTicket,
     through: OperationIndex,
     /// The state in this write, if any.
     state: Option<ReplicatorDurableState>,
@@ -211,16 +211,16 @@ impl WalWriteState {
                 None if first > last => Vec::new(),
                 None => panic!("operations {first} to {last} are not on disk and not in memory"),
             };
-            let ticket = wal.append(Append {
+            let ticket = wal.append(WalAppend {
                 truncate_from,
                 records,
                 state: None,
             });
             self.track_write(ticket, last, None);
         }
-        let ticket = wal.append(Append {
+        let ticket = wal.append(WalAppend {
             state: Some(state.encode()),
-            ..Append::default()
+            ..WalAppend::default()
         });
         self.track_write(ticket, last, Some(state));
     }
@@ -241,8 +241,8 @@ impl WalWriteState {
         &mut self,
         wal: &mut Wal<OperationRecord>,
         state: &ReplicatorDurableState,
-    ) -> Ticket {
-        wal.append(Append {
+    ) -> WalAppendTicket {
+        wal.append(WalAppend {
             truncate_from: self.truncate_from.take(),
             records: Vec::new(),
             state: Some(state.encode()),
@@ -251,7 +251,7 @@ impl WalWriteState {
 
     fn track_write(
         &mut self,
-        ticket: Ticket,
+        ticket: WalAppendTicket,
         through: OperationIndex,
         state: Option<ReplicatorDurableState>,
     ) {
@@ -268,7 +268,7 @@ impl WalWriteState {
     }
 
     /// Everything up to `ticket` is on disk.
-    pub(super) fn written(&mut self, ticket: Ticket, tail: &LogTail) {
+    pub(super) fn written(&mut self, ticket: WalAppendTicket, tail: &LogTail) {
         while let Some(written) = self.in_flight.front().filter(|written| written.ticket <= ticket) {
             if written.through > self.persisted {
                 let operations = tail.range(self.persisted + 1, written.through);

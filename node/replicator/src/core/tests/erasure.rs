@@ -3,7 +3,7 @@
 use raftlog_application::restored::id_after_erasure;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
-use raftlog_storage::{FileName, Op};
+use raftlog_storage::{DataFileName, DiskIoOp};
 
 use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
@@ -33,12 +33,12 @@ pub(super) fn erase(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>
 }
 
 /// Runs a pass, and returns the chunks that it replaces.
-pub(super) fn pass(fixture: &mut ReplicatorFixture) -> Vec<FileName> {
+pub(super) fn pass(fixture: &mut ReplicatorFixture) -> Vec<DataFileName> {
     fixture.handle(ReplicatorCoreEvent::EraseNow(fixture.core.erasure().last));
     let mut written = Vec::new();
     loop {
-        if let Some((_, Op::Replace { file, .. })) = fixture.disk_queue.front()
-            && FileName::parse_chunk(&file.to_string()).is_some()
+        if let Some((_, DiskIoOp::Replace { file, .. })) = fixture.disk_queue.front()
+            && DataFileName::parse_chunk(&file.to_string()).is_some()
         {
             written.push(*file);
         }

@@ -78,7 +78,7 @@ fn start_skips_the_history_and_checks_it_later() {
     }
     let mut names = fixture.disk.names().into_iter();
     let first = names.find(|name| name.to_string().starts_with("log-")).unwrap();
-    assert!(fixture.disk.rot(first, 100_000));
+    assert!(fixture.disk.corrupt_byte(first, 100_000));
     fixture.restart_after_kill();
     while fixture.disk_step() {}
     let why = fatal(&fixture.other_effects).unwrap();

@@ -3,13 +3,13 @@
 use raftlog_history::STORE_IDENTITY;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::DiskErrorKind;
-use raftlog_storage::identity::Identity;
+use raftlog_storage::identity::DataDirectoryIdentity;
 
 use super::rig::{ReplicatorFixture, cluster, log, member};
 use crate::core::{ReplicatorCore, ReplicatorCoreEffect, ReplicatorStartAction};
 
-fn stored(fixture: &mut ReplicatorFixture) -> Identity {
-    Identity::load(&mut fixture.disk).unwrap().unwrap()
+fn stored(fixture: &mut ReplicatorFixture) -> DataDirectoryIdentity {
+    DataDirectoryIdentity::load(&mut fixture.disk).unwrap().unwrap()
 }
 
 /// A replicator whose first batch is on disk, and whose identity file is written next.
@@ -40,7 +40,7 @@ fn identity_is_stored_after_the_first_batch_and_a_missing_log_is_refused() {
     );
     fixture.disk.wipe();
     fixture.disk_queue.clear();
-    raftlog_storage::Disk::execute(&mut fixture.disk, &identity.store()).unwrap();
+    raftlog_storage::DiskBackend::execute(&mut fixture.disk, &identity.store()).unwrap();
     let rejected =
         ReplicatorCore::open(fixture.config.clone(), &mut fixture.disk, &mut fixture.random).unwrap_err();
     assert!(rejected.to_string().contains("but no log"), "{rejected}");

@@ -2,7 +2,7 @@
 
 use raftlog_history::ErasureAuditStatus;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_storage::FileName;
+use raftlog_storage::DataFileName;
 
 use super::erasure::{erase, pass};
 use super::rig::ReplicatorFixture;
@@ -11,7 +11,7 @@ use super::sealing::{assert_readable, chunk, events, put, sealed};
 use super::snapshots::fetch;
 use crate::core::{LogOperation, ReplicatorCore, ReplicatorCoreEvent};
 
-const MANIFEST: FileName = FileName::named("erasure-manifest");
+const MANIFEST: DataFileName = DataFileName::named("erasure-manifest");
 
 /// A replicator whose second chunk was replaced by two passes.
 struct DoubleErasureFixture {

@@ -15,7 +15,7 @@ use raftlog_executors::{
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{CommittedParkedSet, NotExecutedReason};
-use raftlog_storage::FileName;
+use raftlog_storage::DataFileName;
 
 use super::rig::{NODE, ReplicatorFixture, follows_at, log};
 use crate::core::{
@@ -122,7 +122,7 @@ fn announce(
 }
 
 fn copy_bytes(fixture: &ReplicatorFixture) -> usize {
-    let files = ["parked-a", "parked-b"].map(|name| fixture.disk.content(FileName::named(name)));
+    let files = ["parked-a", "parked-b"].map(|name| fixture.disk.content(DataFileName::named(name)));
     files.into_iter().flatten().map(<[u8]>::len).sum()
 }
 
@@ -241,8 +241,8 @@ fn a_corrupt_or_missing_copy_is_refused_at_the_start() {
     let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
     report(&mut fixture, operations.iter().map(parked));
     fixture.settle();
-    let file = FileName::named("parked-a");
-    assert!(fixture.disk.rot(file, 30));
+    let file = DataFileName::named("parked-a");
+    assert!(fixture.disk.corrupt_byte(file, 30));
     for problem in ["checksum", "missing"] {
         let error = ReplicatorCore::open(fixture.config.clone(), &mut fixture.disk, &mut fixture.random)
             .unwrap_err()
@@ -337,7 +337,7 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
         [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index))),
         [Some(NotExecutedReason::Unknown), None]
     );
-    assert_eq!(fixture.disk.content(FileName::named("parked")), None);
+    assert_eq!(fixture.disk.content(DataFileName::named("parked")), None);
     mark(&mut fixture, stream, (Some(1), 3), Some(&[]));
     assert!(matches!(
         fixture.take_other_effects()[..],
@@ -469,7 +469,7 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
 
     // It has no states, so the disk does not tell.
     fixture.restart_after_kill();
-    assert_eq!(fixture.disk.content(FileName::named("parked")), None);
+    assert_eq!(fixture.disk.content(DataFileName::named("parked")), None);
     assert_eq!(
         fixture.core.parking().cause(OperationIndex(3)),
         Some(NotExecutedReason::Unknown)
@@ -583,8 +583,8 @@ fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
         fixture.restart_after_power_failure();
         assert_eq!(failure(&fixture), (attempts, error.to_owned()));
     }
-    let file = FileName::named("parked-errors");
-    assert!(fixture.disk.rot(file, 20));
+    let file = DataFileName::named("parked-errors");
+    assert!(fixture.disk.corrupt_byte(file, 20));
     fixture.restart_after_kill();
     assert_eq!(failure(&fixture), (0, String::new()));
     fixture.settle();

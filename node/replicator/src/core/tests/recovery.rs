@@ -10,7 +10,9 @@ use raftlog_history::{
 };
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileDisk, FileName, Op, Outcome, quarantine};
+use raftlog_storage::{
+    DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileDisk, quarantine,
+};
 
 use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, kept, sealed};
@@ -30,7 +32,7 @@ fn fork_at(operation: &LogOperation) -> HistoryForkPoint {
 
 fn keep(
     old: &mut MemoryDisk,
-    new: &mut dyn Disk,
+    new: &mut dyn DiskBackend,
     fork: HistoryForkPoint,
 ) -> Result<SharedHistoryOutcome, OfflineHistoryError> {
     keep_shared(old, new, fork, ForkExecutionPolicy::Kept, &mut |_| false)
@@ -121,7 +123,7 @@ fn history_that_cannot_be_compared_stays_with_the_old_cluster() {
     let log = events("order", 35);
     let unwritten = sealed(&log[..20], 1);
     let mut damaged = sealed(&log, 1);
-    damaged.disk.cut(chunk(21, 30), 50);
+    damaged.disk.truncate(chunk(21, 30), 50);
     for mut fixture in [unwritten, damaged] {
         assert_eq!(
             continue_after(&mut fixture, fork_at(&log[24])),
@@ -137,7 +139,7 @@ fn damaged_chunks_do_not_cost_the_others() {
     let log = events("order", 45);
     let mut fixture = sealed(&log, 1);
     fixture.disk.remove(chunk(1, 10));
-    fixture.disk.rot(chunk(21, 30), 20);
+    fixture.disk.corrupt_byte(chunk(21, 30), 20);
     assert_eq!(
         continue_after(&mut fixture, fork_at(&log[34])),
         SharedHistoryOutcome::Through(log[34].index)
@@ -152,7 +154,7 @@ fn damaged_chunks_do_not_cost_the_others() {
 fn history_without_an_identity_file_is_not_taken_for_an_empty_directory() {
     assert!(OfflineHistory::open(&mut empty_disk()).unwrap().is_none());
     let mut fixture = sealed(&events("order", 15), 1);
-    fixture.disk.remove(FileName::named("identity"));
+    fixture.disk.remove(DataFileName::named("identity"));
     assert!(OfflineHistory::open(&mut fixture.disk).is_err());
 }
 
@@ -160,12 +162,12 @@ fn history_without_an_identity_file_is_not_taken_for_an_empty_directory() {
 struct CrashMidWriteDisk<'a> {
     disk: &'a mut MemoryDisk,
     changes_left: usize,
-    in_flight: Vec<Op>,
+    in_flight: Vec<DiskIoOp>,
 }
 
-impl Disk for CrashMidWriteDisk<'_> {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
-        if !matches!(op, Op::Read { .. } | Op::List | Op::Volume) {
+impl DiskBackend for CrashMidWriteDisk<'_> {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
+        if !matches!(op, DiskIoOp::Read { .. } | DiskIoOp::List | DiskIoOp::Volume) {
             if self.changes_left == 0 {
                 self.in_flight.push(op.clone());
                 return Err(DiskError {

@@ -10,7 +10,7 @@ use raftlog_history::LogConfig;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::PROTOCOL_VERSION;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk as _, Op, OpId};
+use raftlog_storage::{DiskBackend as _, DiskIoOp, DiskOpId};
 use raftlog_time::UnixMicros;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
@@ -96,7 +96,7 @@ pub(super) struct ReplicatorFixture {
     pub(super) disk: MemoryDisk,
     pub(super) random: ChaCha8Rng,
     /// Pending disk operations.
-    pub(super) disk_queue: VecDeque<(OpId, Op)>,
+    pub(super) disk_queue: VecDeque<(DiskOpId, DiskIoOp)>,
     /// Pending compression jobs, which run once the disk is idle.
     compressions: VecDeque<raftlog_history::CompressionJob>,
     search: Option<raftlog_history::ErasureChunkSearch>,
@@ -379,7 +379,7 @@ impl ReplicatorFixture {
     pub(super) fn restart(&mut self, power_failure: bool) {
         self.compressions.clear();
         self.search = None;
-        let under_way: Vec<Op> = self.disk_queue.drain(..).map(|(_, op)| op).collect();
+        let under_way: Vec<DiskIoOp> = self.disk_queue.drain(..).map(|(_, op)| op).collect();
         if power_failure {
             self.disk.power_failure(&under_way, &mut self.random);
         } else {

@@ -1,6 +1,6 @@
 //! Files that rot, vanish or return while the replicator runs.
 
-use raftlog_storage::FileName;
+use raftlog_storage::DataFileName;
 use raftlog_time::UnixMicros;
 
 use super::rig::ReplicatorFixture;
@@ -14,11 +14,11 @@ pub(super) fn tick(fixture: &mut ReplicatorFixture, hour: u64) {
     fixture.settle();
 }
 
-pub(super) fn backup(fixture: &ReplicatorFixture, file: FileName) -> Vec<u8> {
+pub(super) fn backup(fixture: &ReplicatorFixture, file: DataFileName) -> Vec<u8> {
     fixture.disk.content(file).unwrap().to_vec()
 }
 
-pub(super) fn corrupt(fixture: &mut ReplicatorFixture, file: FileName) {
+pub(super) fn corrupt(fixture: &mut ReplicatorFixture, file: DataFileName) {
     let mut content = backup(fixture, file);
     *content.last_mut().unwrap() ^= 1;
     put(fixture, file, &content);

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use raftlog_history::{FetchError, LogConfig};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
-use raftlog_storage::{Disk as _, DiskErrorKind, FileName, Op};
+use raftlog_storage::{DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp};
 use rand::RngExt as _;
 
 use super::rig::{NODE, ReplicatorFixture, fatal, follows_at};
@@ -67,14 +67,14 @@ pub(super) fn kept(fixture: &ReplicatorFixture) -> RetainedHistory {
     fixture.core.progress().history.unwrap_or_default()
 }
 
-pub(super) fn chunk(first: u64, last: u64) -> FileName {
-    FileName::chunk(OperationIndex(first), OperationIndex(last))
+pub(super) fn chunk(first: u64, last: u64) -> DataFileName {
+    DataFileName::chunk(OperationIndex(first), OperationIndex(last))
 }
 
-pub(super) fn put(fixture: &mut ReplicatorFixture, file: FileName, content: &[u8]) {
+pub(super) fn put(fixture: &mut ReplicatorFixture, file: DataFileName, content: &[u8]) {
     fixture
         .disk
-        .execute(&Op::Replace {
+        .execute(&DiskIoOp::Replace {
             file,
             data: content.to_vec().into(),
         })

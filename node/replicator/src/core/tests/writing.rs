@@ -222,8 +222,8 @@ fn log_without_an_identity_is_refused() {
     let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1]), 1);
     let names = fixture.disk.names();
     let identity = names.iter().find(|name| name.to_string() == "identity").unwrap();
-    let remove = raftlog_storage::Op::Remove { file: *identity };
-    raftlog_storage::Disk::execute(&mut fixture.disk, &remove).unwrap();
+    let remove = raftlog_storage::DiskIoOp::Remove { file: *identity };
+    raftlog_storage::DiskBackend::execute(&mut fixture.disk, &remove).unwrap();
     assert!(
         crate::core::ReplicatorCore::open(
             ReplicatorCoreConfig::new(NODE),

@@ -21,8 +21,8 @@ use raftlog_history::{HistoryForkPoint, LogNotice, fork};
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator};
-use raftlog_storage::retain_all::Warning;
-use raftlog_storage::{Completion, Op, OpId, quarantine};
+use raftlog_storage::retain_all::RetainAllWarning;
+use raftlog_storage::{DiskCompletion, DiskIoOp, DiskOpId, quarantine};
 use raftlog_telemetry::rate_limited_log::RateLimitedLog;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
@@ -58,8 +58,8 @@ pub(super) struct ReplicatorTraceLogs {
 
 /// The channels between the driver and the disk thread. The thread ends when they are dropped.
 pub(super) struct DiskChannels {
-    pub(super) operations: SyncSender<(OpId, Op)>,
-    pub(super) completions: mpsc::Receiver<Completion>,
+    pub(super) operations: SyncSender<(DiskOpId, DiskIoOp)>,
+    pub(super) completions: mpsc::Receiver<DiskCompletion>,
     /// The latest measurement of the volume.
     pub(super) space: watch::Receiver<VolumeSpace>,
 }
@@ -184,7 +184,7 @@ impl ReplicatorDriver {
     fn warn_when_promise_ends(&mut self) {
         if self.is_bound_by_promise && !self.core.position().has_promised {
             self.is_bound_by_promise = false;
-            warn!("Node {}: its replicator {}", self.node, Warning::Ended);
+            warn!("Node {}: its replicator {}", self.node, RetainAllWarning::Ended);
         }
     }
 

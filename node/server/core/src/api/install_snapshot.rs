@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
-use raftlog_storage::snapshots::Manifest;
+use raftlog_storage::snapshots::StoredSnapshotManifest;
 
 use super::history::HistoryOffer;
 
@@ -17,10 +17,10 @@ pub struct SnapshotId {
 
 impl SnapshotId {
     /// The ID of the snapshot with this manifest.
-    pub fn of(manifest: &Manifest) -> Self {
+    pub fn of(manifest: &StoredSnapshotManifest) -> Self {
         Self {
             index: manifest.index,
-            crc: manifest.whole.crc,
+            crc: manifest.checksum.crc,
         }
     }
 }
@@ -44,7 +44,7 @@ pub struct InstallSnapshot {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotPart {
     /// Begins or resumes a transfer. The response gives the offset at which data start.
-    Offer(Manifest),
+    Offer(StoredSnapshotManifest),
     /// A chunk of the data.
     Data {
         /// The snapshot that it belongs to.

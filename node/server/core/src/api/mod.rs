@@ -13,7 +13,7 @@ use raftlog_application::consensus::ReplicaMessage;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
-use raftlog_storage::{DiskError, Op, OpId, Outcome};
+use raftlog_storage::{DiskError, DiskIoOp, DiskOpId, DiskOpOutcome};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::notice::NodeLogNotice;
@@ -151,7 +151,7 @@ pub enum NodeInput {
     /// A query to the executor of this node's replicator. The response is [`NodeOutput::QueryResponse`].
     Query(StateMachineQuery),
     /// The result of a [`NodeOutput::Disk`]. Results arrive in the order of the outputs.
-    Disk(OpId, Result<Outcome, DiskError>),
+    Disk(DiskOpId, Result<DiskOpOutcome, DiskError>),
     /// A request to form a cluster. The response is [`NodeOutput::Bootstrapped`].
     Bootstrap {
         /// The request's ID.
@@ -279,7 +279,7 @@ pub enum FeedCloseReason {
 #[derive(Debug)]
 pub enum NodeOutput {
     /// Execute this operation on the disk. [`NodeInput::Disk`] returns the result. Only a few operations are pending at a time.
-    Disk(OpId, Op),
+    Disk(DiskOpId, DiskIoOp),
     /// Send this message to another member of the configuration.
     Send(ReplicaMessage),
     /// Send this part of a snapshot to a follower.

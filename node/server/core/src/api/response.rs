@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftlog_application::table::ReplicatedTable;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::LeaderInfo;
-use raftlog_storage::snapshots::Manifest;
+use raftlog_storage::snapshots::StoredSnapshotManifest;
 
 use super::{ExecutorQueryRejection, OperationPosition};
 
@@ -35,7 +35,7 @@ pub enum LeaderTransferError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompletedSnapshot {
     /// Its manifest.
-    pub manifest: Manifest,
+    pub manifest: StoredSnapshotManifest,
     /// The last operation in it.
     pub position: OperationPosition,
     /// Its consumers; `None` for a snapshot that has only just come from the leader.

@@ -8,7 +8,7 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_raft::message::{ANY_SNAPSHOT, NO_SNAPSHOT_HELPS};
-use raftlog_storage::snapshots::{Manifest, Snapshots};
+use raftlog_storage::snapshots::{SnapshotStore, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
@@ -72,7 +72,7 @@ impl LogRetention {
 
     /// The snapshot to compact the log up to: the older of two, so that the log still follows a snapshot if the newer snapshot turns out
     /// to be corrupt. When the log is nearly full, the newest. The same holds at the headroom, where no append leads to a later snapshot.
-    fn compaction_target<'a>(&self, store: &'a NodeStorage) -> Option<&'a Manifest> {
+    fn compaction_target<'a>(&self, store: &'a NodeStorage) -> Option<&'a StoredSnapshotManifest> {
         if self.budget.is_unlimited() {
             // The node keeps its whole log, even if snapshots were requested.
             return None;
@@ -91,11 +91,11 @@ impl LogRetention {
     /// When the log is nearly full and no earlier snapshot would free space, it is still `target`.
     fn target_within<'a>(
         &self,
-        snapshots: &'a Snapshots,
-        target: &'a Manifest,
+        snapshots: &'a SnapshotStore,
+        target: &'a StoredSnapshotManifest,
         needed: LogIndex,
         base: LogIndex,
-    ) -> Option<&'a Manifest> {
+    ) -> Option<&'a StoredSnapshotManifest> {
         if target.index <= needed {
             return Some(target);
         }
@@ -124,7 +124,7 @@ impl ClusterMember {
         store: &mut NodeStorage,
         outputs: &mut Vec<NodeOutput>,
     ) {
-        self.log_retention.size.set_overhead(store.wal.bytes_besides());
+        self.log_retention.size.set_overhead(store.wal.overhead_bytes());
         if let Some(base) = self
             .log_retention
             .snapshot_check

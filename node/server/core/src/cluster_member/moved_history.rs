@@ -10,7 +10,7 @@ use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::CopiedOperations;
-use raftlog_storage::snapshots::Manifest;
+use raftlog_storage::snapshots::StoredSnapshotManifest;
 
 use super::ClusterMember;
 use crate::api::{HistoryOffer, HistoryState, NodeOutput};
@@ -52,7 +52,11 @@ impl ClusterMember {
     }
 
     /// Notes the snapshot that the receiver has accepted last.
-    pub(super) fn snapshot_accepted(&mut self, manifest: &Manifest, offer: Option<Box<HistoryOffer>>) {
+    pub(super) fn snapshot_accepted(
+        &mut self,
+        manifest: &StoredSnapshotManifest,
+        offer: Option<Box<HistoryOffer>>,
+    ) {
         let entry = contents::position(manifest);
         let skipping = SnapshotContentsInfo::of(manifest)
             .ok()

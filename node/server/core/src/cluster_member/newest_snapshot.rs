@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_storage::snapshots::{Manifest, Whole};
+use raftlog_storage::snapshots::{SnapshotChecksum, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
@@ -24,12 +24,12 @@ pub(super) struct NewestSnapshotRequest {
 }
 
 /// The offer of a leader that has no snapshot.
-pub(super) fn no_snapshot() -> Manifest {
-    Manifest {
+pub(super) fn no_snapshot() -> StoredSnapshotManifest {
+    StoredSnapshotManifest {
         index: LogIndex(0),
         term: Term(0),
         metadata: Bytes::new(),
-        whole: Whole::default(),
+        checksum: SnapshotChecksum::default(),
     }
 }
 

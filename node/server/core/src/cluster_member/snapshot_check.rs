@@ -6,7 +6,7 @@ use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::LogBase;
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::snapshots::Snapshots;
+use raftlog_storage::snapshots::SnapshotStore;
 
 use crate::recovery::REPLACE_MEMBER_ADVICE;
 use crate::snapshot::contents;
@@ -30,7 +30,7 @@ impl SnapshotConsistencyCheck {
     }
 
     /// The end of the next snapshot to compare. The caller reads that entry and passes it to [`SnapshotConsistencyCheck::finish`].
-    pub(super) fn begin(&mut self, raft: &RaftReplica, snapshots: &Snapshots) -> Option<LogBase> {
+    pub(super) fn begin(&mut self, raft: &RaftReplica, snapshots: &SnapshotStore) -> Option<LogBase> {
         if self.is_reading {
             return None;
         }

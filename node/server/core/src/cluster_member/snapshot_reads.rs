@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftlog_raft::ids::{LogIndex, RequestId};
-use raftlog_storage::snapshots::Snapshots;
+use raftlog_storage::snapshots::SnapshotStore;
 
 use crate::api::SnapshotId;
 
@@ -23,7 +23,7 @@ pub(super) enum SnapshotReadRecipient {
 
 impl PendingSnapshotReads {
     /// Starts a read for the replicator. Returns whether it could be started.
-    pub(super) fn restore(&mut self, at: LogIndex, offset: u64, snapshots: &mut Snapshots) -> bool {
+    pub(super) fn restore(&mut self, at: LogIndex, offset: u64, snapshots: &mut SnapshotStore) -> bool {
         self.last_read += 1;
         // An error means that the snapshot was removed, or rarely that too many reads are pending. Either way the restore starts over.
         let is_reading = snapshots.read(self.last_read, at, offset).is_ok();
@@ -37,7 +37,7 @@ impl PendingSnapshotReads {
         id: RequestId,
         snapshot: SnapshotId,
         offset: u64,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
     ) -> bool {
         let is_stored = snapshots
             .manifests()

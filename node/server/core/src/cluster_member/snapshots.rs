@@ -68,7 +68,7 @@ impl ClusterMember {
                 if let Some((index, took)) = self.snapshot_builder.saved(index, now) {
                     self.replicator.has_saved_state =
                         self.replicator.machine_health() != StateMachineHealth::NoStateMachine;
-                    let bytes = store.snapshots.newest().map_or(0, |newest| newest.whole.bytes);
+                    let bytes = store.snapshots.newest().map_or(0, |newest| newest.checksum.bytes);
                     outputs.push(NodeOutput::Notice(NodeLogNotice::SnapshotTaken {
                         node: self.raft.config().node,
                         index,

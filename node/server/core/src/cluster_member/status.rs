@@ -129,7 +129,7 @@ impl ClusterMember {
             snapshot_index: store
                 .newest_contents()
                 .map_or(OperationIndex(0), |(_, contents)| contents.position.index),
-            snapshot_bytes: snapshots.map(|manifest| manifest.whole.bytes).sum(),
+            snapshot_bytes: snapshots.map(|manifest| manifest.checksum.bytes).sum(),
             log_bytes: self.log_retention.size.total(),
             log_full: self.raft.log_full(),
             unverified_bytes: store.wal.unverified_bytes(),

@@ -4,7 +4,7 @@ use anyhow::{Error, anyhow};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::{FollowerProgress, RaftRole, SnapshotInstallOutcome};
-use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
+use raftlog_storage::snapshots::{SnapshotEvent, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
@@ -236,7 +236,7 @@ impl ClusterMember {
         &mut self,
         now: MonotonicTime,
         leader: MemberId,
-        manifest: &Manifest,
+        manifest: &StoredSnapshotManifest,
         replicated_state: ReplicatedState,
         store: &mut NodeStorage,
         outputs: &mut Vec<NodeOutput>,
@@ -330,7 +330,7 @@ impl ClusterMember {
 }
 
 /// How far a snapshot reaches, for a line of the log.
-fn describe_extent(manifest: &Manifest) -> String {
+fn describe_extent(manifest: &StoredSnapshotManifest) -> String {
     SnapshotContentsInfo::of(manifest).map_or_else(
         |_| format!("up to entry {}", manifest.index),
         |contents| format!("up to index {}", contents.position.index),

@@ -8,7 +8,7 @@ use raftlog_raft::durability::PersistTicket;
 use raftlog_raft::ids::{LogIndex, MemberId, RequestId};
 use raftlog_raft::log::LogBase;
 use raftlog_raft::message::RunningHashAtEntry;
-use raftlog_storage::{Append, Wal};
+use raftlog_storage::{Wal, WalAppend};
 
 #[derive(Debug)]
 pub(super) struct WalIoTracker {
@@ -73,7 +73,7 @@ impl WalIoTracker {
             state.encode(&mut bytes);
             bytes.into()
         });
-        let ticket = wal.append(Append {
+        let ticket = wal.append(WalAppend {
             state,
             truncate_from: persist.truncate_from,
             records: persist.entries,

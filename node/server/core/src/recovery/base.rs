@@ -8,8 +8,8 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::snapshots::{Corruption, Snapshots};
-use raftlog_storage::{Append, Disk, OpenError};
+use raftlog_storage::snapshots::{SnapshotCorruption, SnapshotStore};
+use raftlog_storage::{DiskBackend, StorageOpenError, WalAppend};
 
 use super::REPLACE_MEMBER_ADVICE;
 use crate::snapshot::{contents, replicated_state};
@@ -18,12 +18,12 @@ use crate::store::NodeStorage;
 /// Finds the oldest intact snapshot that covers the entries up to `compacted`, which are no longer in the log. `None` if nothing was
 /// compacted.
 pub(super) fn find(
-    disk: &mut dyn Disk,
-    snapshots: &Snapshots,
+    disk: &mut dyn DiskBackend,
+    snapshots: &SnapshotStore,
     compacted: LogIndex,
-    corruptions: &[Corruption],
+    corruptions: &[SnapshotCorruption],
     supports: FeatureLevelRange,
-) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
+) -> Result<Option<(LogPosition, ReplicatedState)>, StorageOpenError> {
     let mut why = corruptions
         .iter()
         .find(|corruption| corruption.index >= compacted)
@@ -39,7 +39,7 @@ pub(super) fn find(
     {
         match replicated_state::read(snapshots, disk, manifest, supports) {
             Ok(replicated_state) => return Ok(Some((contents::position(manifest), replicated_state))),
-            Err(OpenError::Corrupt {
+            Err(StorageOpenError::Corrupt {
                 file,
                 offset,
                 problem,
@@ -53,7 +53,7 @@ pub(super) fn find(
         return Ok(None);
     }
     let why = why.unwrap_or_else(|| format!("{} is missing, or a later snapshot", snapshots.file(compacted)));
-    Err(OpenError::Identity(format!(
+    Err(StorageOpenError::Identity(format!(
         "{why}; the first {compacted} entries of the log were compacted, and no other snapshot covers them: {REPLACE_MEMBER_ADVICE}"
     )))
 }
@@ -62,11 +62,11 @@ pub(super) fn find(
 /// entry that the newest snapshot covers, the log now begins after that snapshot. If it does, the entry is committed, like everything in
 /// a snapshot.
 pub(super) fn find_later(
-    disk: &mut dyn Disk,
-    snapshots: &Snapshots,
+    disk: &mut dyn DiskBackend,
+    snapshots: &SnapshotStore,
     log: &mut ReplicaLog,
     supports: FeatureLevelRange,
-) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
+) -> Result<Option<(LogPosition, ReplicatedState)>, StorageOpenError> {
     let Some(newest) = snapshots.newest() else {
         return Ok(None);
     };
@@ -81,15 +81,15 @@ pub(super) fn find_later(
 /// Discards a log that does not hold the base's entry: it is shorter, or diverged before it. The process ended after it had saved a
 /// snapshot from the leader and before it truncated the log. Each step is on disk before the next. Returns the number of appends.
 pub(super) fn discard_log(
-    disk: &mut dyn Disk,
+    disk: &mut dyn DiskBackend,
     store: &mut NodeStorage,
     base: LogPosition,
-) -> Result<u64, OpenError> {
+) -> Result<u64, StorageOpenError> {
     let mut appends = 0;
     if store.wal.last_index() >= base.index {
-        appends = store.wal.append(Append {
+        appends = store.wal.append(WalAppend {
             truncate_from: Some(base.index),
-            ..Append::default()
+            ..WalAppend::default()
         });
         store.write_now(disk)?;
     }

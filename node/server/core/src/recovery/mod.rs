@@ -16,9 +16,9 @@ use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::LogBase;
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::identity::Identity;
-use raftlog_storage::snapshots::{Corruption, Snapshots};
-use raftlog_storage::{Disk, OpenError, Wal, WalOptions};
+use raftlog_storage::identity::DataDirectoryIdentity;
+use raftlog_storage::snapshots::{SnapshotCorruption, SnapshotStore};
+use raftlog_storage::{DiskBackend, StorageOpenError, Wal, WalOptions};
 
 use super::api::NodeLimits;
 
@@ -52,7 +52,7 @@ pub(super) struct RecoveredNodeState {
     /// See [`Wal::reserved_bytes`].
     pub(super) reserved_bytes: u64,
     /// Corrupt snapshots that the member does not need.
-    pub(super) corruptions: Vec<Corruption>,
+    pub(super) corruptions: Vec<SnapshotCorruption>,
 }
 
 impl RecoveredNodeState {
@@ -93,18 +93,18 @@ pub(super) struct NodeRecoveryConfig {
 
 /// Reads snapshots and log of that identity, and prepares the log for appends.
 pub(super) fn recover(
-    disk: &mut dyn Disk,
-    identity: &Identity,
+    disk: &mut dyn DiskBackend,
+    identity: &DataDirectoryIdentity,
     settings: NodeRecoveryConfig,
     log_budget: &LogSizeBudget,
-) -> Result<(NodeStorage, RecoveredNodeState), OpenError> {
+) -> Result<(NodeStorage, RecoveredNodeState), StorageOpenError> {
     let (mut store, mut recovered) = read(disk, identity, settings, log_budget)?;
     new_cluster::begin(disk, identity, &mut store, &mut recovered)?;
     let configuration = &recovered.log.replicated_state().configuration;
     let is_only_voter = configuration.is_voter(identity.member) && configuration.voters().count() == 1;
     if recovered.suspect && is_only_voter {
         let directory = disk.directory();
-        return Err(OpenError::Identity(format!(
+        return Err(StorageOpenError::Identity(format!(
             "the end of the log in {directory} is corrupt, and no other voter has a copy: acknowledged operations may be lost; \
              restore the directory from a copy, or keep what is left with 'raft-node recover --data-dir {directory} --as-single-voter'"
         )));
@@ -114,11 +114,11 @@ pub(super) fn recover(
 
 /// Reads snapshots and log of that identity.
 pub(super) fn read(
-    disk: &mut dyn Disk,
-    identity: &Identity,
+    disk: &mut dyn DiskBackend,
+    identity: &DataDirectoryIdentity,
     settings: NodeRecoveryConfig,
     log_budget: &LogSizeBudget,
-) -> Result<(NodeStorage, RecoveredNodeState), OpenError> {
+) -> Result<(NodeStorage, RecoveredNodeState), StorageOpenError> {
     let NodeRecoveryConfig {
         limits: bounds,
         supports,
@@ -129,7 +129,7 @@ pub(super) fn read(
     let owner = identity.log_owner().get();
     let compacted = Wal::<LogEntry>::compacted_through_of(disk, owner)?;
     let first_from = (retain_all != Some(false) && compacted > LogIndex(0)).then_some(compacted);
-    let (mut snapshots, corruptions) = Snapshots::open_keeping_first(disk, first_from)?;
+    let (mut snapshots, corruptions) = SnapshotStore::open_keeping_first(disk, first_from)?;
     let retain_all = retain_all == Some(true);
     let (base, replicated_state) = base::find(disk, &snapshots, compacted, &corruptions, supports)?
         .unwrap_or_else(|| {
@@ -155,12 +155,12 @@ pub(super) fn read(
         .check(level)
         .map_err(|why| unsupported(&directory, why))?;
     let (wal, recovery) = opened?;
-    let log_checked = Identity::check_log(Some(identity), &recovery, &directory);
+    let log_checked = DataDirectoryIdentity::check_log(Some(identity), &recovery, &directory);
     plant!(planted, LogDeletedIdentityKept, let log_checked = Ok(()));
     log_checked?;
     if let Some(problem) = replay.mismatch {
         let file = snapshots.file(base.index);
-        return Err(OpenError::Identity(format!(
+        return Err(StorageOpenError::Identity(format!(
             "{file} does not match the log that follows it: {problem}; {REPLACE_MEMBER_ADVICE}"
         )));
     }

@@ -6,8 +6,8 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
-use raftlog_storage::identity::Identity;
-use raftlog_storage::{Append, Disk, OpenError};
+use raftlog_storage::identity::DataDirectoryIdentity;
+use raftlog_storage::{DiskBackend, StorageOpenError, WalAppend};
 
 use super::RecoveredNodeState;
 use crate::store::NodeStorage;
@@ -15,11 +15,11 @@ use crate::store::NodeStorage;
 /// Appends the entry if the identity requires it and the log does not have it yet. This abandons any entries that were lost in a corrupt
 /// tail of the log.
 pub(super) fn begin(
-    disk: &mut dyn Disk,
-    identity: &Identity,
+    disk: &mut dyn DiskBackend,
+    identity: &DataDirectoryIdentity,
     store: &mut NodeStorage,
     recovered: &mut RecoveredNodeState,
-) -> Result<(), OpenError> {
+) -> Result<(), StorageOpenError> {
     let Some(from) = identity.recovered else {
         return Ok(());
     };
@@ -38,7 +38,7 @@ pub(super) fn begin(
         None => single_voter(identity, recovered.log.replicated_state(), from.after + 1),
     };
     let Some(configuration) = configuration.filter(|_| last.index == from.after) else {
-        return Err(OpenError::Identity(format!(
+        return Err(StorageOpenError::Identity(format!(
             "the log in {directory} ends with entry {}, but the cluster was recovered after entry {}: restore the directory from a copy, \
              or, if you can lose the operations that no other member has, start with an empty directory as a new member",
             last.index, from.after
@@ -62,7 +62,7 @@ pub(super) fn begin(
     recovered.hard_state.encode(&mut state);
     recovered.log_size.push(&entry);
     recovered.log.push(entry.clone());
-    recovered.appends = store.wal.append(Append {
+    recovered.appends = store.wal.append(WalAppend {
         truncate_from: None,
         records: vec![entry],
         state: Some(state.into()),
@@ -79,7 +79,7 @@ pub(super) fn begin(
 /// The configuration with this member as its only voter, at the addresses that the log has for its node; `None` if the log's
 /// configuration does not list the node.
 pub(crate) fn single_voter(
-    identity: &Identity,
+    identity: &DataDirectoryIdentity,
     replicated_state: &ReplicatedState,
     version: LogIndex,
 ) -> Option<MembershipConfig> {

@@ -9,8 +9,8 @@ use raftlog_application::entry::LogEntry;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::Visit;
-use raftlog_storage::snapshots::Snapshots;
+use raftlog_storage::WalReplayItem;
+use raftlog_storage::snapshots::SnapshotStore;
 
 use crate::log_size::LogSizeEstimator;
 
@@ -50,22 +50,22 @@ impl WalReplayer {
     }
 
     /// Takes the next part of the log on disk. On an error the storage adds the file and the offset.
-    pub(super) fn visit(&mut self, visit: Visit<LogEntry>) -> anyhow::Result<()> {
+    pub(super) fn visit(&mut self, visit: WalReplayItem<LogEntry>) -> anyhow::Result<()> {
         match visit {
-            Visit::State(bytes) => {
+            WalReplayItem::State(bytes) => {
                 self.hard_state =
                     HardState::decode(bytes).map_err(|error| anyhow!("the hard state is {error}"))?;
                 let log = &mut self.log;
                 log.commit_to(self.hard_state.commit.min(log.last().index).max(log.committed()));
                 log.evict(log.last().index);
             }
-            Visit::Truncate(from) => self.truncate(from)?,
-            Visit::Record(entry) if entry.log_index <= self.base.index => {
+            WalReplayItem::Truncate(from) => self.truncate(from)?,
+            WalReplayItem::Record(entry) if entry.log_index <= self.base.index => {
                 if entry.log_index == self.base.index {
                     self.compare_with_base(&entry);
                 }
             }
-            Visit::Record(entry) => self.append(entry)?,
+            WalReplayItem::Record(entry) => self.append(entry)?,
         }
         self.was_listed |= self
             .log
@@ -77,7 +77,7 @@ impl WalReplayer {
     }
 
     /// Whether the log lacks the last entry of the newest snapshot, and can do without that snapshot.
-    pub(super) fn ends_before_newest(&self, snapshots: &Snapshots) -> bool {
+    pub(super) fn ends_before_newest(&self, snapshots: &SnapshotStore) -> bool {
         let newest = snapshots
             .newest()
             .filter(|&newest| snapshots.first() != Some(newest));
@@ -160,14 +160,14 @@ mod tests {
         }
     }
 
-    fn with_wrong_hash(log_index: u64, term: u64) -> Visit<LogEntry> {
-        Visit::Record(LogEntry {
+    fn with_wrong_hash(log_index: u64, term: u64) -> WalReplayItem<LogEntry> {
+        WalReplayItem::Record(LogEntry {
             running_hash: 1,
             ..entry(log_index, term)
         })
     }
 
-    fn state(commit: u64) -> Visit<LogEntry> {
+    fn state(commit: u64) -> WalReplayItem<LogEntry> {
         let mut bytes = Vec::new();
         HardState {
             term: Term(3),
@@ -175,7 +175,7 @@ mod tests {
             ..HardState::default()
         }
         .encode(&mut bytes);
-        Visit::State(bytes.into())
+        WalReplayItem::State(bytes.into())
     }
 
     /// Over a base at that index, of term 2 if there is a base, where the log on disk was compacted through `compacted`.
@@ -196,7 +196,7 @@ mod tests {
     struct ReplayTestCase {
         name: &'static str,
         compacted: LogIndex,
-        visits: Vec<Vec<Visit<LogEntry>>>,
+        visits: Vec<Vec<WalReplayItem<LogEntry>>>,
         has_base_entry: bool,
         last: u64,
         is_mismatch: bool,
@@ -206,7 +206,7 @@ mod tests {
     fn cases() -> [ReplayTestCase; 10] {
         let records = |range: std::ops::RangeInclusive<u64>, term| {
             range
-                .map(move |index| Visit::Record(entry(index, term)))
+                .map(move |index| WalReplayItem::Record(entry(index, term)))
                 .collect::<Vec<_>>()
         };
         let case = |name, compacted, visits, has_base_entry, last, is_mismatch| ReplayTestCase {
@@ -257,7 +257,7 @@ mod tests {
                 LogIndex(3),
                 vec![
                     records(4..=9, 1),
-                    vec![Visit::Truncate(LogIndex(5))],
+                    vec![WalReplayItem::Truncate(LogIndex(5))],
                     records(5..=8, 2),
                 ],
                 true,
@@ -269,7 +269,7 @@ mod tests {
                 LogIndex(3),
                 vec![
                     records(4..=9, 2),
-                    vec![Visit::Truncate(LogIndex(8))],
+                    vec![WalReplayItem::Truncate(LogIndex(8))],
                     records(8..=8, 3),
                 ],
                 true,
@@ -298,7 +298,7 @@ mod tests {
                 vec![
                     mismatch(),
                     records(9..=9, 2),
-                    vec![Visit::Truncate(LogIndex(8))],
+                    vec![WalReplayItem::Truncate(LogIndex(8))],
                     records(8..=9, 2),
                 ],
                 true,
@@ -333,36 +333,47 @@ mod tests {
 
     #[test]
     fn inconsistent_records_are_refused() {
-        let cases: [(&str, Vec<Visit<LogEntry>>, bool); 7] = [
+        let cases: [(&str, Vec<WalReplayItem<LogEntry>>, bool); 7] = [
             (
                 "valid log",
-                vec![state(0), Visit::Record(entry(1, 1)), Visit::Record(entry(2, 3))],
+                vec![
+                    state(0),
+                    WalReplayItem::Record(entry(1, 1)),
+                    WalReplayItem::Record(entry(2, 3)),
+                ],
                 true,
             ),
             (
                 "valid truncation",
                 vec![
-                    Visit::Record(entry(1, 1)),
-                    Visit::Truncate(LogIndex(1)),
-                    Visit::Record(entry(1, 2)),
+                    WalReplayItem::Record(entry(1, 1)),
+                    WalReplayItem::Truncate(LogIndex(1)),
+                    WalReplayItem::Record(entry(1, 2)),
                 ],
                 true,
             ),
-            ("gap", vec![Visit::Record(entry(2, 1))], false),
+            ("gap", vec![WalReplayItem::Record(entry(2, 1))], false),
             (
                 "decreasing term",
-                vec![Visit::Record(entry(1, 2)), Visit::Record(entry(2, 1))],
+                vec![
+                    WalReplayItem::Record(entry(1, 2)),
+                    WalReplayItem::Record(entry(2, 1)),
+                ],
                 false,
             ),
             (
                 "truncation of committed entries",
-                vec![Visit::Record(entry(1, 1)), state(1), Visit::Truncate(LogIndex(1))],
+                vec![
+                    WalReplayItem::Record(entry(1, 1)),
+                    state(1),
+                    WalReplayItem::Truncate(LogIndex(1)),
+                ],
                 false,
             ),
             ("wrong hash", vec![with_wrong_hash(1, 1)], false),
             (
                 "short hard state",
-                vec![Visit::State(vec![1, 2, 3].into())],
+                vec![WalReplayItem::State(vec![1, 2, 3].into())],
                 false,
             ),
         ];

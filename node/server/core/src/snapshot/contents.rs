@@ -11,7 +11,7 @@ use raftlog_application::entry::OPERATIONS_MAX;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::log::LogBase;
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::snapshots::Manifest;
+use raftlog_storage::snapshots::StoredSnapshotManifest;
 
 use crate::api::OperationPosition;
 
@@ -62,7 +62,7 @@ impl SnapshotContentsInfo {
     }
 
     /// Decodes and checks the metadata of a snapshot, which may come from another member. That member prints the error in its log.
-    pub(crate) fn of(manifest: &Manifest) -> anyhow::Result<Self> {
+    pub(crate) fn of(manifest: &StoredSnapshotManifest) -> anyhow::Result<Self> {
         let mut from = manifest.metadata.clone();
         let length = from.len();
         let version = from.try_get_u8().ok();
@@ -107,10 +107,10 @@ impl SnapshotContentsInfo {
                 manifest.term
             );
         }
-        if state_bytes > manifest.whole.bytes {
+        if state_bytes > manifest.checksum.bytes {
             bail!(
                 "its metadata name a state of {state_bytes} bytes, but the whole snapshot has only {}",
-                manifest.whole.bytes
+                manifest.checksum.bytes
             );
         }
         Ok(Self {
@@ -122,7 +122,7 @@ impl SnapshotContentsInfo {
 }
 
 /// The last entry that a snapshot covers.
-pub(crate) fn position(manifest: &Manifest) -> LogPosition {
+pub(crate) fn position(manifest: &StoredSnapshotManifest) -> LogPosition {
     LogPosition {
         index: manifest.index,
         term: manifest.term,
@@ -130,7 +130,7 @@ pub(crate) fn position(manifest: &Manifest) -> LogPosition {
 }
 
 /// The base of a log that is compacted up to a snapshot.
-pub(crate) fn base(manifest: &Manifest) -> anyhow::Result<LogBase> {
+pub(crate) fn base(manifest: &StoredSnapshotManifest) -> anyhow::Result<LogBase> {
     let OperationPosition {
         index, running_hash, ..
     } = SnapshotContentsInfo::of(manifest)?.position;
@@ -143,16 +143,19 @@ pub(crate) fn base(manifest: &Manifest) -> anyhow::Result<LogBase> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use raftlog_storage::snapshots::Whole;
+    use raftlog_storage::snapshots::SnapshotChecksum;
 
     use super::*;
 
-    pub(in crate::snapshot) fn manifest(contents: SnapshotContentsInfo, bytes: u64) -> Manifest {
-        Manifest {
+    pub(in crate::snapshot) fn manifest(
+        contents: SnapshotContentsInfo,
+        bytes: u64,
+    ) -> StoredSnapshotManifest {
+        StoredSnapshotManifest {
             index: LogIndex(9),
             term: Term(3),
             metadata: contents.encode(),
-            whole: Whole { bytes, crc: 0 },
+            checksum: SnapshotChecksum { bytes, crc: 0 },
         }
     }
 
@@ -223,7 +226,7 @@ pub(super) mod tests {
         let mut without_member = contents().encode().to_vec();
         without_member[METADATA_BYTES - 8..].fill(0);
         for metadata in [without_member.into(), Bytes::from_static(b"\x01")] {
-            let manifest = Manifest {
+            let manifest = StoredSnapshotManifest {
                 metadata,
                 ..manifest(contents(), 4)
             };

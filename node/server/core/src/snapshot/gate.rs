@@ -4,7 +4,7 @@
 use raftlog_application::RaftReplica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_storage::snapshots::Manifest;
+use raftlog_storage::snapshots::StoredSnapshotManifest;
 
 use super::contents::{self, SnapshotContentsInfo};
 
@@ -31,7 +31,11 @@ pub(crate) enum SnapshotInstallDecision {
 }
 
 impl SnapshotInstallGate {
-    pub(crate) fn decide(self, raft: &RaftReplica, manifest: &Manifest) -> SnapshotInstallDecision {
+    pub(crate) fn decide(
+        self,
+        raft: &RaftReplica,
+        manifest: &StoredSnapshotManifest,
+    ) -> SnapshotInstallDecision {
         let position = contents::position(manifest);
         let Self::Replicator {
             kept_through,

@@ -12,7 +12,9 @@ use raftlog_raft::RaftRole;
 use raftlog_raft::durability::PersistTicket;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_storage::snapshots::{DataLength, Manifest, Refused, SnapshotEvent, Snapshots};
+use raftlog_storage::snapshots::{
+    SnapshotEvent, SnapshotLengthMode, SnapshotStore, SnapshotStoreRejection, StoredSnapshotManifest,
+};
 use raftlog_time::MonotonicTime;
 
 use super::contents::{self, SnapshotContentsInfo};
@@ -36,7 +38,7 @@ pub(crate) struct SnapshotReceiver {
 #[derive(Debug)]
 struct IncomingLeaderSnapshot {
     from: MemberId,
-    manifest: Manifest,
+    manifest: StoredSnapshotManifest,
     stage: SnapshotInstallStage,
 }
 
@@ -60,7 +62,7 @@ pub(crate) enum SnapshotReceiverEffect {
     /// Send a response to the leader.
     Respond(MemberId, SnapshotId, InstallSnapshotStatus),
     /// Start consensus from the snapshot, which is on disk.
-    Install(MemberId, Manifest, Box<ReplicatedState>),
+    Install(MemberId, StoredSnapshotManifest, Box<ReplicatedState>),
     /// Stop the node: the snapshot on disk cannot be used.
     Stop(String),
 }
@@ -75,7 +77,7 @@ impl IncomingLeaderSnapshot {
     }
 
     /// Whether the store is receiving this snapshot, and not a snapshot that was taken here since.
-    fn is_received_by(&self, snapshots: &Snapshots) -> bool {
+    fn is_received_by(&self, snapshots: &SnapshotStore) -> bool {
         snapshots
             .incoming()
             .is_some_and(|(index, _)| index == self.manifest.index)
@@ -89,7 +91,7 @@ impl SnapshotReceiver {
     }
 
     /// The snapshot that is being received.
-    pub(crate) fn incoming(&self) -> Option<&Manifest> {
+    pub(crate) fn incoming(&self) -> Option<&StoredSnapshotManifest> {
         self.incoming.as_ref().map(|incoming| &incoming.manifest)
     }
 
@@ -105,7 +107,7 @@ impl SnapshotReceiver {
         message: InstallSnapshot,
         gate: SnapshotInstallGate,
         raft: &mut RaftReplica,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
     ) -> Vec<SnapshotReceiverEffect> {
         let InstallSnapshot { from, term, part, .. } = message;
         raft.observe_peer_term(now, term);
@@ -135,10 +137,10 @@ impl SnapshotReceiver {
     fn offer(
         &mut self,
         from: MemberId,
-        manifest: Manifest,
+        manifest: StoredSnapshotManifest,
         gate: SnapshotInstallGate,
         raft: &RaftReplica,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
     ) -> Option<InstallSnapshotStatus> {
         let rejected = |why: String| Some(InstallSnapshotStatus::Rejected(why));
         if raft.role() == RaftRole::Leader {
@@ -167,7 +169,7 @@ impl SnapshotReceiver {
         {
             return rejected(why.to_string());
         }
-        match snapshots.begin(manifest.clone(), DataLength::Announced) {
+        match snapshots.begin(manifest.clone(), SnapshotLengthMode::Announced) {
             Ok(offset) => {
                 let stage = SnapshotInstallStage::Receiving;
                 self.incoming = Some(IncomingLeaderSnapshot {
@@ -187,7 +189,7 @@ impl SnapshotReceiver {
         id: SnapshotId,
         offset: u64,
         data: &Bytes,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
     ) -> Option<InstallSnapshotStatus> {
         let incoming = self.incoming.as_ref()?;
         if incoming.id() != id || !matches!(incoming.stage, SnapshotInstallStage::Receiving) {
@@ -198,7 +200,7 @@ impl SnapshotReceiver {
             return None;
         }
         match snapshots.receive(offset, data) {
-            Ok(()) | Err(Refused::OutOfOrder { .. } | Refused::Busy) => None,
+            Ok(()) | Err(SnapshotStoreRejection::OutOfOrder { .. } | SnapshotStoreRejection::Busy) => None,
             Err(why) => {
                 self.incoming = None;
                 Some(InstallSnapshotStatus::Rejected(why.to_string()))
@@ -212,10 +214,10 @@ impl SnapshotReceiver {
         now: MonotonicTime,
         gate: SnapshotInstallGate,
         raft: &mut RaftReplica,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
     ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_mut()?;
-        let all = (incoming.manifest.index, incoming.manifest.whole.bytes);
+        let all = (incoming.manifest.index, incoming.manifest.checksum.bytes);
         if !matches!(incoming.stage, SnapshotInstallStage::Receiving) || snapshots.incoming() != Some(all) {
             return None;
         }
@@ -241,13 +243,13 @@ impl SnapshotReceiver {
     }
 
     /// The log has received all entries that the snapshot covers.
-    fn abandon(&mut self, snapshots: &mut Snapshots) -> Option<SnapshotReceiverEffect> {
+    fn abandon(&mut self, snapshots: &mut SnapshotStore) -> Option<SnapshotReceiverEffect> {
         self.end(snapshots, InstallSnapshotStatus::Installed)
     }
 
     fn end(
         &mut self,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
         response: InstallSnapshotStatus,
     ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.take()?;
@@ -262,7 +264,7 @@ impl SnapshotReceiver {
         &mut self,
         now: MonotonicTime,
         raft: &RaftReplica,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
     ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_ref()?;
         match incoming.stage {
@@ -289,7 +291,7 @@ impl SnapshotReceiver {
     }
 
     /// The truncation of the log is on disk.
-    fn save(&mut self, raft: &RaftReplica, snapshots: &mut Snapshots) -> Option<SnapshotReceiverEffect> {
+    fn save(&mut self, raft: &RaftReplica, snapshots: &mut SnapshotStore) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_mut()?;
         if !raft.accepts_snapshot(incoming.manifest.index) {
             return self.abandon(snapshots);
@@ -314,7 +316,7 @@ impl SnapshotReceiver {
     pub(crate) fn snapshot_event(
         &mut self,
         event: &SnapshotEvent,
-        snapshots: &Snapshots,
+        snapshots: &SnapshotStore,
     ) -> Option<SnapshotReceiverEffect> {
         let own_read = READ_ID_BIT | self.last_read;
         let incoming = self.incoming.as_mut()?;
@@ -353,7 +355,7 @@ impl SnapshotReceiver {
     /// Reads the next chunk of the replicated state, or decodes it when it is complete.
     fn read_replicated_state(
         &mut self,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
         supports: FeatureLevelRange,
     ) -> Option<SnapshotReceiverEffect> {
         let incoming = self.incoming.as_mut()?;
@@ -375,14 +377,14 @@ impl SnapshotReceiver {
             Err(why) => return Some(unusable(snapshots, manifest, &why.to_string())),
         };
         let offset = start + *bytes;
-        if offset < manifest.whole.bytes {
+        if offset < manifest.checksum.bytes {
             self.last_read += 1;
             return match snapshots.read(READ_ID_BIT | self.last_read, manifest.index, offset) {
                 Ok(()) => {
                     *is_reading = true;
                     None
                 }
-                Err(Refused::Busy) => None,
+                Err(SnapshotStoreRejection::Busy) => None,
                 Err(why) => Some(unusable(snapshots, manifest, &why.to_string())),
             };
         }
@@ -405,7 +407,11 @@ impl SnapshotReceiver {
 }
 
 /// Checks that a leader's snapshot agrees with the entries that are committed here.
-fn check(manifest: &Manifest, contents: &SnapshotContentsInfo, raft: &RaftReplica) -> anyhow::Result<()> {
+fn check(
+    manifest: &StoredSnapshotManifest,
+    contents: &SnapshotContentsInfo,
+    raft: &RaftReplica,
+) -> anyhow::Result<()> {
     let log = raft.log();
     let last = manifest.index;
     let position = contents.position;
@@ -431,7 +437,11 @@ fn check(manifest: &Manifest, contents: &SnapshotContentsInfo, raft: &RaftReplic
     Ok(())
 }
 
-fn unusable(snapshots: &Snapshots, manifest: &Manifest, why: &str) -> SnapshotReceiverEffect {
+fn unusable(
+    snapshots: &SnapshotStore,
+    manifest: &StoredSnapshotManifest,
+    why: &str,
+) -> SnapshotReceiverEffect {
     let file = snapshots.file(manifest.index);
     SnapshotReceiverEffect::Stop(format!(
         "{file} cannot be used: {why}: check the disk and start again"

@@ -3,8 +3,8 @@
 use raftlog_application::codec::LogDecodeError;
 use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
 use raftlog_raft::feature::{FeatureLevelRange, UnsupportedFeatureLevel};
-use raftlog_storage::snapshots::{Manifest, Snapshots};
-use raftlog_storage::{Disk, OpenError};
+use raftlog_storage::snapshots::{SnapshotStore, StoredSnapshotManifest};
+use raftlog_storage::{DiskBackend, StorageOpenError};
 
 use super::contents::SnapshotContentsInfo;
 
@@ -24,13 +24,13 @@ impl From<anyhow::Error> for ReplicatedStateError {
 }
 
 /// The error of a directory whose feature level is not supported.
-pub(crate) fn unsupported(directory: &str, why: UnsupportedFeatureLevel) -> OpenError {
-    OpenError::Identity(format!("cannot use data directory {directory}: {why}"))
+pub(crate) fn unsupported(directory: &str, why: UnsupportedFeatureLevel) -> StorageOpenError {
+    StorageOpenError::Identity(format!("cannot use data directory {directory}: {why}"))
 }
 
 /// The replicated state of a snapshot. `decoder` has received all its data after the replicator's state.
 pub(crate) fn decoded(
-    manifest: &Manifest,
+    manifest: &StoredSnapshotManifest,
     decoder: ReplicatedStateDecoder,
     supports: FeatureLevelRange,
 ) -> Result<ReplicatedState, ReplicatedStateError> {
@@ -70,12 +70,12 @@ pub(crate) fn decoded(
 
 /// Reads the replicated state of a snapshot from disk while the node opens.
 pub(crate) fn read(
-    snapshots: &Snapshots,
-    disk: &mut dyn Disk,
-    manifest: &Manifest,
+    snapshots: &SnapshotStore,
+    disk: &mut dyn DiskBackend,
+    manifest: &StoredSnapshotManifest,
     supports: FeatureLevelRange,
-) -> Result<ReplicatedState, OpenError> {
-    let corrupt = |problem| OpenError::Corrupt {
+) -> Result<ReplicatedState, StorageOpenError> {
+    let corrupt = |problem| StorageOpenError::Corrupt {
         file: snapshots.file(manifest.index),
         offset: 0,
         problem,
@@ -84,7 +84,7 @@ pub(crate) fn read(
         .map_err(|why| corrupt(why.to_string()))?
         .state_bytes;
     let mut decoder = ReplicatedStateDecoder::new(manifest.index);
-    while offset < manifest.whole.bytes {
+    while offset < manifest.checksum.bytes {
         let data = snapshots.read_now(disk, manifest.index, offset)?;
         assert!(
             !data.is_empty(),

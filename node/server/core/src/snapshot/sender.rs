@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_storage::snapshots::{Manifest, Refused, Snapshots};
+use raftlog_storage::snapshots::{SnapshotStore, SnapshotStoreRejection, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 
 use crate::api::{InstallSnapshotStatus, SnapshotId, SnapshotPart};
@@ -36,7 +36,7 @@ pub(crate) struct SnapshotSender {
 /// The transfer to one follower.
 #[derive(Debug)]
 struct OutgoingSnapshot {
-    manifest: Manifest,
+    manifest: StoredSnapshotManifest,
     /// Offset of the next chunk to send; `None` until the follower has named the first.
     next: Option<u64>,
     /// Bytes on the follower's disk.
@@ -53,7 +53,7 @@ struct OutgoingSnapshot {
 }
 
 impl OutgoingSnapshot {
-    fn new(manifest: Manifest, now: MonotonicTime) -> Self {
+    fn new(manifest: StoredSnapshotManifest, now: MonotonicTime) -> Self {
         Self {
             manifest,
             next: None,
@@ -73,7 +73,7 @@ impl OutgoingSnapshot {
     /// The offset to read next, if the window has space and no read is pending.
     fn next_read(&self) -> Option<u64> {
         let next = self.next?;
-        let is_due = next < self.manifest.whole.bytes && next - self.received.min(next) < WINDOW_BYTES;
+        let is_due = next < self.manifest.checksum.bytes && next - self.received.min(next) < WINDOW_BYTES;
         (is_due && !self.is_reading).then_some(next)
     }
 }
@@ -106,8 +106,8 @@ impl SnapshotSender {
         now: MonotonicTime,
         member: MemberId,
         base: LogIndex,
-        first: Option<&Manifest>,
-        snapshots: &Snapshots,
+        first: Option<&StoredSnapshotManifest>,
+        snapshots: &SnapshotStore,
     ) -> Option<(SnapshotPart, bool)> {
         let offered = first.or(snapshots.newest().filter(|newest| newest.index >= base))?;
         let under_way = self.transfers.get_mut(&member).filter(|transfer| {
@@ -151,7 +151,7 @@ impl SnapshotSender {
             return SnapshotSendOutcome::InProgress;
         };
         transfer.unanswered = 0;
-        let bytes = transfer.manifest.whole.bytes;
+        let bytes = transfer.manifest.checksum.bytes;
         match answer {
             InstallSnapshotStatus::ResumeAt(offset) if offset <= bytes => {
                 transfer.next = Some(offset);
@@ -226,7 +226,7 @@ impl SnapshotSender {
     }
 
     /// Starts the reads that are due.
-    pub(crate) fn poll(&mut self, snapshots: &mut Snapshots) {
+    pub(crate) fn poll(&mut self, snapshots: &mut SnapshotStore) {
         let mut removed = Vec::new();
         for (&member, transfer) in &mut self.transfers {
             let Some(offset) = transfer.next_read() else {
@@ -239,7 +239,7 @@ impl SnapshotSender {
                     transfer.is_reading = true;
                     self.reads.insert(read, (member, transfer.id(), offset));
                 }
-                Err(Refused::Busy) => {}
+                Err(SnapshotStoreRejection::Busy) => {}
                 Err(_) => removed.push(member),
             }
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::ClusterId;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk as _, OpenError};
+use raftlog_storage::{DiskBackend as _, StorageOpenError};
 
 use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
@@ -14,7 +14,7 @@ use crate::{FromReplicator, NodeConfig, NodeInput, ReplicatorEvent, ReplicatorPo
 const REJECTION: &str = "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version \
                        that supports level 7";
 
-fn start(disk: &MemoryDisk, supports: FeatureLevelRange) -> Result<TestNode, OpenError> {
+fn start(disk: &MemoryDisk, supports: FeatureLevelRange) -> Result<TestNode, StorageOpenError> {
     let config = NodeConfig {
         supports,
         ..config(1)

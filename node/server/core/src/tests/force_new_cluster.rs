@@ -6,7 +6,7 @@ use raftlog_application::entry::{Payload, PlainOperation, SessionStamp};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, Outcome};
+use raftlog_storage::{DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -174,8 +174,8 @@ pub(super) struct FailingDisk {
     pub(super) left: u64,
 }
 
-impl Disk for FailingDisk {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+impl DiskBackend for FailingDisk {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         if self.left == 0 {
             return Err(DiskError {
                 kind: DiskErrorKind::Failed,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::ClusterId;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk as _, DiskErrorKind};
+use raftlog_storage::{DiskBackend as _, DiskErrorKind};
 
 use super::follower::{FollowerFixture, invitation, others};
 use super::node::{TestNode, empty_disk};

@@ -510,7 +510,7 @@ fn start_skips_the_history_and_checks_it_later() {
 
     let mut names = node.disk.names().into_iter();
     let log = names.find(|name| name.to_string().starts_with("log-")).unwrap();
-    assert!(node.disk.rot(log, 1_000_000));
+    assert!(node.disk.corrupt_byte(log, 1_000_000));
     let mut node = start(node.disk, &pod.config);
     node.run(STEP);
     let why = node.stopped.unwrap();

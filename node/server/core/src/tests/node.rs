@@ -12,7 +12,7 @@ use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::RaftMember;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk as _, OpenError};
+use raftlog_storage::{DiskBackend as _, StorageOpenError};
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -81,7 +81,7 @@ pub(super) fn empty_disk() -> MemoryDisk {
 }
 
 impl TestNode {
-    pub(super) fn open(config: NodeConfig, disk: MemoryDisk) -> Result<Self, OpenError> {
+    pub(super) fn open(config: NodeConfig, disk: MemoryDisk) -> Result<Self, StorageOpenError> {
         Self::open_at(config, disk, MonotonicTime(1_000_000))
     }
 
@@ -89,7 +89,7 @@ impl TestNode {
         config: NodeConfig,
         mut disk: MemoryDisk,
         now: MonotonicTime,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, StorageOpenError> {
         let random = ChaCha8Rng::seed_from_u64(config.node.into());
         let node = NodeCore::open(config, &mut disk, now, random)?;
         Ok(Self {
@@ -279,5 +279,5 @@ pub(super) fn corrupt_end_of_log(disk: &mut MemoryDisk) {
     let log = names.find(|name| name.to_string().starts_with("log-")).unwrap();
     let content = disk.content(log).unwrap();
     let last = content.chunks(512).rposition(|sector| sector[0] != 0).unwrap();
-    assert!(disk.rot(log, last * 512 + 40));
+    assert!(disk.corrupt_byte(log, last * 512 + 40));
 }

@@ -10,9 +10,9 @@ use raftlog_raft::ids::{LogIndex, NodeNumber};
 use raftlog_raft::log::LogBase;
 use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::Disk as _;
+use raftlog_storage::DiskBackend as _;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{DataLength, Manifest, Whole};
+use raftlog_storage::snapshots::{SnapshotChecksum, SnapshotLengthMode, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -90,8 +90,8 @@ pub(super) fn manifest(
     node: &TestNode,
     last: LogPosition,
     replicated_state: &ReplicatedState,
-    whole: Whole,
-) -> Manifest {
+    checksum: SnapshotChecksum,
+) -> StoredSnapshotManifest {
     let contents = SnapshotContentsInfo {
         position: OperationPosition {
             index: replicated_state.operation_index,
@@ -102,11 +102,11 @@ pub(super) fn manifest(
         state_bytes: STATE_BYTES as u64,
         origin: origin(node),
     };
-    Manifest {
+    StoredSnapshotManifest {
         index: last.index,
         term: last.term,
         metadata: contents.encode(),
-        whole,
+        checksum,
     }
 }
 
@@ -116,11 +116,11 @@ pub(super) fn take_snapshot(node: &mut TestNode, byte: u8) -> LogPosition {
     let (last, replicated_state) = committed(node);
     let mut data = vec![byte; STATE_BYTES];
     replicated_state.encode(&mut data);
-    let manifest = manifest(node, last, &replicated_state, Whole::default());
+    let manifest = manifest(node, last, &replicated_state, SnapshotChecksum::default());
     parts(node)
         .1
         .snapshots
-        .begin(manifest, DataLength::Unknown)
+        .begin(manifest, SnapshotLengthMode::Unknown)
         .unwrap();
     let mut offset = 0;
     for chunk in data.chunks(1 << 20) {

@@ -8,7 +8,7 @@ use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, LogOperation};
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{FileName, OpenError};
+use raftlog_storage::{DataFileName, StorageOpenError};
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
@@ -273,7 +273,7 @@ impl NodeReplicatorFixture {
         config: NodeConfig,
         disk: MemoryDisk,
         replicator: MockReplicator,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, StorageOpenError> {
         let mut pod = Self {
             node: TestNode::open(config.clone(), disk)?,
             replicator,
@@ -285,11 +285,11 @@ impl NodeReplicatorFixture {
         Ok(pod)
     }
 
-    pub(super) fn restart(self) -> Result<Self, OpenError> {
+    pub(super) fn restart(self) -> Result<Self, StorageOpenError> {
         Self::start(self.config, self.node.disk, self.replicator)
     }
 
-    pub(super) fn restart_with(mut self, supports: FeatureLevelRange) -> Result<Self, OpenError> {
+    pub(super) fn restart_with(mut self, supports: FeatureLevelRange) -> Result<Self, StorageOpenError> {
         self.config.supports = supports;
         self.restart()
     }
@@ -371,7 +371,7 @@ impl NodeReplicatorFixture {
         self.node.status()
     }
 
-    pub(super) fn snapshot_files(&self) -> Vec<FileName> {
+    pub(super) fn snapshot_files(&self) -> Vec<DataFileName> {
         let names = self.node.disk.names().into_iter();
         names
             .filter(|name| name.to_string().starts_with("snapshot-"))
@@ -379,10 +379,10 @@ impl NodeReplicatorFixture {
     }
 
     /// Corrupts the last sector of a file that holds data.
-    pub(super) fn corrupt_end(&mut self, file: FileName) {
+    pub(super) fn corrupt_end(&mut self, file: DataFileName) {
         let content = self.node.disk.content(file).unwrap();
         let at = content.iter().rposition(|&byte| byte != 0).unwrap();
-        assert!(self.node.disk.rot(file, at));
+        assert!(self.node.disk.corrupt_byte(file, at));
     }
 }
 

@@ -55,7 +55,7 @@ fn restore_from_a_corrupt_snapshot_starts_over_with_the_older_snapshot() {
     pod.submit_many(50);
     let newest = pod.snapshot_files().pop().unwrap();
     let kept = pod.status().retention;
-    assert!(pod.node.disk.rot(newest, 2 * CHUNK_BYTES));
+    assert!(pod.node.disk.corrupt_byte(newest, 2 * CHUNK_BYTES));
     pod.replicator = MockReplicator::with_state_bytes(state_bytes);
     pod.connect();
     assert_eq!(pod.replicator.closed.len(), 1, "{:?}", pod.replicator.closed);

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_raft::membership::RaftMember;
-use raftlog_storage::identity::Identity;
+use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{CHUNK_BYTES, Saving};
+use raftlog_storage::snapshots::{CHUNK_BYTES, SnapshotFileWriter};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -54,7 +54,7 @@ impl NodeReplicatorFixture {
 
     pub(super) fn save(&mut self, path: &Path) -> CompletedSnapshot {
         let taken = self.take();
-        let (mut saving, mut offset) = Saving::begin(path, &taken.manifest).unwrap();
+        let (mut saving, mut offset) = SnapshotFileWriter::begin(path, &taken.manifest).unwrap();
         loop {
             let data = self.read(SnapshotId::of(&taken.manifest), offset).unwrap();
             if data.is_empty() {
@@ -190,7 +190,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
         pod.submit_many(3);
         let mut seen = 0;
         let saved = SavedSnapshot::open(&path, &mut |bytes| seen = bytes).unwrap();
-        assert_eq!((seen, saved.bytes), (taken.manifest.whole.bytes, seen));
+        assert_eq!((seen, saved.bytes), (taken.manifest.checksum.bytes, seen));
         assert_eq!(
             (Some(saved.cluster), saved.member, saved.parent),
             (before.cluster_id, before.member_id, None)
@@ -276,7 +276,7 @@ fn interrupted_restore_leaves_an_unusable_or_a_complete_directory() {
         };
         let is_complete = saved.restore(&mut disk, member(1), &mut random()).is_ok();
         let mut disk = disk.disk;
-        let is_restored = Identity::load(&mut disk).unwrap().is_some();
+        let is_restored = DataDirectoryIdentity::load(&mut disk).unwrap().is_some();
         seen[usize::from(is_restored)] += 1;
         assert!(is_restored || !is_complete);
         let has_snapshot = disk

@@ -7,7 +7,7 @@ use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus};
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::{CHUNK_BYTES, PENDING_BYTES_MAX};
-use raftlog_storage::{Disk as _, Op};
+use raftlog_storage::{DiskBackend as _, DiskIoOp};
 
 use super::node::TestNode;
 use super::pod::{NodeReplicatorFixture, stamp};
@@ -230,7 +230,7 @@ fn node_refuses_a_compacted_log_without_a_usable_snapshot() {
     let mut pod = NodeReplicatorFixture::new(10, 10);
     pod.submit_many(50);
     for file in pod.snapshot_files() {
-        pod.node.disk.execute(&Op::Remove { file }).unwrap();
+        pod.node.disk.execute(&DiskIoOp::Remove { file }).unwrap();
     }
     let missing = pod.restart().err().unwrap().to_string();
     assert!(

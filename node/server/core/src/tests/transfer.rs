@@ -5,8 +5,8 @@ use std::time::Duration;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{DataLength, Manifest, Whole};
-use raftlog_storage::{Disk as _, Op};
+use raftlog_storage::snapshots::{SnapshotChecksum, SnapshotLengthMode, StoredSnapshotManifest};
+use raftlog_storage::{DiskBackend as _, DiskIoOp};
 use rand::RngExt as _;
 
 use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, proposal};
@@ -45,7 +45,12 @@ fn own_snapshot_that_is_saved_during_the_transfer_of_the_same_entry_is_installed
     compact(&mut pair.leader);
     pair.add_learner();
     // Its replicator's state is shorter than the leader's.
-    let mut own = manifest(&pair.learner, last, &replicated_state, Whole::default());
+    let mut own = manifest(
+        &pair.learner,
+        last,
+        &replicated_state,
+        SnapshotChecksum::default(),
+    );
     own.metadata = SnapshotContentsInfo {
         state_bytes: 2,
         ..SnapshotContentsInfo::of(parts(&mut pair.leader).1.snapshots.newest().unwrap()).unwrap()
@@ -54,7 +59,7 @@ fn own_snapshot_that_is_saved_during_the_transfer_of_the_same_entry_is_installed
     let mut data = vec![9; 2];
     replicated_state.encode(&mut data);
     let snapshots = &mut parts(&mut pair.learner).1.snapshots;
-    snapshots.begin(own, DataLength::Unknown).unwrap();
+    snapshots.begin(own, SnapshotLengthMode::Unknown).unwrap();
     snapshots.receive(0, &data).unwrap();
     snapshots.finish().unwrap();
     let learner = &mut pair.learner;
@@ -65,7 +70,7 @@ fn own_snapshot_that_is_saved_during_the_transfer_of_the_same_entry_is_installed
             .pop()
             .expect("the snapshot is written")
         {
-            NodeOutput::Disk(id, op @ Op::Rename { .. }) => break (id, op),
+            NodeOutput::Disk(id, op @ DiskIoOp::Rename { .. }) => break (id, op),
             NodeOutput::Disk(id, op) => learner
                 .node
                 .handle(learner.now, NodeInput::Disk(id, learner.disk.execute(&op))),
@@ -192,11 +197,11 @@ fn follower_refuses_invalid_offers() {
         state_bytes: 4,
         origin: origin(&pair.leader),
     };
-    let offer = |index, metadata| Manifest {
+    let offer = |index, metadata| StoredSnapshotManifest {
         index,
         term: Term(1),
         metadata,
-        whole: Whole { bytes: 9, crc: 1 },
+        checksum: SnapshotChecksum { bytes: 9, crc: 1 },
     };
     let valid = contents.encode();
     let invalid = b"of another version".as_slice().into();
@@ -334,7 +339,7 @@ fn node_stops_if_a_snapshot_contradicts_its_log() {
     replicated_state.running_hash ^= 1;
     let mut data = vec![1; STATE_BYTES];
     replicated_state.encode(&mut data);
-    let whole = Whole {
+    let whole = SnapshotChecksum {
         bytes: data.len() as u64,
         crc: crc32fast::hash(&data),
     };

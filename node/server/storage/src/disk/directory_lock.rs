@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::error::OpenError;
+use crate::error::StorageOpenError;
 
 /// The name of the file that a process locks while it uses the directory.
 pub const LOCK_FILE: &str = "LOCK";
 /// How long a starting process should wait for the lock: another process may be stopping, and may need this long.
-pub const IN_USE_MAX: Duration = Duration::from_secs(20);
+pub const LOCK_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Interval between attempts to take the lock.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
@@ -22,13 +22,14 @@ const LOCK_FILE_BYTES_MAX: u64 = 32;
 /// Keeps other processes out of the directory until it is dropped. Clones share the lock.
 #[derive(Debug, Clone)]
 pub struct DirectoryLock(
-    #[cfg_attr(not(test), expect(dead_code, reason = "the lock is held until it is dropped"))] Arc<Locked>,
+    #[cfg_attr(not(test), expect(dead_code, reason = "the lock is held until it is dropped"))]
+    Arc<FileLockGuard>,
 );
 
 #[derive(Debug)]
-struct Locked(File);
+struct FileLockGuard(File);
 
-impl Drop for Locked {
+impl Drop for FileLockGuard {
     /// Unlocks the file. Closing it is not enough, because a child process has a copy of the descriptor between `fork` and `exec`.
     fn drop(&mut self) {
         // If this fails, the lock ends with the last descriptor.
@@ -37,27 +38,27 @@ impl Drop for Locked {
 }
 
 impl DirectoryLock {
-    /// Locks an existing directory. Waits up to `patience` if another process has locked it, and calls `waits` once if it
+    /// Locks an existing directory. Waits up to `timeout` if another process has locked it, and calls `waits` once if it
     /// has to wait.
     pub(super) fn take(
         directory: &Path,
-        patience: Duration,
-        waits: impl FnOnce(&OpenError),
-    ) -> Result<Self, OpenError> {
-        wait_for_lock(directory, patience, waits).map(|file| Self(Arc::new(Locked(file))))
+        timeout: Duration,
+        waits: impl FnOnce(&StorageOpenError),
+    ) -> Result<Self, StorageOpenError> {
+        wait_for_lock(directory, timeout, waits).map(|file| Self(Arc::new(FileLockGuard(file))))
     }
 }
 
 fn wait_for_lock(
     directory: &Path,
-    patience: Duration,
-    waits: impl FnOnce(&OpenError),
-) -> Result<File, OpenError> {
-    let until = Instant::now() + patience;
+    timeout: Duration,
+    waits: impl FnOnce(&StorageOpenError),
+) -> Result<File, StorageOpenError> {
+    let until = Instant::now() + timeout;
     let mut waits = Some(waits);
     loop {
         let taken = take_lock(directory);
-        let Err(error @ OpenError::InUse { .. }) = &taken else {
+        let Err(error @ StorageOpenError::InUse { .. }) = &taken else {
             return taken;
         };
         if Instant::now() >= until {
@@ -70,8 +71,8 @@ fn wait_for_lock(
     }
 }
 
-fn take_lock(directory: &Path) -> Result<File, OpenError> {
-    let cannot = |problem: io::Error| OpenError::Directory {
+fn take_lock(directory: &Path) -> Result<File, StorageOpenError> {
+    let cannot = |problem: io::Error| StorageOpenError::Directory {
         directory: directory.display().to_string(),
         problem: format!("{LOCK_FILE}: {problem}"),
     };
@@ -85,7 +86,7 @@ fn take_lock(directory: &Path) -> Result<File, OpenError> {
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
-            return Err(OpenError::InUse {
+            return Err(StorageOpenError::InUse {
                 directory: directory.display().to_string(),
                 holder: name_of_holder(&mut file),
             });
@@ -121,7 +122,7 @@ mod tests {
         let _of_child = lock.0.0.try_clone().unwrap();
         let shared = lock.clone();
         drop(lock);
-        assert!(matches!(take(), Err(OpenError::InUse { .. })));
+        assert!(matches!(take(), Err(StorageOpenError::InUse { .. })));
         drop(shared);
         take().unwrap();
     }

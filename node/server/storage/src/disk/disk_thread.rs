@@ -1,5 +1,5 @@
 //! The disk thread of a node or a replicator. It owns the [`FileDisk`] and executes operations one after the other, so that no core
-//! waits for the disk. It leaves scans to the thread of a [`Scanner`].
+//! waits for the disk. It leaves scans to the thread of a [`DiskScanner`].
 
 use std::io;
 use std::ops::ControlFlow;
@@ -8,13 +8,13 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::file_disk::FileDisk;
-use super::scanner::Scanner;
-use super::{Disk, DiskError, Op, Outcome};
-use crate::error::FilesLost;
-use crate::wal::OpId;
+use super::scanner::DiskScanner;
+use super::{DiskBackend, DiskError, DiskIoOp, DiskOpOutcome};
+use crate::error::FilesLostError;
+use crate::wal::DiskOpId;
 
 /// The result of an operation, with the ID under which the operation was queued.
-pub type Completion = (OpId, Result<Outcome, DiskError>);
+pub type DiskCompletion = (DiskOpId, Result<DiskOpOutcome, DiskError>);
 
 /// The functions by which a [`DiskThread`] reports to its runtime.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub struct DiskCallbacks<E, C, L> {
 #[derive(Debug)]
 pub struct DiskThread {
     /// The queue of the thread. When this is dropped, the thread executes the queued operations and ends.
-    pub operations: SyncSender<(OpId, Op)>,
+    pub operations: SyncSender<(DiskOpId, DiskIoOp)>,
     /// The handle with which a process can wait for the last operations before it exits.
     pub thread: JoinHandle<()>,
 }
@@ -43,9 +43,9 @@ impl DiskThread {
     /// Starts the disk thread and the thread for scans.
     pub fn start<E, C, L>(mut disk: FileDisk, callbacks: DiskCallbacks<E, C, L>) -> io::Result<Self>
     where
-        E: Fn(&Op, Duration) + Send + 'static,
-        C: Fn(Completion) -> ControlFlow<()> + Clone + Send + 'static,
-        L: FnOnce(FilesLost) + Send + 'static,
+        E: Fn(&DiskIoOp, Duration) + Send + 'static,
+        C: Fn(DiskCompletion) -> ControlFlow<()> + Clone + Send + 'static,
+        L: FnOnce(FilesLostError) + Send + 'static,
     {
         let DiskCallbacks {
             executed,
@@ -53,7 +53,7 @@ impl DiskThread {
             lost,
         } = callbacks;
         let scan_completed = completed.clone();
-        let scanner = Scanner::start(&disk, move |id, result| {
+        let scanner = DiskScanner::start(&disk, move |id, result| {
             // The thread for scans ends when the disk thread drops the scanner.
             let _ = scan_completed((id, result));
         })?;
@@ -65,8 +65,8 @@ impl DiskThread {
         };
         let (operations, queue) = sync_channel(Self::QUEUED_OPS_MAX);
         let thread = thread::Builder::new().name("disk".into()).spawn(move || {
-            while let Some((id, op)) = disk.next_watching(&queue, &mut report_first_loss) {
-                if scanner.takes(id, &op) {
+            while let Some((id, op)) = disk.recv_checking_files(&queue, &mut report_first_loss) {
+                if scanner.try_submit(id, &op) {
                     continue;
                 }
                 let start = Instant::now();

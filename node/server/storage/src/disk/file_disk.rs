@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::ballast::{Ballast, is_sparse};
 use super::directory_lock::DirectoryLock;
 use super::in_place;
-use super::page_cache::{self, PageCache};
-use super::presence::Presence;
-use super::reserve::Reserve;
-use super::zeros::Zeros;
-use super::{Disk, DiskError, DiskErrorKind, FileInfo, FileName, Op, Outcome};
-use crate::error::{FilesLost, OpenError};
+use super::page_cache::{self, PageCacheEvictor};
+use super::presence::FilePresenceChecker;
+use super::reserve_file::{DiskReserveFile, is_sparse};
+use super::small_file_reserve::SmallFileReserve;
+use super::zeros::FilePreallocator;
+use super::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileInfo};
+use crate::error::{FilesLostError, StorageOpenError};
 
 /// Maximum number of open files. Beyond it, the file with the lowest name is closed.
 const OPEN_FILES_MAX: usize = 64;
@@ -43,19 +43,19 @@ const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct FileDisk {
     directory: PathBuf,
     handle: File,
-    files: BTreeMap<FileName, File>,
-    zeros: Zeros,
+    files: BTreeMap<DataFileName, File>,
+    zeros: FilePreallocator,
     /// Whether new space is always allocated instead of filled with zeros: see [`FileDisk::allocating`].
     always_allocates: bool,
     /// The size of recent writes, as a moving average.
     write_bytes: u64,
     /// `None` if the kernel alone decides about cached pages.
-    page_cache: Option<PageCache>,
+    page_cache: Option<PageCacheEvictor>,
     /// Whether the file system overwrites a file in place only if it has an attribute: see [`in_place`].
     needs_attribute: bool,
-    reserve: Reserve,
-    ballast: Ballast,
-    presence: Presence,
+    small_file_reserve: SmallFileReserve,
+    reserve_file: DiskReserveFile,
+    presence: FilePresenceChecker,
     /// When the next sweep is due.
     check_at: Instant,
     lock: DirectoryLock,
@@ -63,40 +63,40 @@ pub struct FileDisk {
 
 impl FileDisk {
     /// Opens and locks the directory, and creates it if necessary. Ignores files of other applications, such as `lost+found`.
-    pub fn open(directory: &Path) -> Result<Self, OpenError> {
+    pub fn open(directory: &Path) -> Result<Self, StorageOpenError> {
         Self::open_within(directory, Duration::ZERO, |_| {})
     }
 
-    /// Like [`FileDisk::open`], but waits up to `patience` if another process has locked the directory, because that
+    /// Like [`FileDisk::open`], but waits up to `timeout` if another process has locked the directory, because that
     /// process may be about to stop. Calls `waits` once if it has to wait.
     ///
     /// # Errors
     ///
-    /// If the directory is still locked after `patience`, or cannot be used.
+    /// If the directory is still locked after `timeout`, or cannot be used.
     pub fn open_within(
         directory: &Path,
-        patience: Duration,
-        waits: impl FnOnce(&OpenError),
-    ) -> Result<Self, OpenError> {
-        let cannot = |problem: &io::Error| OpenError::Directory {
+        timeout: Duration,
+        waits: impl FnOnce(&StorageOpenError),
+    ) -> Result<Self, StorageOpenError> {
+        let cannot = |problem: &io::Error| StorageOpenError::Directory {
             directory: directory.display().to_string(),
             problem: problem.to_string(),
         };
         create_directory(directory).map_err(|e| cannot(&e))?;
         let handle = File::open(directory).map_err(|e| cannot(&e))?;
-        let lock = DirectoryLock::take(directory, patience, waits)?;
+        let lock = DirectoryLock::take(directory, timeout, waits)?;
         Ok(Self {
             directory: directory.to_owned(),
             needs_attribute: in_place::needs_attribute(&handle),
             handle,
             files: BTreeMap::new(),
-            zeros: Zeros::new(),
+            zeros: FilePreallocator::new(),
             always_allocates: false,
             write_bytes: 0,
             page_cache: None,
-            reserve: Reserve::of(directory),
-            ballast: Ballast::of(directory),
-            presence: Presence::of(directory),
+            small_file_reserve: SmallFileReserve::of(directory),
+            reserve_file: DiskReserveFile::of(directory),
+            presence: FilePresenceChecker::of(directory),
             check_at: Instant::now() + PRESENCE_INTERVAL,
             lock,
         })
@@ -111,11 +111,11 @@ impl FileDisk {
         self
     }
 
-    fn allocates(&self, file: FileName) -> bool {
+    fn allocates(&self, file: DataFileName) -> bool {
         // The reserve is large, and rarely written.
         let is_faster = self.always_allocates
             || self.write_bytes >= LONG_WRITE_BYTES
-            || file == FileName::RESERVE_SEGMENT;
+            || file == DataFileName::RESERVE_SEGMENT;
         // With copy-on-write, only space that was written is sure to be overwritten in place.
         !self.needs_attribute && is_faster
     }
@@ -124,7 +124,7 @@ impl FileDisk {
     /// page of a reused file has to read that page first.
     #[must_use]
     pub fn releasing_pages(mut self) -> Self {
-        self.page_cache = Some(PageCache::default());
+        self.page_cache = Some(PageCacheEvictor::default());
         self
     }
 
@@ -140,10 +140,10 @@ impl FileDisk {
 
     /// Waits for the next item of a queue; `None` once the queue has ended. Meanwhile checks every second that files in use still
     /// exist, and calls `lost` if not. All later writes fail.
-    pub(super) fn next_watching<T>(
+    pub(super) fn recv_checking_files<T>(
         &mut self,
         queue: &Receiver<T>,
-        mut lost: impl FnMut(FilesLost),
+        mut lost: impl FnMut(FilesLostError),
     ) -> Option<T> {
         loop {
             let now = Instant::now();
@@ -160,27 +160,33 @@ impl FileDisk {
         }
     }
 
-    fn sweep(&mut self) -> Result<(), FilesLost> {
+    fn sweep(&mut self) -> Result<(), FilesLostError> {
         self.presence.sweep(|file| self.files.contains_key(&file))
     }
 
     /// Checks the files after an operation, so that nothing is acknowledged that was written after a loss.
-    fn check_files(&mut self, op: &Op, is_done: bool) -> Result<(), FilesLost> {
+    fn check_files(&mut self, op: &DiskIoOp, is_done: bool) -> Result<(), FilesLostError> {
         let file = match *op {
-            Op::Write { file, .. } if is_done => return self.presence.check(file),
-            Op::Read { .. } | Op::Scan { .. } | Op::Remove { .. } | Op::List | Op::Volume if is_done => {
+            DiskIoOp::Write { file, .. } if is_done => return self.presence.check(file),
+            DiskIoOp::Read { .. }
+            | DiskIoOp::Scan { .. }
+            | DiskIoOp::Remove { .. }
+            | DiskIoOp::List
+            | DiskIoOp::Volume
+                if is_done =>
+            {
                 return Ok(());
             }
-            Op::List | Op::Volume => return self.sweep(),
-            Op::Rename { to, .. } if is_done => to,
-            Op::Write { file, .. }
-            | Op::Create { file, .. }
-            | Op::Fill { file, .. }
-            | Op::Read { file, .. }
-            | Op::Scan { file, .. }
-            | Op::Replace { file, .. }
-            | Op::Rename { file, .. }
-            | Op::Remove { file } => file,
+            DiskIoOp::List | DiskIoOp::Volume => return self.sweep(),
+            DiskIoOp::Rename { to, .. } if is_done => to,
+            DiskIoOp::Write { file, .. }
+            | DiskIoOp::Create { file, .. }
+            | DiskIoOp::Fill { file, .. }
+            | DiskIoOp::Read { file, .. }
+            | DiskIoOp::Scan { file, .. }
+            | DiskIoOp::Replace { file, .. }
+            | DiskIoOp::Rename { file, .. }
+            | DiskIoOp::Remove { file } => file,
         };
         self.presence
             .check_changed(file, |file| self.files.contains_key(&file))?;
@@ -188,7 +194,7 @@ impl FileDisk {
         if is_done { Ok(()) } else { self.sweep() }
     }
 
-    fn path(&self, file: FileName) -> PathBuf {
+    fn path(&self, file: DataFileName) -> PathBuf {
         self.directory.join(file.to_string())
     }
 
@@ -207,17 +213,17 @@ impl FileDisk {
     }
 
     /// An open handle of an existing file.
-    fn file(&mut self, name: FileName) -> io::Result<&File> {
+    fn file(&mut self, name: DataFileName) -> io::Result<&File> {
         if !self.files.contains_key(&name) {
             let file = OpenOptions::new().read(true).write(true).open(self.path(name))?;
-            self.keep(name, file);
+            self.keep_open(name, file);
         }
         self.files
             .get(&name)
             .ok_or_else(|| io::Error::other("a handle was lost"))
     }
 
-    fn keep(&mut self, name: FileName, file: File) {
+    fn keep_open(&mut self, name: DataFileName, file: File) {
         if self.files.len() >= OPEN_FILES_MAX {
             self.files.pop_first();
         }
@@ -225,27 +231,27 @@ impl FileDisk {
         self.presence.expect(name);
     }
 
-    fn write(&mut self, name: FileName, offset: u64, data: &[Bytes]) -> Result<(), Failure> {
+    fn write(&mut self, name: DataFileName, offset: u64, data: &[Bytes]) -> Result<(), FileIoError> {
         let bytes = data.iter().map(|piece| piece.len() as u64).sum();
         self.write_bytes = (self.write_bytes * (AVERAGED_WRITES - 1) + bytes) / AVERAGED_WRITES;
         let unread = self
             .page_cache
             .as_mut()
             .and_then(|cache| cache.written(offset, bytes));
-        let file = self.file(name).map_err(Failure::other)?;
-        write_all(file, offset, data).map_err(Failure::other)?;
+        let file = self.file(name).map_err(FileIoError::other)?;
+        write_all(file, offset, data).map_err(FileIoError::other)?;
         // After a failed fsync, the system may have discarded the data, regardless of the error.
-        file.sync_data().map_err(Failure::fsync)?;
+        file.sync_data().map_err(FileIoError::fsync)?;
         if let Some((offset, length)) = unread {
             page_cache::release(file, offset, length);
         }
         Ok(())
     }
 
-    fn create(&mut self, name: FileName, head: &Bytes, length: u64) -> Result<(), Failure> {
+    fn create(&mut self, name: DataFileName, head: &Bytes, length: u64) -> Result<(), FileIoError> {
         let path = self.path(name);
         self.files.remove(&name);
-        let file = self.empty_file(&path).map_err(Failure::other)?;
+        let file = self.empty_file(&path).map_err(FileIoError::other)?;
         let filled = write_all(&file, 0, std::slice::from_ref(head))
             .and_then(|()| {
                 self.zeros
@@ -255,47 +261,50 @@ impl FileDisk {
         if let Err(error) = filled {
             // Frees the space on a full disk. Only the first error is reported.
             let _ = file.set_len(0);
-            return Err(Failure::other(error));
+            return Err(FileIoError::other(error));
         }
         if name.stays_open() {
-            self.keep(name, file);
+            self.keep_open(name, file);
         }
-        self.handle.sync_all().map_err(Failure::fsync)
+        self.handle.sync_all().map_err(FileIoError::fsync)
     }
 
-    /// Creates the reserve segment, with a ballast if it holds no space itself.
-    fn create_reserve(&mut self, head: &Bytes, length: u64) -> Result<(), Failure> {
-        let name = FileName::RESERVE_SEGMENT;
-        if self.ballast.bytes().is_none() {
+    /// Creates the reserve segment, with a [`DiskReserveFile`] if it holds no space itself.
+    fn create_reserve(&mut self, head: &Bytes, length: u64) -> Result<(), FileIoError> {
+        let name = DataFileName::RESERVE_SEGMENT;
+        if self.reserve_file.bytes().is_none() {
             self.create(name, head, length)?;
-            let created = self.file(name).and_then(File::metadata).map_err(Failure::other)?;
+            let created = self
+                .file(name)
+                .and_then(File::metadata)
+                .map_err(FileIoError::other)?;
             if !is_sparse(&created) {
                 return Ok(());
             }
         }
-        self.ballast.fill(length).map_err(Failure::other)?;
+        self.reserve_file.fill(length).map_err(FileIoError::other)?;
         self.create(name, head, head.len() as u64)?;
-        let file = self.file(name).map_err(Failure::other)?;
-        file.set_len(length).map_err(Failure::other)?;
-        file.sync_all().map_err(Failure::other)
+        let file = self.file(name).map_err(FileIoError::other)?;
+        file.set_len(length).map_err(FileIoError::other)?;
+        file.sync_all().map_err(FileIoError::other)
     }
 
-    fn fill(&mut self, name: FileName, from: u64, to: u64) -> Result<(), Failure> {
+    fn fill(&mut self, name: DataFileName, from: u64, to: u64) -> Result<(), FileIoError> {
         let zeros = self.zeros.clone();
         let allocates = self.allocates(name);
-        let file = self.file(name).map_err(Failure::other)?;
-        let length = file.metadata().map_err(Failure::other)?.len();
+        let file = self.file(name).map_err(FileIoError::other)?;
+        let length = file.metadata().map_err(FileIoError::other)?.len();
         let filled = zeros
             .fill(file, from, to, allocates)
             .and_then(|()| file.sync_all());
         filled.map_err(|error| {
             // As in `create`, but the previous length must remain: batches refer to it.
             let _ = file.set_len(length);
-            Failure::other(error)
+            FileIoError::other(error)
         })
     }
 
-    fn read(&mut self, name: FileName, offset: u64, length: usize) -> Result<Bytes, Failure> {
+    fn read(&mut self, name: DataFileName, offset: u64, length: usize) -> Result<Bytes, FileIoError> {
         if let Some(cache) = &mut self.page_cache {
             cache.read();
         }
@@ -304,29 +313,29 @@ impl FileDisk {
         } else {
             read_once(&self.path(name), offset, length)
         };
-        read.map_err(Failure::other)
+        read.map_err(FileIoError::other)
     }
 
-    fn replace(&mut self, name: FileName, data: &Bytes) -> Result<(), Failure> {
+    fn replace(&mut self, name: DataFileName, data: &Bytes) -> Result<(), FileIoError> {
         // The reserve is for small files that free space.
         if !name.stays_open() {
             return self.replace_from(name, |file| file.write_all(data));
         }
-        self.reserve.fill();
+        self.small_file_reserve.fill();
         match self.replace_from(name, |file| file.write_all(data)) {
-            Err(failure) if failure.kind() == DiskErrorKind::Full && self.reserve.release() => {
+            Err(failure) if failure.kind() == DiskErrorKind::Full && self.small_file_reserve.release() => {
                 self.replace_from(name, |file| file.write_all(data))
             }
             replaced => replaced,
         }
     }
 
-    /// Writes a file aside, and replaces `name` by it.
+    /// Writes a temporary file, and replaces `name` by it.
     fn replace_from(
         &mut self,
-        name: FileName,
+        name: DataFileName,
         write: impl FnOnce(&mut File) -> io::Result<()>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FileIoError> {
         let path = self.path(name);
         let aside = self.directory.join(format!("{name}.new"));
         self.files.remove(&name);
@@ -337,18 +346,18 @@ impl FileDisk {
         if let Err(error) = written {
             // The old file still exists. Only the first error is reported.
             let _ = fs::remove_file(&aside);
-            return Err(Failure::other(error));
+            return Err(FileIoError::other(error));
         }
-        fs::rename(&aside, path).map_err(Failure::other)?;
+        fs::rename(&aside, path).map_err(FileIoError::other)?;
         if name.stays_open() {
             self.presence.expect(name);
         }
-        self.handle.sync_all().map_err(Failure::fsync)
+        self.handle.sync_all().map_err(FileIoError::fsync)
     }
 
     /// Replaces a file by a copy that is overwritten in place.
-    fn copy(&mut self, name: FileName) -> Result<(), Failure> {
-        let mut old = File::open(self.path(name)).map_err(Failure::other)?;
+    fn copy(&mut self, name: DataFileName) -> Result<(), FileIoError> {
+        let mut old = File::open(self.path(name)).map_err(FileIoError::other)?;
         // `io::copy` may let both files share their blocks, and then neither is overwritten in place.
         self.replace_from(name, |file| {
             let mut buffer = vec![0; COPY_BYTES];
@@ -362,37 +371,37 @@ impl FileDisk {
         })
     }
 
-    fn rename(&mut self, name: FileName, head: &Bytes, to: FileName) -> Result<(), Failure> {
+    fn rename(&mut self, name: DataFileName, head: &Bytes, to: DataFileName) -> Result<(), FileIoError> {
         let path = self.path(name);
         let new_path = self.path(to);
-        let file = self.file(name).map_err(Failure::other)?;
-        write_all(file, 0, std::slice::from_ref(head)).map_err(Failure::other)?;
-        file.sync_all().map_err(Failure::fsync)?;
-        fs::rename(path, new_path).map_err(Failure::other)?;
+        let file = self.file(name).map_err(FileIoError::other)?;
+        write_all(file, 0, std::slice::from_ref(head)).map_err(FileIoError::other)?;
+        file.sync_all().map_err(FileIoError::fsync)?;
+        fs::rename(path, new_path).map_err(FileIoError::other)?;
         // An open handle of the replaced file would still refer to its old content.
         self.files.remove(&to);
         self.presence.forget(name);
         if let Some(file) = self.files.remove(&name) {
-            self.keep(to, file);
+            self.keep_open(to, file);
         }
-        self.handle.sync_all().map_err(Failure::fsync)
+        self.handle.sync_all().map_err(FileIoError::fsync)
     }
 
-    fn remove(&mut self, name: FileName) -> Result<(), Failure> {
-        if name == FileName::RESERVE_SEGMENT {
-            self.ballast.remove().map_err(Failure::other)?;
+    fn remove(&mut self, name: DataFileName) -> Result<(), FileIoError> {
+        if name == DataFileName::RESERVE_SEGMENT {
+            self.reserve_file.remove().map_err(FileIoError::other)?;
         }
         self.files.remove(&name);
         self.presence.forget(name);
         match fs::remove_file(self.path(name)) {
-            Ok(()) => self.handle.sync_all().map_err(Failure::fsync),
+            Ok(()) => self.handle.sync_all().map_err(FileIoError::fsync),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(Failure::other(error)),
+            Err(error) => Err(FileIoError::other(error)),
         }
     }
 
     fn list(&mut self) -> io::Result<Vec<FileInfo>> {
-        let reserve = FileName::RESERVE_SEGMENT.to_string();
+        let reserve = DataFileName::RESERVE_SEGMENT.to_string();
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
@@ -401,11 +410,11 @@ impl FileDisk {
                 && let Ok(name) = entry.file_name().into_string()
             {
                 // The segments before a checkpoint are not opened at a start, but their loss must be noticed too.
-                if let Some(sequence) = FileName::parse_segment(&name) {
-                    self.presence.expect_listed(FileName::segment(sequence));
+                if let Some(sequence) = DataFileName::parse_segment(&name) {
+                    self.presence.expect_listed(DataFileName::segment(sequence));
                 }
                 let bytes = if name == reserve {
-                    self.ballast.held_for(&metadata)
+                    self.reserve_file.held_for(&metadata)
                 } else {
                     metadata.len()
                 };
@@ -420,40 +429,47 @@ impl FileDisk {
         Ok(volume.f_blocks.saturating_mul(volume.f_frsize))
     }
 
-    fn attempt(&mut self, op: &Op) -> Result<Outcome, Failure> {
-        let done = |()| Outcome::Done;
+    fn attempt(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, FileIoError> {
+        let done = |()| DiskOpOutcome::Done;
         match op {
-            Op::Write { file, offset, data } if file.is_segment() && self.ballast.is_released() => {
-                self.write(*file, *offset, data).map(|()| Outcome::DoneInReserve)
+            DiskIoOp::Write { file, offset, data }
+                if file.is_segment() && self.reserve_file.is_released() =>
+            {
+                self.write(*file, *offset, data)
+                    .map(|()| DiskOpOutcome::DoneInReserve)
             }
-            Op::Write { file, offset, data } => self.write(*file, *offset, data).map(done),
-            Op::Create { file, head, length } if *file == FileName::RESERVE_SEGMENT => {
+            DiskIoOp::Write { file, offset, data } => self.write(*file, *offset, data).map(done),
+            DiskIoOp::Create { file, head, length } if *file == DataFileName::RESERVE_SEGMENT => {
                 self.create_reserve(head, *length).map(done)
             }
-            Op::Create { file, head, length } => self.create(*file, head, *length).map(done),
-            Op::Fill { file, from, to } => self.fill(*file, *from, *to).map(done),
-            Op::Read { file, offset, length } | Op::Scan { file, offset, length } => {
-                self.read(*file, *offset, *length).map(Outcome::Data)
+            DiskIoOp::Create { file, head, length } => self.create(*file, head, *length).map(done),
+            DiskIoOp::Fill { file, from, to } => self.fill(*file, *from, *to).map(done),
+            DiskIoOp::Read { file, offset, length } | DiskIoOp::Scan { file, offset, length } => {
+                self.read(*file, *offset, *length).map(DiskOpOutcome::Data)
             }
-            Op::Replace { file, data } => self.replace(*file, data).map(done),
-            Op::Rename { file, head, to } => self.rename(*file, head, *to).map(done),
-            Op::Remove { file } => self.remove(*file).map(done),
-            Op::List => self.list().map(Outcome::Files).map_err(Failure::other),
-            Op::Volume => self.volume().map(Outcome::Volume).map_err(Failure::other),
+            DiskIoOp::Replace { file, data } => self.replace(*file, data).map(done),
+            DiskIoOp::Rename { file, head, to } => self.rename(*file, head, *to).map(done),
+            DiskIoOp::Remove { file } => self.remove(*file).map(done),
+            DiskIoOp::List => self.list().map(DiskOpOutcome::Files).map_err(FileIoError::other),
+            DiskIoOp::Volume => self
+                .volume()
+                .map(DiskOpOutcome::Volume)
+                .map_err(FileIoError::other),
         }
     }
 
-    /// On a full disk, releases one part of the ballast, and waits for its space. If that does not help, the caller learns of the full disk.
-    fn attempt_with_ballast(&mut self, op: &Op) -> Result<Outcome, Failure> {
-        let is_full = |result: &Result<Outcome, Failure>| {
+    /// On a full disk, releases one part of the [`DiskReserveFile`], and waits for its space. If that does not help, the caller learns of
+    /// the full disk.
+    fn attempt_with_reserve_file(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, FileIoError> {
+        let is_full = |result: &Result<DiskOpOutcome, FileIoError>| {
             result
                 .as_ref()
                 .is_err_and(|failure| failure.kind() == DiskErrorKind::Full)
         };
         let mut result = self.attempt(op);
         if is_full(&result)
-            && let Some(bytes) = self.claim_on_ballast(op)
-            && self.ballast.release(bytes)
+            && let Some(bytes) = self.claim_on_reserve_file(op)
+            && self.reserve_file.release(bytes)
         {
             let deadline = Instant::now() + RELEASE_WAIT_MAX;
             result = self.attempt(op);
@@ -465,47 +481,49 @@ impl FileDisk {
         result
     }
 
-    /// The bytes of data that an operation writes, if it may use the ballast. That is for the log, and for what succeeds on other full file
-    /// systems. Snapshots and chunks would use it up.
-    fn claim_on_ballast(&self, op: &Op) -> Option<u64> {
+    /// The bytes of data that an operation writes, if it may use the [`DiskReserveFile`]. That is for the log, and for what succeeds on
+    /// other full file systems. Snapshots and chunks would use it up.
+    fn claim_on_reserve_file(&self, op: &DiskIoOp) -> Option<u64> {
         match op {
-            Op::Write { file, offset, data } => {
+            DiskIoOp::Write { file, offset, data } => {
                 let bytes: u64 = data.iter().map(|piece| piece.len() as u64).sum();
                 let length = self.path(*file).metadata().ok()?.len();
                 (offset + bytes <= length).then_some(bytes)
             }
             // Until the first release, the log can continue in the reserve segment instead.
-            Op::Create { file, .. } | Op::Fill { file, .. } => {
-                (file.is_segment() && self.ballast.is_released()).then_some(0)
+            DiskIoOp::Create { file, .. } | DiskIoOp::Fill { file, .. } => {
+                (file.is_segment() && self.reserve_file.is_released()).then_some(0)
             }
-            Op::Replace { file, data } => file.stays_open().then_some(data.len() as u64),
-            Op::Rename { .. } | Op::Remove { .. } => Some(0),
-            Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => None,
+            DiskIoOp::Replace { file, data } => file.stays_open().then_some(data.len() as u64),
+            DiskIoOp::Rename { .. } | DiskIoOp::Remove { .. } => Some(0),
+            DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } | DiskIoOp::List | DiskIoOp::Volume => None,
         }
     }
 
-    fn error(&self, op: &Op, failure: &Failure) -> DiskError {
+    fn error(&self, op: &DiskIoOp, failure: &FileIoError) -> DiskError {
         let directory = self.directory.display();
         let what = match op {
-            Op::Write { file, offset, data } => {
+            DiskIoOp::Write { file, offset, data } => {
                 let bytes: usize = data.iter().map(Bytes::len).sum();
                 let verb = if failure.is_of_fsync { "fsync" } else { "write" };
                 format!("cannot {verb} {bytes} bytes at offset {offset} of {directory}/{file}")
             }
-            Op::Create { file, length, .. } => {
+            DiskIoOp::Create { file, length, .. } => {
                 format!("cannot create {directory}/{file} with {length} bytes")
             }
-            Op::Fill { file, from, to } => {
+            DiskIoOp::Fill { file, from, to } => {
                 format!("cannot fill {directory}/{file} from offset {from} to {to}")
             }
-            Op::Read { file, offset, .. } | Op::Scan { file, offset, .. } => {
+            DiskIoOp::Read { file, offset, .. } | DiskIoOp::Scan { file, offset, .. } => {
                 format!("cannot read {directory}/{file} at offset {offset}")
             }
-            Op::Replace { file, .. } => format!("cannot replace {directory}/{file}"),
-            Op::Rename { file, to, .. } => format!("cannot rename {directory}/{file} to {directory}/{to}"),
-            Op::Remove { file } => format!("cannot remove {directory}/{file}"),
-            Op::List => format!("cannot list {directory}"),
-            Op::Volume => format!("cannot determine the size of the volume of {directory}"),
+            DiskIoOp::Replace { file, .. } => format!("cannot replace {directory}/{file}"),
+            DiskIoOp::Rename { file, to, .. } => {
+                format!("cannot rename {directory}/{file} to {directory}/{to}")
+            }
+            DiskIoOp::Remove { file } => format!("cannot remove {directory}/{file}"),
+            DiskIoOp::List => format!("cannot list {directory}"),
+            DiskIoOp::Volume => format!("cannot determine the size of the volume of {directory}"),
         };
         DiskError {
             kind: failure.kind(),
@@ -514,9 +532,9 @@ impl FileDisk {
     }
 }
 
-impl Disk for FileDisk {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
-        let result = self.attempt_with_ballast(op);
+impl DiskBackend for FileDisk {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
+        let result = self.attempt_with_reserve_file(op);
         self.check_files(op, result.is_ok()).map_err(|lost| DiskError {
             kind: DiskErrorKind::Lost,
             message: lost.to_string(),
@@ -528,11 +546,11 @@ impl Disk for FileDisk {
         self.directory.display().to_string()
     }
 
-    fn is_overwritten_in_place(&mut self, file: FileName) -> bool {
+    fn is_overwritten_in_place(&mut self, file: DataFileName) -> bool {
         !self.needs_attribute || self.file(file).is_ok_and(in_place::has_attribute)
     }
 
-    fn overwrite_in_place(&mut self, file: FileName) -> Result<(), DiskError> {
+    fn overwrite_in_place(&mut self, file: DataFileName) -> Result<(), DiskError> {
         if self.is_overwritten_in_place(file) {
             return Ok(());
         }
@@ -548,12 +566,12 @@ impl Disk for FileDisk {
 }
 
 /// An error of the system. The error of an fsync is final, because the content of the disk is then unknown.
-struct Failure {
+struct FileIoError {
     error: io::Error,
     is_of_fsync: bool,
 }
 
-impl Failure {
+impl FileIoError {
     fn other(error: io::Error) -> Self {
         Self {
             error,

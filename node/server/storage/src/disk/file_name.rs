@@ -5,10 +5,10 @@ use std::fmt;
 
 /// The name of a file in the data directory. It is made only from numbers and constants in the code, never from input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FileName(Name);
+pub struct DataFileName(DataFileKind);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Name {
+enum DataFileKind {
     Segment(u64),
     Snapshot(u64),
     Named(&'static str),
@@ -16,7 +16,7 @@ enum Name {
     Chunk(u64, u64),
 }
 
-impl FileName {
+impl DataFileName {
     /// The space in which a log continues on a full disk.
     pub(crate) const RESERVE_SEGMENT: Self = Self::named("reserve-segment");
 
@@ -37,32 +37,32 @@ impl FileName {
             );
             at += 1;
         }
-        Self(Name::Named(name))
+        Self(DataFileKind::Named(name))
     }
 
     /// The name of a segment: `log-` and its sequence in 16 hex digits.
     pub(crate) const fn segment(sequence: u64) -> Self {
-        Self(Name::Segment(sequence))
+        Self(DataFileKind::Segment(sequence))
     }
 
     pub(crate) const fn is_segment(self) -> bool {
-        matches!(self.0, Name::Segment(_))
+        matches!(self.0, DataFileKind::Segment(_))
     }
 
     /// The name of the map of a segment: `map-` and its sequence in 16 hex digits.
     pub(crate) const fn map(sequence: u64) -> Self {
-        Self(Name::Map(sequence))
+        Self(DataFileKind::Map(sequence))
     }
 
     /// Whether the disk keeps the file open, and fails if it vanishes. The log works without a map, and a lost chunk fails only the reads
     /// that need it. Both would displace the handles of segments.
     pub(crate) const fn stays_open(self) -> bool {
-        !matches!(self.0, Name::Map(_) | Name::Chunk(..))
+        !matches!(self.0, DataFileKind::Map(_) | DataFileKind::Chunk(..))
     }
 
     /// The name of a chunk of history: `chunk-`, and its first and last index in 16 hex digits each.
     pub const fn chunk(first: OperationIndex, last: OperationIndex) -> Self {
-        Self(Name::Chunk(first.0, last.0))
+        Self(DataFileKind::Chunk(first.0, last.0))
     }
 
     /// The first and last index of a chunk from the name of its file; `None` for any other file.
@@ -82,7 +82,7 @@ impl FileName {
 
     /// The name of the snapshot at a log index: `snapshot-` and the index in 16 hex digits.
     pub(crate) const fn snapshot(index: LogIndex) -> Self {
-        Self(Name::Snapshot(index.0))
+        Self(DataFileKind::Snapshot(index.0))
     }
 
     /// The index of a snapshot from the name of its file; `None` for any other file.
@@ -100,14 +100,14 @@ impl FileName {
     }
 }
 
-impl fmt::Display for FileName {
+impl fmt::Display for DataFileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Name::Segment(sequence) => write!(f, "log-{sequence:016x}"),
-            Name::Snapshot(index) => write!(f, "snapshot-{index:016x}"),
-            Name::Named(name) => f.write_str(name),
-            Name::Chunk(first, last) => write!(f, "chunk-{first:016x}-{last:016x}"),
-            Name::Map(sequence) => write!(f, "map-{sequence:016x}"),
+            DataFileKind::Segment(sequence) => write!(f, "log-{sequence:016x}"),
+            DataFileKind::Snapshot(index) => write!(f, "snapshot-{index:016x}"),
+            DataFileKind::Named(name) => f.write_str(name),
+            DataFileKind::Chunk(first, last) => write!(f, "chunk-{first:016x}-{last:016x}"),
+            DataFileKind::Map(sequence) => write!(f, "map-{sequence:016x}"),
         }
     }
 }
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn only_exact_names_are_parsed_as_segments() {
-        assert_eq!(FileName::parse_segment("log-000000000000002a"), Some(42));
+        assert_eq!(DataFileName::parse_segment("log-000000000000002a"), Some(42));
         for name in [
             "log-2a",
             "log-000000000000002A",
@@ -127,7 +127,7 @@ mod tests {
             "log-",
             "identity",
         ] {
-            assert_eq!(FileName::parse_segment(name), None, "{name}");
+            assert_eq!(DataFileName::parse_segment(name), None, "{name}");
         }
     }
 }

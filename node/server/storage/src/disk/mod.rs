@@ -1,6 +1,5 @@
 //! The interface between the log and a disk: operations as plain data, and the trait that executes them.
 
-mod ballast;
 mod directory_lock;
 mod disk_thread;
 mod file_disk;
@@ -8,20 +7,21 @@ mod file_name;
 mod in_place;
 mod page_cache;
 mod presence;
-mod reserve;
+mod reserve_file;
 mod scanner;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulated;
+mod small_file_reserve;
 mod zeros;
 
 use bytes::Bytes;
 use thiserror::Error;
 
-pub use directory_lock::{DirectoryLock, IN_USE_MAX, LOCK_FILE};
-pub use disk_thread::{Completion, DiskCallbacks, DiskThread};
+pub use directory_lock::{DirectoryLock, LOCK_FILE, LOCK_WAIT_MAX};
+pub use disk_thread::{DiskCallbacks, DiskCompletion, DiskThread};
 pub use file_disk::FileDisk;
-pub use file_name::FileName;
-pub use scanner::Scanner;
+pub use file_name::DataFileName;
+pub use scanner::DiskScanner;
 
 /// The size of a sector in bytes. A disk writes a sector completely or not at all.
 pub(crate) const SECTOR: usize = 512;
@@ -30,11 +30,11 @@ pub(crate) const SECTOR_BYTES: u64 = 512;
 
 /// An operation on the disk. It is complete only when its changes survive a power failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Op {
+pub enum DiskIoOp {
     /// Writes `data` at `offset` of an existing file with a single write, then calls `fdatasync`.
     Write {
         /// The file.
-        file: FileName,
+        file: DataFileName,
         /// The offset in bytes.
         offset: u64,
         /// The pieces to write, one after the other.
@@ -44,7 +44,7 @@ pub enum Op {
     /// and the directory.
     Create {
         /// The file.
-        file: FileName,
+        file: DataFileName,
         /// Its first bytes.
         head: Bytes,
         /// Its length, including `head`.
@@ -53,7 +53,7 @@ pub enum Op {
     /// Writes zeros from `from` to `to` of an existing file, and fsyncs it with its length.
     Fill {
         /// The file.
-        file: FileName,
+        file: DataFileName,
         /// The first byte.
         from: u64,
         /// The end, exclusive.
@@ -62,16 +62,16 @@ pub enum Op {
     /// Reads up to `length` bytes at `offset`; fewer at the end of the file.
     Read {
         /// The file.
-        file: FileName,
+        file: DataFileName,
         /// The offset in bytes.
         offset: u64,
         /// The number of bytes.
         length: usize,
     },
-    /// Like [`Op::Read`], but nothing waits for it. The [`DiskThread`] passes it to a [`Scanner`].
+    /// Like [`DiskIoOp::Read`], but nothing waits for it. The [`DiskThread`] passes it to a [`DiskScanner`].
     Scan {
         /// The file.
-        file: FileName,
+        file: DataFileName,
         /// The offset in bytes.
         offset: u64,
         /// The number of bytes.
@@ -81,7 +81,7 @@ pub enum Op {
     /// directory.
     Replace {
         /// The file.
-        file: FileName,
+        file: DataFileName,
         /// Its complete new content.
         data: Bytes,
     },
@@ -89,16 +89,16 @@ pub enum Op {
     /// `to`, which replaces an existing file of that name, and fsyncs the directory.
     Rename {
         /// The file.
-        file: FileName,
+        file: DataFileName,
         /// Its new first bytes.
         head: Bytes,
         /// Its new name.
-        to: FileName,
+        to: DataFileName,
     },
     /// Removes a file if it exists, and fsyncs the directory.
     Remove {
         /// The file.
-        file: FileName,
+        file: DataFileName,
     },
     /// Lists the regular files of the directory.
     List,
@@ -106,18 +106,18 @@ pub enum Op {
     Volume,
 }
 
-/// The result of an [`Op`].
+/// The result of an [`DiskIoOp`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum DiskOpOutcome {
     /// The changes are made and fsynced.
     Done,
-    /// Like [`Outcome::Done`], for a write to a segment. The disk has used space of the reserve segment, which has to be created again.
+    /// Like [`DiskOpOutcome::Done`], for a write to a segment. The disk has used space of the reserve segment, which has to be created again.
     DoneInReserve,
-    /// The result of [`Op::Read`] and [`Op::Scan`].
+    /// The result of [`DiskIoOp::Read`] and [`DiskIoOp::Scan`].
     Data(Bytes),
-    /// The result of [`Op::List`], in any order. It may include files of other applications.
+    /// The result of [`DiskIoOp::List`], in any order. It may include files of other applications.
     Files(Vec<FileInfo>),
-    /// The result of [`Op::Volume`]: the size in bytes.
+    /// The result of [`DiskIoOp::Volume`]: the size in bytes.
     Volume(u64),
 }
 
@@ -143,7 +143,7 @@ pub enum DiskErrorKind {
     Failed,
 }
 
-/// A failed [`Op`].
+/// A failed [`DiskIoOp`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{message}")]
 pub struct DiskError {
@@ -153,10 +153,10 @@ pub struct DiskError {
     pub message: String,
 }
 
-/// Executes [`Op`]s, one after the other.
-pub trait Disk {
+/// Executes [`DiskIoOp`]s, one after the other.
+pub trait DiskBackend {
     /// Executes the operation, and returns when its changes are durable.
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError>;
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError>;
 
     /// The name of the directory in messages.
     fn directory(&self) -> String {
@@ -165,13 +165,13 @@ pub trait Disk {
 
     /// Whether a file keeps its blocks when it is overwritten, so that this needs no space. It does on most file
     /// systems.
-    fn is_overwritten_in_place(&mut self, _file: FileName) -> bool {
+    fn is_overwritten_in_place(&mut self, _file: DataFileName) -> bool {
         true
     }
 
     /// Copies a file that is not overwritten in place to a file that is, if there is space for it. Only for use while
     /// the log is opened.
-    fn overwrite_in_place(&mut self, _file: FileName) -> Result<(), DiskError> {
+    fn overwrite_in_place(&mut self, _file: DataFileName) -> Result<(), DiskError> {
         Ok(())
     }
 }

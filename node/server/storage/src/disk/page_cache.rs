@@ -12,12 +12,12 @@ const GROUP_BYTES: u64 = 2 << 20;
 
 /// Decides which pages are released.
 #[derive(Debug, Default)]
-pub(super) struct PageCache {
+pub(super) struct PageCacheEvictor {
     /// The bytes that were written since the last read.
     unread_bytes: u64,
 }
 
-impl PageCache {
+impl PageCacheEvictor {
     pub(super) fn read(&mut self) {
         self.unread_bytes = 0;
     }
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn pages_are_released_in_steps_unless_the_log_is_read() {
-        let mut cache = PageCache::default();
+        let mut cache = PageCacheEvictor::default();
         let mut write = |offset, bytes| {
             cache
                 .written(offset, bytes)

@@ -12,11 +12,11 @@ const PIECE_BYTES: usize = 256 * 1024;
 
 /// Makes ranges of files read as zeros, and reserves their space.
 #[derive(Debug, Clone)]
-pub(super) struct Zeros {
+pub(super) struct FilePreallocator {
     piece: Bytes,
 }
 
-impl Zeros {
+impl FilePreallocator {
     pub(super) fn new() -> Self {
         Self {
             piece: vec![0; PIECE_BYTES].into(),
@@ -49,7 +49,7 @@ mod tests {
         for (allocates, from) in [(false, 512), (true, 512), (true, 1_024)] {
             let file = tempfile::NamedTempFile::new().unwrap();
             file.as_file().write_all_at(&[7; 1_024], 0).unwrap();
-            Zeros::new()
+            FilePreallocator::new()
                 .fill(file.as_file(), from as u64, 300_000, allocates)
                 .unwrap();
             let expected = [vec![7; from], vec![0; 300_000 - from]].concat();

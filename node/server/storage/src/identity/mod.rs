@@ -9,27 +9,27 @@ use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::RaftMember;
 
-use crate::disk::{Disk, DiskErrorKind, FileName, Op, Outcome};
-use crate::error::OpenError;
-use crate::wal::Recovery;
+use crate::disk::{DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpOutcome};
+use crate::error::StorageOpenError;
+use crate::wal::WalRecoveryReport;
 
 /// The version of the directory as a whole: which files it contains and their meaning.
 pub const DIRECTORY_VERSION: u32 = 1;
 
-const FILE: FileName = FileName::named("identity");
+const FILE: DataFileName = DataFileName::named("identity");
 /// Longer than any valid identity.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// The binary that created a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Binary {
+pub enum ServerBinaryKind {
     /// `raft-node`.
     Node,
     /// `raft-replicator`.
     Replicator,
 }
 
-impl fmt::Display for Binary {
+impl fmt::Display for ServerBinaryKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Node => "raft-node",
@@ -42,14 +42,14 @@ impl fmt::Display for Binary {
 ///
 /// A node forms in an order that distinguishes a lost log from an empty log. First the log gets its first batch, for
 /// example a state. Only when that is persisted, `formed` is stored, and this happens before the first vote, the first
-/// acknowledgement and the first record. [`Identity::check_log`] relies on it.
+/// acknowledgement and the first record. [`DataDirectoryIdentity::check_log`] relies on it.
 ///
 /// A replicator does the same with `cluster`. But its log may already contain any number of records, because they come
 /// from the node, and the log also contains whether the replicator was paired.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
+pub struct DataDirectoryIdentity {
     /// The binary that created the directory.
-    pub binary: Binary,
+    pub binary: ServerBinaryKind,
     /// The node number from `--id`.
     pub node: NodeNumber,
     /// The member ID, created when the directory was first used. It owns the log.
@@ -63,7 +63,7 @@ pub struct Identity {
     /// For a replicator: the member ID of its node.
     pub paired: Option<MemberId>,
     /// For a node: it continued alone with the log of a cluster that had lost its majority.
-    pub recovered: Option<RecoveredFrom>,
+    pub recovered: Option<PreRecoveryIdentity>,
     /// For a node: the version of a committed configuration that does not list it, reported by a voter. That
     /// configuration removed the node, unless its own log contains a later configuration.
     pub removed_by: Option<LogIndex>,
@@ -72,7 +72,7 @@ pub struct Identity {
 /// The identity of a member before it continued alone under a new identity. The log remains unchanged, and so does its
 /// owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RecoveredFrom {
+pub struct PreRecoveryIdentity {
     /// The previous cluster.
     pub cluster: ClusterId,
     /// The owner of the log: the member that first used the directory.
@@ -82,9 +82,9 @@ pub struct RecoveredFrom {
     pub after: LogIndex,
 }
 
-impl Identity {
+impl DataDirectoryIdentity {
     /// The identity of a new directory.
-    pub fn new(binary: Binary, node: NodeNumber, member: MemberId) -> Self {
+    pub fn new(binary: ServerBinaryKind, node: NodeNumber, member: MemberId) -> Self {
         Self {
             binary,
             node,
@@ -104,13 +104,13 @@ impl Identity {
     }
 
     /// Reads the identity; `None` if the directory has none.
-    pub fn load(disk: &mut dyn Disk) -> Result<Option<Self>, OpenError> {
-        let data = match disk.execute(&Op::Read {
+    pub fn load(disk: &mut dyn DiskBackend) -> Result<Option<Self>, StorageOpenError> {
+        let data = match disk.execute(&DiskIoOp::Read {
             file: FILE,
             offset: 0,
             length: FILE_BYTES_MAX,
         }) {
-            Ok(Outcome::Data(data)) => data,
+            Ok(DiskOpOutcome::Data(data)) => data,
             Ok(other) => unreachable!("expected data, not {other:?}"),
             Err(error) if error.kind == DiskErrorKind::Missing => return Ok(None),
             Err(error) => return Err(error.into()),
@@ -118,12 +118,12 @@ impl Identity {
         let file = format!("{}/{FILE}", disk.directory());
         match text::parse(&data) {
             Ok(identity) => Ok(Some(identity)),
-            Err(text::Problem::Version(found)) => Err(OpenError::Version {
+            Err(text::IdentityParseError::Version(found)) => Err(StorageOpenError::Version {
                 file,
                 found,
                 expected: DIRECTORY_VERSION,
             }),
-            Err(text::Problem::Bad { offset, problem }) => Err(OpenError::Corrupt {
+            Err(text::IdentityParseError::Bad { offset, problem }) => Err(StorageOpenError::Corrupt {
                 file,
                 offset: offset as u64,
                 problem,
@@ -132,23 +132,28 @@ impl Identity {
     }
 
     /// The operation that stores the identity.
-    pub fn store(&self) -> Op {
-        Op::Replace {
+    pub fn store(&self) -> DiskIoOp {
+        DiskIoOp::Replace {
             file: FILE,
             data: Bytes::from(self.to_string()),
         }
     }
 
     /// Returns an error if the directory belongs to another binary or node.
-    pub fn check(&self, binary: Binary, node: NodeNumber, directory: &str) -> Result<(), OpenError> {
+    pub fn check(
+        &self,
+        binary: ServerBinaryKind,
+        node: NodeNumber,
+        directory: &str,
+    ) -> Result<(), StorageOpenError> {
         if self.binary != binary {
-            return Err(OpenError::Identity(format!(
+            return Err(StorageOpenError::Identity(format!(
                 "data directory {directory} belongs to {}, not to {binary}: give each process its own --data-dir",
                 self.binary
             )));
         }
         if self.node != node {
-            return Err(OpenError::Identity(format!(
+            return Err(StorageOpenError::Identity(format!(
                 "data directory {directory} belongs to node {}, not to node {node}: start it with --id {}, or choose another --data-dir",
                 self.node, self.node
             )));
@@ -157,36 +162,40 @@ impl Identity {
     }
 
     /// Returns an error if the log does not match the identity. `identity` is `None` if the directory has none.
-    pub fn check_log(identity: Option<&Self>, recovery: &Recovery, directory: &str) -> Result<(), OpenError> {
+    pub fn check_log(
+        identity: Option<&Self>,
+        recovery: &WalRecoveryReport,
+        directory: &str,
+    ) -> Result<(), StorageOpenError> {
         const NODE_ADVICE: &str = "restore the missing file, or, if you can lose the operations that no other member has, move the directory away and start \
              empty, as a new member";
         let is = |binary| identity.is_some_and(|of| of.binary == binary);
-        let belongs = identity.is_some_and(Self::belongs);
+        let belongs = identity.is_some_and(Self::belongs_to_cluster);
         let (problem, advice) = match identity {
             None if recovery.batches > 0 => ("a log but no identity file", NODE_ADVICE),
-            Some(_) if is(Binary::Node) && belongs && recovery.batches == 0 => {
+            Some(_) if is(ServerBinaryKind::Node) && belongs && recovery.batches == 0 => {
                 ("the identity of a formed member but no log", NODE_ADVICE)
             }
-            Some(_) if is(Binary::Node) && !belongs && recovery.last_index > 0 => (
+            Some(_) if is(ServerBinaryKind::Node) && !belongs && recovery.last_index > 0 => (
                 "a log with records but the identity of a member that was never formed",
                 NODE_ADVICE,
             ),
-            Some(_) if is(Binary::Replicator) && belongs && recovery.batches == 0 => (
+            Some(_) if is(ServerBinaryKind::Replicator) && belongs && recovery.batches == 0 => (
                 "the identity of a replicator that has executed but no log",
                 "restore the log, or, if you can lose its parked operations and dead letters, move the directory away, and keep it, \
                  because it may be the only copy of the history; the replicator then receives and executes all operations again",
             ),
             _ => return Ok(()),
         };
-        Err(OpenError::Identity(format!(
+        Err(StorageOpenError::Identity(format!(
             "data directory {directory} is corrupt: it has {problem}: {advice}"
         )))
     }
 
-    fn belongs(&self) -> bool {
+    fn belongs_to_cluster(&self) -> bool {
         match self.binary {
-            Binary::Node => self.formed,
-            Binary::Replicator => self.cluster.is_some(),
+            ServerBinaryKind::Node => self.formed,
+            ServerBinaryKind::Replicator => self.cluster.is_some(),
         }
     }
 }
@@ -206,8 +215,8 @@ mod tests {
         }
     }
 
-    pub(super) fn formed() -> Identity {
-        Identity {
+    pub(super) fn formed() -> DataDirectoryIdentity {
+        DataDirectoryIdentity {
             cluster: ClusterId::new(0xc1),
             formed: true,
             bootstrap: vec![
@@ -216,17 +225,17 @@ mod tests {
                 member(3, ""),
             ],
             paired: MemberId::new(9),
-            ..Identity::new(Binary::Node, 1, MemberId::new(1).unwrap())
+            ..DataDirectoryIdentity::new(ServerBinaryKind::Node, 1, MemberId::new(1).unwrap())
         }
     }
 
-    pub(super) fn recovered() -> Identity {
-        let from = RecoveredFrom {
+    pub(super) fn recovered() -> DataDirectoryIdentity {
+        let from = PreRecoveryIdentity {
             cluster: ClusterId::new(0xc0).unwrap(),
             log_owner: MemberId::new(7).unwrap(),
             after: LogIndex(9),
         };
-        Identity {
+        DataDirectoryIdentity {
             recovered: Some(from),
             removed_by: Some(LogIndex(12)),
             ..formed()
@@ -242,10 +251,14 @@ mod tests {
     #[test]
     fn directory_of_another_binary_or_node_is_refused() {
         let identity = formed();
-        assert_eq!(identity.check(Binary::Node, 1, "/d"), Ok(()));
+        assert_eq!(identity.check(ServerBinaryKind::Node, 1, "/d"), Ok(()));
         for (binary, node, names) in [
-            (Binary::Node, 2, "node 1, not to node 2"),
-            (Binary::Replicator, 1, "raft-node, not to raft-replicator"),
+            (ServerBinaryKind::Node, 2, "node 1, not to node 2"),
+            (
+                ServerBinaryKind::Replicator,
+                1,
+                "raft-node, not to raft-replicator",
+            ),
         ] {
             let line = identity.check(binary, node, "/d").unwrap_err().to_string();
             assert!(
@@ -258,22 +271,22 @@ mod tests {
     #[test]
     fn log_must_match_the_identity() {
         let formed = formed();
-        let unformed = Identity {
+        let unformed = DataDirectoryIdentity {
             formed: false,
             ..formed.clone()
         };
-        let replicator = Identity {
-            binary: Binary::Replicator,
+        let replicator = DataDirectoryIdentity {
+            binary: ServerBinaryKind::Replicator,
             ..unformed.clone()
         };
-        let alone = Identity {
+        let alone = DataDirectoryIdentity {
             cluster: None,
             ..replicator.clone()
         };
-        let log = |batches, last_index| Recovery {
+        let log = |batches, last_index| WalRecoveryReport {
             last_index,
             batches,
-            ..Recovery::default()
+            ..WalRecoveryReport::default()
         };
         for (identity, recovery, fits) in [
             (None, log(0, 0), true),
@@ -293,7 +306,7 @@ mod tests {
             (Some(&alone), log(1, 0), true),
             (Some(&alone), log(2, 1), true),
         ] {
-            let checked = Identity::check_log(identity, &recovery, "/d");
+            let checked = DataDirectoryIdentity::check_log(identity, &recovery, "/d");
             assert_eq!(checked.is_ok(), fits, "{identity:?} with {recovery:?}");
         }
     }

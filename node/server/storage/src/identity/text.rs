@@ -6,10 +6,10 @@ use std::str::FromStr;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::membership::RaftMember;
 
-use super::{Binary, DIRECTORY_VERSION, Identity, RecoveredFrom};
+use super::{DIRECTORY_VERSION, DataDirectoryIdentity, PreRecoveryIdentity, ServerBinaryKind};
 
 /// The text of the file, including its CRC.
-impl fmt::Display for Identity {
+impl fmt::Display for DataDirectoryIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = String::new();
         writeln!(text, "format = {DIRECTORY_VERSION}")?;
@@ -21,15 +21,15 @@ impl fmt::Display for Identity {
         writeln!(text, "paired = {}", or_none(self.paired))?;
         for member in &self.bootstrap {
             let role = if member.voter { "voter" } else { "learner" };
-            let peer = Escaped(&member.peer_address);
-            let client = Escaped(&member.client_address);
+            let peer = PercentEscaped(&member.peer_address);
+            let client = PercentEscaped(&member.client_address);
             writeln!(
                 text,
                 "bootstrap = {} {} {role} {peer} {client}",
                 member.id, member.node
             )?;
         }
-        if let Some(RecoveredFrom {
+        if let Some(PreRecoveryIdentity {
             cluster,
             log_owner,
             after,
@@ -49,9 +49,9 @@ fn or_none(id: Option<impl fmt::Display>) -> String {
 }
 
 /// Text without spaces and line breaks: all characters except printable ASCII become `%XX`.
-struct Escaped<'a>(&'a str);
+struct PercentEscaped<'a>(&'a str);
 
-impl fmt::Display for Escaped<'_> {
+impl fmt::Display for PercentEscaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.bytes().try_for_each(|byte| match byte {
             b'%' => f.write_str("%25"),
@@ -78,26 +78,26 @@ fn unescape(text: &str) -> Option<String> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Problem {
+pub(super) enum IdentityParseError {
     Version(u32),
     Bad { offset: usize, problem: String },
 }
 
-pub(super) fn parse(data: &[u8]) -> Result<Identity, Problem> {
-    let bad = |offset: usize, problem: &str| Problem::Bad {
+pub(super) fn parse(data: &[u8]) -> Result<DataDirectoryIdentity, IdentityParseError> {
+    let bad = |offset: usize, problem: &str| IdentityParseError::Bad {
         offset,
         problem: problem.to_owned(),
     };
     let text = std::str::from_utf8(data).map_err(|e| bad(e.valid_up_to(), "it is not UTF-8 text"))?;
-    let mut lines = Lines { text, offset: 0 };
+    let mut lines = IdentityLineParser { text, offset: 0 };
     let version = lines.value("format")?;
     if version != DIRECTORY_VERSION {
-        return Err(Problem::Version(version));
+        return Err(IdentityParseError::Version(version));
     }
-    let identity = Identity {
+    let identity = DataDirectoryIdentity {
         binary: match lines.text("program")? {
-            "raft-node" => Binary::Node,
-            "raft-replicator" => Binary::Replicator,
+            "raft-node" => ServerBinaryKind::Node,
+            "raft-replicator" => ServerBinaryKind::Replicator,
             other => {
                 return Err(bad(
                     lines.offset,
@@ -112,7 +112,7 @@ pub(super) fn parse(data: &[u8]) -> Result<Identity, Problem> {
         paired: lines.value_or_none("paired")?,
         bootstrap: lines.members()?,
         recovered: lines.recovered()?,
-        removed_by: lines.value_if_there("removed")?.map(LogIndex),
+        removed_by: lines.optional_value("removed")?.map(LogIndex),
     };
     let covered = lines.offset;
     let crc = u32::from_str_radix(lines.text("crc")?, 16).ok();
@@ -129,12 +129,12 @@ pub(super) fn parse(data: &[u8]) -> Result<Identity, Problem> {
 }
 
 /// Reads `key = value` lines in order.
-struct Lines<'a> {
+struct IdentityLineParser<'a> {
     text: &'a str,
     offset: usize,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> IdentityLineParser<'a> {
     /// The value of the next line, if the line has this key.
     fn next(&mut self, key: &str) -> Option<&'a str> {
         let (line, _) = self.text.get(self.offset..)?.split_once('\n')?;
@@ -143,65 +143,65 @@ impl<'a> Lines<'a> {
         Some(value)
     }
 
-    fn text(&mut self, key: &str) -> Result<&'a str, Problem> {
+    fn text(&mut self, key: &str) -> Result<&'a str, IdentityParseError> {
         let offset = self.offset;
-        self.next(key).ok_or_else(|| Problem::Bad {
+        self.next(key).ok_or_else(|| IdentityParseError::Bad {
             offset,
             problem: format!("the line '{key} = ' is missing"),
         })
     }
 
-    fn value<T: FromStr>(&mut self, key: &str) -> Result<T, Problem> {
+    fn value<T: FromStr>(&mut self, key: &str) -> Result<T, IdentityParseError> {
         let offset = self.offset;
         let text = self.text(key)?;
-        text.parse().map_err(|_| Problem::Bad {
+        text.parse().map_err(|_| IdentityParseError::Bad {
             offset,
             problem: format!("'{text}' is not a valid {key}"),
         })
     }
 
-    fn value_if_there<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, Problem> {
+    fn optional_value<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, IdentityParseError> {
         let offset = self.offset;
         let Some(text) = self.next(key) else {
             return Ok(None);
         };
-        text.parse().map(Some).map_err(|_| Problem::Bad {
+        text.parse().map(Some).map_err(|_| IdentityParseError::Bad {
             offset,
             problem: format!("'{text}' is not a valid {key}"),
         })
     }
 
-    fn value_or_none<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, Problem> {
+    fn value_or_none<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, IdentityParseError> {
         let offset = self.offset;
         match self.text(key)? {
             "none" => Ok(None),
-            text => text.parse().map(Some).map_err(|_| Problem::Bad {
+            text => text.parse().map(Some).map_err(|_| IdentityParseError::Bad {
                 offset,
                 problem: format!("'{text}' is not a valid {key}"),
             }),
         }
     }
 
-    fn recovered(&mut self) -> Result<Option<RecoveredFrom>, Problem> {
+    fn recovered(&mut self) -> Result<Option<PreRecoveryIdentity>, IdentityParseError> {
         let offset = self.offset;
         let Some(text) = self.next("recovered") else {
             return Ok(None);
         };
-        let recovered = parse_recovered(text).ok_or_else(|| Problem::Bad {
+        let recovered = parse_recovered(text).ok_or_else(|| IdentityParseError::Bad {
             offset,
             problem: format!("'{text}' is not a valid recovery"),
         })?;
         Ok(Some(recovered))
     }
 
-    fn members(&mut self) -> Result<Vec<RaftMember>, Problem> {
+    fn members(&mut self) -> Result<Vec<RaftMember>, IdentityParseError> {
         let mut members = Vec::new();
         loop {
             let offset = self.offset;
             let Some(text) = self.next("bootstrap") else {
                 return Ok(members);
             };
-            let problem = || Problem::Bad {
+            let problem = || IdentityParseError::Bad {
                 offset,
                 problem: format!("'{text}' is not a valid member"),
             };
@@ -226,9 +226,9 @@ fn parse_member(text: &str) -> Option<RaftMember> {
     fields.next().is_none().then_some(member)
 }
 
-fn parse_recovered(text: &str) -> Option<RecoveredFrom> {
+fn parse_recovered(text: &str) -> Option<PreRecoveryIdentity> {
     let mut fields = text.split(' ');
-    let recovered = RecoveredFrom {
+    let recovered = PreRecoveryIdentity {
         cluster: fields.next()?.parse().ok()?,
         log_owner: fields.next()?.parse().ok()?,
         after: LogIndex(fields.next()?.parse().ok()?),
@@ -248,7 +248,11 @@ mod tests {
         for identity in [
             formed(),
             recovered(),
-            Identity::new(Binary::Replicator, u32::MAX, MemberId::new(u64::MAX).unwrap()),
+            DataDirectoryIdentity::new(
+                ServerBinaryKind::Replicator,
+                u32::MAX,
+                MemberId::new(u64::MAX).unwrap(),
+            ),
         ] {
             assert_eq!(parse(identity.to_string().as_bytes()), Ok(identity));
         }
@@ -268,6 +272,6 @@ mod tests {
     #[test]
     fn other_version_is_reported_as_such() {
         let text = formed().to_string().replacen("format = 1", "format = 2", 1);
-        assert_eq!(parse(text.as_bytes()), Err(Problem::Version(2)));
+        assert_eq!(parse(text.as_bytes()), Err(IdentityParseError::Version(2)));
     }
 }

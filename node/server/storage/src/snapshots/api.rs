@@ -1,11 +1,11 @@
-//! The types that the callers of [`Snapshots`](super::Snapshots) use.
+//! The types that the callers of [`SnapshotStore`](super::SnapshotStore) use.
 
 use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, Term};
 
 /// The length and CRC-32 of a snapshot's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Whole {
+pub struct SnapshotChecksum {
     /// The length in bytes.
     pub bytes: u64,
     /// The CRC-32 of all data.
@@ -14,8 +14,8 @@ pub struct Whole {
 
 /// Whether the length of a snapshot's data is known when the snapshot begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DataLength {
-    /// [`Manifest::whole`] has the length and the CRC, as for a snapshot that is received. The data are checked against them, and an
+pub enum SnapshotLengthMode {
+    /// [`StoredSnapshotManifest::checksum`] has the length and the CRC, as for a snapshot that is received. The data are checked against them, and an
     /// incomplete snapshot survives a restart.
     Announced,
     /// Length and CRC follow from the data, as for a snapshot that is being taken.
@@ -24,7 +24,7 @@ pub enum DataLength {
 
 /// The description of a snapshot, without its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Manifest {
+pub struct StoredSnapshotManifest {
     /// The index of the last entry in the snapshot.
     pub index: LogIndex,
     /// The term of that entry.
@@ -32,21 +32,21 @@ pub struct Manifest {
     /// Metadata of the caller, at most [`METADATA_BYTES_MAX`](super::METADATA_BYTES_MAX).
     pub metadata: Bytes,
     /// The length and CRC of its data.
-    pub whole: Whole,
+    pub checksum: SnapshotChecksum,
 }
 
-/// The reason why a request was refused. Unless stated otherwise, nothing was changed.
+/// The reason why a request was rejected. Unless stated otherwise, nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum SnapshotStoreRejection {
     /// A snapshot at this index or later already exists.
     #[error("a snapshot at index {newest} is here already")]
-    Old {
+    Outdated {
         /// The index of the newest snapshot.
         newest: LogIndex,
     },
     /// The metadata or data exceed their maximum length.
     #[error("the snapshot exceeds the maximum size")]
-    Long,
+    TooLong,
     /// No snapshot was begun.
     #[error("no snapshot was begun")]
     NotBegun,
@@ -69,7 +69,7 @@ pub enum Refused {
 
 /// A corrupt snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Corruption {
+pub struct SnapshotCorruption {
     /// The index of the snapshot.
     pub index: LogIndex,
     /// The file, including its directory.
@@ -80,7 +80,7 @@ pub struct Corruption {
     pub problem: String,
 }
 
-impl std::fmt::Display for Corruption {
+impl std::fmt::Display for SnapshotCorruption {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self {
             file,
@@ -102,7 +102,7 @@ pub enum SnapshotEvent {
     Fsynced(u64),
     /// The snapshot at this index is complete and survives a power failure.
     Saved(LogIndex),
-    /// The answer to [`Snapshots::read`](super::Snapshots::read): data from the requested offset to the end of its
+    /// The response to [`SnapshotStore::read`](super::SnapshotStore::read): data from the requested offset to the end of its
     /// chunk.
     Read {
         /// The ID from the request.
@@ -120,9 +120,9 @@ pub enum SnapshotEvent {
         /// The ID from the request.
         id: u64,
         /// The corruption.
-        corruption: Corruption,
+        corruption: SnapshotCorruption,
     },
-    /// The disk is full: the incoming snapshot waits until [`Snapshots::retry`](super::Snapshots::retry) leads to
+    /// The disk is full: the incoming snapshot waits until [`SnapshotStore::retry`](super::SnapshotStore::retry) leads to
     /// `Full(false)`.
     Full(bool),
 }

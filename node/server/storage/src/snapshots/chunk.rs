@@ -2,14 +2,18 @@
 
 use bytes::Bytes;
 
-use super::Manifest;
-use super::format::{self, ChunkId};
-use crate::disk::{FileName, Op};
+use super::StoredSnapshotManifest;
+use super::format::{self, SnapshotChunkId};
+use crate::disk::{DataFileName, DiskIoOp};
 
 /// The data from this offset on in a chunk that was read. An error contains the offset in the file and the problem.
-pub(super) fn data_of(manifest: &Manifest, offset: u64, chunk: &Bytes) -> Result<Bytes, (u64, String)> {
+pub(super) fn data_of(
+    manifest: &StoredSnapshotManifest,
+    offset: u64,
+    chunk: &Bytes,
+) -> Result<Bytes, (u64, String)> {
     let (number, skip) = locate(offset);
-    let length = format::chunk_length(manifest.whole.bytes, number);
+    let length = format::chunk_length(manifest.checksum.bytes, number);
     if length == 0 {
         return Ok(Bytes::new());
     }
@@ -29,8 +33,8 @@ pub(super) fn locate(offset: u64) -> (u64, usize) {
     (offset / chunk, within)
 }
 
-pub(super) fn chunk_id(manifest: &Manifest, number: u64) -> ChunkId {
-    ChunkId {
+pub(super) fn chunk_id(manifest: &StoredSnapshotManifest, number: u64) -> SnapshotChunkId {
+    SnapshotChunkId {
         index: manifest.index,
         term: manifest.term,
         number,
@@ -38,11 +42,11 @@ pub(super) fn chunk_id(manifest: &Manifest, number: u64) -> ChunkId {
 }
 
 /// The operation that reads the chunk with this offset.
-pub(super) fn read_op(manifest: &Manifest, offset: u64) -> Op {
+pub(super) fn read_op(manifest: &StoredSnapshotManifest, offset: u64) -> DiskIoOp {
     let (number, _) = locate(offset);
-    Op::Read {
-        file: FileName::snapshot(manifest.index),
+    DiskIoOp::Read {
+        file: DataFileName::snapshot(manifest.index),
         offset: format::frame_offset(manifest.metadata.len(), number),
-        length: format::frame_bytes(format::chunk_length(manifest.whole.bytes, number)),
+        length: format::frame_bytes(format::chunk_length(manifest.checksum.bytes, number)),
     }
 }

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use crc32fast::Hasher;
 
 use super::chunk::{data_of, locate};
-use super::format::{self, DecodedStart, SNAPSHOT_VERSION, START_BYTES_MAX};
-use super::{Manifest, Whole};
+use super::format::{self, DecodedSnapshotHeader, SNAPSHOT_VERSION, START_BYTES_MAX};
+use super::{SnapshotChecksum, StoredSnapshotManifest};
 
 /// A snapshot file cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum FileError {
+pub enum SnapshotFileError {
     /// The system cannot read it. Its content may be fine.
     #[error("cannot read {file}: {source}")]
     Io {
@@ -23,7 +23,7 @@ pub enum FileError {
         /// The error of the system.
         source: io::Error,
     },
-    /// It was a snapshot, and has changed or lost bytes.
+    /// The snapshot has changed or missing bytes.
     #[error("{file} is corrupt at offset {offset}: {problem}: use another copy")]
     Corrupt {
         /// The file.
@@ -46,7 +46,7 @@ pub enum FileError {
     /// It is a directory, a pipe or a device.
     #[error("{0} is not a regular file: give the file of a snapshot")]
     NotAFile(String),
-    /// It has other content.
+    /// The file is not a snapshot.
     #[error("{0} is not a snapshot of this system: check the name")]
     NotASnapshot(String),
     /// Its writer stopped before the end.
@@ -59,34 +59,36 @@ pub enum FileError {
 pub struct SnapshotFile {
     file: File,
     name: String,
-    manifest: Manifest,
+    manifest: StoredSnapshotManifest,
 }
 
 impl SnapshotFile {
     /// Opens the file and checks its header, metadata and length.
-    pub fn open(path: &Path) -> Result<Self, FileError> {
+    pub fn open(path: &Path) -> Result<Self, SnapshotFileError> {
         let name = path.display().to_string();
-        let cannot = |source| FileError::Io {
+        let cannot = |source| SnapshotFileError::Io {
             file: name.clone(),
             source,
         };
         let file = File::open(path).map_err(cannot)?;
         let metadata = file.metadata().map_err(cannot)?;
         if !metadata.is_file() {
-            return Err(FileError::NotAFile(name));
+            return Err(SnapshotFileError::NotAFile(name));
         }
         let bytes = metadata.len();
         let start = read(&file, 0, START_BYTES_MAX).map_err(cannot)?;
         let manifest = match format::decode_start(&start) {
-            DecodedStart::Good(manifest, Some(_)) => manifest,
-            DecodedStart::Good(_, None) => return Err(FileError::Unfinished(name)),
-            DecodedStart::Version(found) => return Err(FileError::Version { file: name, found }),
-            DecodedStart::Bad(..) if !format::is_snapshot(&start) => {
-                return Err(FileError::NotASnapshot(name));
+            DecodedSnapshotHeader::Good(manifest, Some(_)) => manifest,
+            DecodedSnapshotHeader::Good(_, None) => return Err(SnapshotFileError::Unfinished(name)),
+            DecodedSnapshotHeader::Version(found) => {
+                return Err(SnapshotFileError::Version { file: name, found });
             }
-            DecodedStart::Bad(offset, problem) => return Err(corrupt(&name, offset, problem)),
+            DecodedSnapshotHeader::Bad(..) if !format::is_snapshot(&start) => {
+                return Err(SnapshotFileError::NotASnapshot(name));
+            }
+            DecodedSnapshotHeader::Bad(offset, problem) => return Err(corrupt(&name, offset, problem)),
         };
-        let length = format::file_bytes(manifest.metadata.len(), manifest.whole.bytes);
+        let length = format::file_bytes(manifest.metadata.len(), manifest.checksum.bytes);
         if bytes < length {
             let problem = format!("the file is cut short: it had {length} bytes");
             return Err(corrupt(&name, bytes, &problem));
@@ -100,25 +102,26 @@ impl SnapshotFile {
     }
 
     /// The description of the snapshot.
-    pub fn manifest(&self) -> &Manifest {
+    pub fn manifest(&self) -> &StoredSnapshotManifest {
         &self.manifest
     }
 
     /// Reads and checks the data from this offset to the end of its chunk. Empty only at the end of the data.
-    pub fn read(&self, offset: u64) -> Result<Bytes, FileError> {
+    pub fn read(&self, offset: u64) -> Result<Bytes, SnapshotFileError> {
         let (number, _) = locate(offset);
-        let length = format::chunk_length(self.manifest.whole.bytes, number);
+        let length = format::chunk_length(self.manifest.checksum.bytes, number);
         let at = format::frame_offset(self.manifest.metadata.len(), number);
-        let chunk = read(&self.file, at, format::frame_bytes(length)).map_err(|source| FileError::Io {
-            file: format!("{} at offset {at}", self.name),
-            source,
-        })?;
+        let chunk =
+            read(&self.file, at, format::frame_bytes(length)).map_err(|source| SnapshotFileError::Io {
+                file: format!("{} at offset {at}", self.name),
+                source,
+            })?;
         data_of(&self.manifest, offset, &chunk).map_err(|(at, problem)| corrupt(&self.name, at, &problem))
     }
 
     /// Reads and checks all data. Calls `seen` with the number of bytes that are checked so far.
-    pub fn check(&self, seen: &mut dyn FnMut(u64)) -> Result<(), FileError> {
-        let whole = self.manifest.whole;
+    pub fn check(&self, seen: &mut dyn FnMut(u64)) -> Result<(), SnapshotFileError> {
+        let whole = self.manifest.checksum;
         let mut crc = Hasher::new();
         let mut offset = 0;
         while offset < whole.bytes {
@@ -127,7 +130,7 @@ impl SnapshotFile {
             offset += data.len() as u64;
             seen(offset);
         }
-        let found = Whole {
+        let found = SnapshotChecksum {
             bytes: offset,
             crc: crc.finalize(),
         };
@@ -155,8 +158,8 @@ fn read(file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
     Ok(buffer.into())
 }
 
-fn corrupt(name: &str, offset: u64, problem: &str) -> FileError {
-    FileError::Corrupt {
+fn corrupt(name: &str, offset: u64, problem: &str) -> SnapshotFileError {
+    SnapshotFileError::Corrupt {
         file: name.to_owned(),
         offset,
         problem: problem.to_owned(),

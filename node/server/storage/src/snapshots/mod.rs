@@ -1,16 +1,16 @@
-//! The snapshots of a member: a pure core like [`crate::Wal`], which uses the same [`crate::Disk`].
+//! The snapshots of a member: a pure core like [`crate::Wal`], which uses the same [`crate::DiskBackend`].
 //!
 //! One snapshot at a time can be written, whether it was taken here or is received from another member:
-//! [`Snapshots::begin`], then [`Snapshots::receive`] in order, then [`Snapshots::finish`]. Its chunks are written to a
+//! [`SnapshotStore::begin`], then [`SnapshotStore::receive`] in order, then [`SnapshotStore::finish`]. Its chunks are written to a
 //! temporary file, and each is fsynced. When the snapshot is complete, its header is written and fsynced, the file is
 //! renamed, and the directory is fsynced. Only then is the snapshot valid ([`SnapshotEvent::Saved`]). At most
-//! [`SNAPSHOTS_MAX`] snapshots are kept, so the oldest may be removed then. [`Snapshots::keep_first`] keeps one more.
+//! [`SNAPSHOTS_MAX`] snapshots are kept, so the oldest may be removed then. [`SnapshotStore::keep_first`] keeps one more.
 //!
 //! If the length and CRC of a snapshot are announced at its beginning, as for a received snapshot, an incomplete
 //! snapshot survives a restart. Only its last visible chunk is written again, because it may not have been fsynced.
 //! Other incomplete snapshots are removed by the next start.
 //!
-//! A copy outside of a data directory is a file of the same format: [`Saving`] writes such a copy, and [`SnapshotFile`]
+//! A copy outside of a data directory is a file of the same format: [`SnapshotFileWriter`] writes such a copy, and [`SnapshotFile`]
 //! reads it.
 //!
 //! # Format
@@ -50,15 +50,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use raftlog_raft::ids::LogIndex;
 
-use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
-use crate::error::{Fatal, OpenError};
-use crate::wal::OpId;
-pub use api::{Corruption, DataLength, Manifest, Refused, SnapshotEvent, Whole};
+use crate::disk::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
+use crate::error::{FatalStorageError, StorageOpenError};
+use crate::wal::DiskOpId;
+pub use api::{
+    SnapshotChecksum, SnapshotCorruption, SnapshotEvent, SnapshotLengthMode, SnapshotStoreRejection,
+    StoredSnapshotManifest,
+};
 use chunk::{data_of, read_op};
-pub use file::{FileError, SnapshotFile};
+pub use file::{SnapshotFile, SnapshotFileError};
 pub use format::CHUNK_BYTES;
-use incoming::{Incoming, Step};
-pub use saving::{SaveError, SaveFailure, Saving};
+use incoming::{IncomingSnapshotWriter, SnapshotWriteStep};
+pub use saving::{SnapshotFileWriter, SnapshotSaveError, SnapshotSaveErrorKind};
 
 /// Maximum number of snapshots: the newest, and the previous snapshot in case the newest turns out to be
 /// corrupt.
@@ -67,20 +70,20 @@ pub const SNAPSHOTS_MAX: usize = 2;
 pub const METADATA_BYTES_MAX: usize = 64 << 10;
 /// Maximum length of the data in bytes.
 pub const DATA_BYTES_MAX: u64 = 1 << 50;
-/// Maximum number of received bytes that are not on disk yet; beyond it, [`Refused::Busy`] is returned. A longer piece
+/// Maximum number of received bytes that are not on disk yet; beyond it, [`SnapshotStoreRejection::Busy`] is returned. A longer piece
 /// is accepted if nothing else is waiting.
 pub const PENDING_BYTES_MAX: usize = 4 << 20;
-/// Maximum number of unanswered reads; beyond it, [`Refused::Busy`] is returned.
+/// Maximum number of pending reads; beyond it, [`SnapshotStoreRejection::Busy`] is returned.
 pub const READS_MAX: usize = 64;
 
 /// The file of an incomplete snapshot.
-pub(crate) const INCOMING: FileName = FileName::named("snapshot-incoming");
+pub(crate) const INCOMING: DataFileName = DataFileName::named("snapshot-incoming");
 /// Set in the IDs of all operations on snapshots, to distinguish them from the operations of a log on the same disk.
 const OP_BIT: u64 = 1 << 63;
 
-/// An unanswered read.
+/// A pending read.
 #[derive(Debug)]
-struct Reading {
+struct PendingSnapshotRead {
     id: u64,
     index: LogIndex,
     offset: u64,
@@ -88,50 +91,50 @@ struct Reading {
 
 /// The purpose of an operation in flight.
 #[derive(Debug)]
-enum Purpose {
+enum SnapshotOpPurpose {
     /// A step of the incoming snapshot with this number.
-    Incoming(u64, Step),
+    Incoming(u64, SnapshotWriteStep),
     Remove,
-    Read(Reading),
+    Read(PendingSnapshotRead),
 }
 
 /// The snapshots of a member. See the documentation of the module.
 #[derive(Debug)]
-pub struct Snapshots {
+pub struct SnapshotStore {
     directory: String,
-    kept: BTreeMap<LogIndex, Manifest>,
-    /// See [`Snapshots::keep_first`].
+    kept: BTreeMap<LogIndex, StoredSnapshotManifest>,
+    /// See [`SnapshotStore::keep_first`].
     first_from: Option<LogIndex>,
     corrupt: BTreeSet<LogIndex>,
-    incoming: Option<Incoming>,
+    incoming: Option<IncomingSnapshotWriter>,
     /// Number of snapshots begun since the start. It identifies operations that belong to an earlier snapshot.
     begun: u64,
-    removals: VecDeque<FileName>,
-    reads: VecDeque<Reading>,
-    in_flight: BTreeMap<OpId, Purpose>,
+    removals: VecDeque<DataFileName>,
+    reads: VecDeque<PendingSnapshotRead>,
+    in_flight: BTreeMap<DiskOpId, SnapshotOpPurpose>,
     /// An operation that changes files is in flight. There is at most one.
     changing: bool,
     /// The disk had no space for the last step of the incoming snapshot.
     full: bool,
-    /// [`Snapshots::retry`] has allowed another attempt although the disk was full.
+    /// [`SnapshotStore::retry`] has allowed another attempt although the disk was full.
     trying: bool,
     last_op: u64,
 }
 
-impl Snapshots {
+impl SnapshotStore {
     /// Finds the existing snapshots, removes files that are no longer needed, and makes the newest snapshot durable
     /// again. Returns the snapshots whose header, metadata or last chunk are corrupt. Their files remain unless a newer
     /// snapshot is valid, because only the caller knows whether it needs them. Other corruption is found when the data are
     /// read.
-    pub fn open(disk: &mut dyn Disk) -> Result<(Self, Vec<Corruption>), OpenError> {
+    pub fn open(disk: &mut dyn DiskBackend) -> Result<(Self, Vec<SnapshotCorruption>), StorageOpenError> {
         Self::open_keeping_first(disk, None)
     }
 
-    /// Like [`Snapshots::open`], with [`Snapshots::keep_first`] in effect.
+    /// Like [`SnapshotStore::open`], with [`SnapshotStore::keep_first`] in effect.
     pub fn open_keeping_first(
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         first_from: Option<LogIndex>,
-    ) -> Result<(Self, Vec<Corruption>), OpenError> {
+    ) -> Result<(Self, Vec<SnapshotCorruption>), StorageOpenError> {
         let opened = opening::open(disk, first_from)?;
         let snapshots = Self {
             directory: disk.directory(),
@@ -156,22 +159,22 @@ impl Snapshots {
     }
 
     /// Whether an operation belongs to the snapshots, and not to a log on the same disk.
-    pub fn is_own(id: OpId) -> bool {
+    pub fn is_own(id: DiskOpId) -> bool {
         id.0 & OP_BIT != 0
     }
 
     /// The path of the snapshot at this index.
     pub fn file(&self, index: LogIndex) -> String {
-        format!("{}/{}", self.directory, FileName::snapshot(index))
+        format!("{}/{}", self.directory, DataFileName::snapshot(index))
     }
 
     /// The newest complete snapshot.
-    pub fn newest(&self) -> Option<&Manifest> {
+    pub fn newest(&self) -> Option<&StoredSnapshotManifest> {
         self.kept.values().next_back()
     }
 
     /// The latest complete snapshots, at most [`SNAPSHOTS_MAX`], the oldest first.
-    pub fn manifests(&self) -> impl DoubleEndedIterator<Item = &Manifest> {
+    pub fn manifests(&self) -> impl DoubleEndedIterator<Item = &StoredSnapshotManifest> {
         let earlier = self.kept.len().saturating_sub(SNAPSHOTS_MAX);
         self.kept.values().skip(earlier)
     }
@@ -182,13 +185,13 @@ impl Snapshots {
         self.first_from = Some(from);
     }
 
-    /// The snapshot that [`Snapshots::keep_first`] keeps.
-    pub fn first(&self) -> Option<&Manifest> {
+    /// The snapshot that [`SnapshotStore::keep_first`] keeps.
+    pub fn first(&self) -> Option<&StoredSnapshotManifest> {
         let (_, manifest) = self.kept.range(self.first_from?..).next()?;
         Some(manifest)
     }
 
-    /// Whether the snapshot at this index would be [`Snapshots::first`], if it were not corrupt.
+    /// Whether the snapshot at this index would be [`SnapshotStore::first`], if it were not corrupt.
     pub fn would_be_first(&self, index: LogIndex) -> bool {
         self.first_from.is_some_and(|from| from <= index)
             && self.first().is_none_or(|first| index < first.index)
@@ -198,7 +201,7 @@ impl Snapshots {
     pub fn discard_newest(&mut self) {
         let newest = self.kept.pop_last();
         self.removals
-            .extend(newest.map(|(index, _)| FileName::snapshot(index)));
+            .extend(newest.map(|(index, _)| DataFileName::snapshot(index)));
     }
 
     /// Removes all snapshots before this index, also corrupt and incomplete ones. Returns whether their files are durably gone.
@@ -206,7 +209,7 @@ impl Snapshots {
         let intact = self.kept.extract_if(..index, |_, _| true).map(|(index, _)| index);
         let corrupt = self.corrupt.extract_if(..index, |_| true);
         self.removals
-            .extend(intact.chain(corrupt).map(FileName::snapshot));
+            .extend(intact.chain(corrupt).map(DataFileName::snapshot));
         if self.incoming().is_some_and(|(incoming, _)| incoming < index) {
             self.abandon();
         }
@@ -221,34 +224,42 @@ impl Snapshots {
 
     /// Begins to receive a snapshot, which replaces any incomplete snapshot. Returns the offset from which data are needed: above 0 only if
     /// the same snapshot was already begun.
-    pub fn begin(&mut self, manifest: Manifest, length: DataLength) -> Result<u64, Refused> {
+    pub fn begin(
+        &mut self,
+        manifest: StoredSnapshotManifest,
+        length: SnapshotLengthMode,
+    ) -> Result<u64, SnapshotStoreRejection> {
         if let Some(newest) = self.newest().filter(|newest| newest.index >= manifest.index) {
-            return Err(Refused::Old { newest: newest.index });
+            return Err(SnapshotStoreRejection::Outdated { newest: newest.index });
         }
-        if manifest.metadata.len() > METADATA_BYTES_MAX || manifest.whole.bytes > DATA_BYTES_MAX {
-            return Err(Refused::Long);
+        if manifest.metadata.len() > METADATA_BYTES_MAX || manifest.checksum.bytes > DATA_BYTES_MAX {
+            return Err(SnapshotStoreRejection::TooLong);
         }
         let same = self.incoming.as_ref();
-        if let Some(same) = same.filter(|incoming| incoming.is(&manifest, length)) {
+        if let Some(same) = same.filter(|incoming| incoming.can_resume_as(&manifest, length)) {
             return Ok(same.received());
         }
         self.begun += 1;
-        self.incoming = Some(Incoming::new(manifest, length));
+        self.incoming = Some(IncomingSnapshotWriter::new(manifest, length));
         Ok(0)
     }
 
     /// Receives the next data of the incoming snapshot.
-    pub fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), Refused> {
+    pub fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), SnapshotStoreRejection> {
         self.incoming
             .as_mut()
-            .ok_or(Refused::NotBegun)?
+            .ok_or(SnapshotStoreRejection::NotBegun)?
             .receive(offset, data)
     }
 
     /// Completes the incoming snapshot, after all data are received. [`SnapshotEvent::Saved`] follows.
-    pub fn finish(&mut self) -> Result<(), Refused> {
-        let finished = self.incoming.as_mut().ok_or(Refused::NotBegun)?.finish();
-        if finished == Err(Refused::Mismatch) {
+    pub fn finish(&mut self) -> Result<(), SnapshotStoreRejection> {
+        let finished = self
+            .incoming
+            .as_mut()
+            .ok_or(SnapshotStoreRejection::NotBegun)?
+            .finish();
+        if finished == Err(SnapshotStoreRejection::Mismatch) {
             self.abandon();
         }
         finished
@@ -263,37 +274,42 @@ impl Snapshots {
     }
 
     /// Reads data from this offset to the end of its chunk. An event with this `id` follows.
-    pub fn read(&mut self, id: u64, index: LogIndex, offset: u64) -> Result<(), Refused> {
-        let manifest = self.kept.get(&index).ok_or(Refused::Missing)?;
-        if offset > manifest.whole.bytes {
-            return Err(Refused::Missing);
+    pub fn read(&mut self, id: u64, index: LogIndex, offset: u64) -> Result<(), SnapshotStoreRejection> {
+        let manifest = self.kept.get(&index).ok_or(SnapshotStoreRejection::Missing)?;
+        if offset > manifest.checksum.bytes {
+            return Err(SnapshotStoreRejection::Missing);
         }
         let in_flight = self
             .in_flight
             .values()
-            .filter(|purpose| matches!(purpose, Purpose::Read(_)));
+            .filter(|purpose| matches!(purpose, SnapshotOpPurpose::Read(_)));
         if self.reads.len() + in_flight.count() >= READS_MAX {
-            return Err(Refused::Busy);
+            return Err(SnapshotStoreRejection::Busy);
         }
-        self.reads.push_back(Reading { id, index, offset });
+        self.reads.push_back(PendingSnapshotRead { id, index, offset });
         Ok(())
     }
 
-    /// Like [`Snapshots::read`], but reads at once, for use during a start. No operation may be in flight.
-    pub fn read_now(&self, disk: &mut dyn Disk, index: LogIndex, offset: u64) -> Result<Bytes, OpenError> {
+    /// Like [`SnapshotStore::read`], but reads at once, for use during a start. No operation may be in flight.
+    pub fn read_now(
+        &self,
+        disk: &mut dyn DiskBackend,
+        index: LogIndex,
+        offset: u64,
+    ) -> Result<Bytes, StorageOpenError> {
         let Some(manifest) = self
             .kept
             .get(&index)
-            .filter(|manifest| offset <= manifest.whole.bytes)
+            .filter(|manifest| offset <= manifest.checksum.bytes)
         else {
             return Ok(Bytes::new());
         };
         let data = match disk.execute(&read_op(manifest, offset))? {
-            Outcome::Data(data) => data,
+            DiskOpOutcome::Data(data) => data,
             other => unreachable!("expected data, not {other:?}"),
         };
         self.data_of(manifest, offset, &data)
-            .map_err(|corruption| OpenError::Corrupt {
+            .map_err(|corruption| StorageOpenError::Corrupt {
                 file: corruption.file,
                 offset: corruption.offset,
                 problem: corruption.problem,
@@ -302,7 +318,7 @@ impl Snapshots {
 
     /// Executes all pending operations at once, for callers that may block. No operation may be in flight. A full disk
     /// is an error.
-    pub fn write_now(&mut self, disk: &mut dyn Disk) -> Result<(), OpenError> {
+    pub fn write_now(&mut self, disk: &mut dyn DiskBackend) -> Result<(), StorageOpenError> {
         while let Some((id, op)) = self.next_op() {
             let outcome = disk.execute(&op)?;
             self.complete(id, Ok(outcome))?;
@@ -311,79 +327,79 @@ impl Snapshots {
     }
 
     /// The next operation for the disk, as for [`crate::Wal::next_op`]. Its ID differs from those of any log.
-    pub fn next_op(&mut self) -> Option<(OpId, Op)> {
+    pub fn next_op(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         self.next_change().or_else(|| self.next_read())
     }
 
-    fn hand_out(&mut self, purpose: Purpose, op: Op) -> (OpId, Op) {
+    fn start_op(&mut self, purpose: SnapshotOpPurpose, op: DiskIoOp) -> (DiskOpId, DiskIoOp) {
         self.last_op += 1;
-        let id = OpId(self.last_op | OP_BIT);
+        let id = DiskOpId(self.last_op | OP_BIT);
         self.in_flight.insert(id, purpose);
         (id, op)
     }
 
-    fn next_change(&mut self) -> Option<(OpId, Op)> {
+    fn next_change(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if self.changing {
             return None;
         }
         if let Some(file) = self.removals.pop_front() {
             self.changing = true;
-            return Some(self.hand_out(Purpose::Remove, Op::Remove { file }));
+            return Some(self.start_op(SnapshotOpPurpose::Remove, DiskIoOp::Remove { file }));
         }
         if self.full && !self.trying {
             return None;
         }
         let (step, op) = self.incoming.as_mut()?.next_step()?;
         self.changing = true;
-        Some(self.hand_out(Purpose::Incoming(self.begun, step), op))
+        Some(self.start_op(SnapshotOpPurpose::Incoming(self.begun, step), op))
     }
 
-    fn next_read(&mut self) -> Option<(OpId, Op)> {
+    fn next_read(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         let reading = self.reads.pop_front()?;
         let op = match self.kept.get(&reading.index) {
             Some(manifest) => read_op(manifest, reading.offset),
             // The snapshot is gone. An event can only be returned with the result of an operation, so any harmless one will do.
-            None => Op::List,
+            None => DiskIoOp::List,
         };
-        Some(self.hand_out(Purpose::Read(reading), op))
+        Some(self.start_op(SnapshotOpPurpose::Read(reading), op))
     }
 
     /// Takes the result of an operation. An error is final, as for a log.
     pub fn complete(
         &mut self,
-        id: OpId,
-        result: Result<Outcome, DiskError>,
-    ) -> Result<Vec<SnapshotEvent>, Fatal> {
+        id: DiskOpId,
+        result: Result<DiskOpOutcome, DiskError>,
+    ) -> Result<Vec<SnapshotEvent>, FatalStorageError> {
         let purpose = self
             .in_flight
             .remove(&id)
             .unwrap_or_else(|| panic!("{id:?} is not in flight"));
-        if !matches!(purpose, Purpose::Read(_)) {
+        if !matches!(purpose, SnapshotOpPurpose::Read(_)) {
             self.changing = false;
         }
         match (purpose, result) {
-            (Purpose::Remove, Ok(_)) if self.full => Ok(self.disk_has_space()),
-            (Purpose::Remove, Ok(_)) => Ok(Vec::new()),
-            (Purpose::Incoming(begun, step), Ok(_)) => Ok(self.step_done(begun, step)),
-            (Purpose::Incoming(..), Err(error)) if error.kind == DiskErrorKind::Full => {
+            (SnapshotOpPurpose::Remove, Ok(_)) if self.full => Ok(self.disk_has_space()),
+            (SnapshotOpPurpose::Remove, Ok(_)) => Ok(Vec::new()),
+            (SnapshotOpPurpose::Incoming(begun, step), Ok(_)) => Ok(self.step_done(begun, step)),
+            (SnapshotOpPurpose::Incoming(..), Err(error)) if error.kind == DiskErrorKind::Full => {
                 // The same step is executed again.
                 Ok(self.disk_is_full())
             }
-            (Purpose::Read(reading), Ok(outcome)) => Ok(vec![self.data_read(&reading, outcome)]),
-            (Purpose::Read(reading), Err(_)) if !self.kept.contains_key(&reading.index) => {
+            (SnapshotOpPurpose::Read(reading), Ok(outcome)) => Ok(vec![self.data_read(&reading, outcome)]),
+            (SnapshotOpPurpose::Read(reading), Err(_)) if !self.kept.contains_key(&reading.index) => {
                 Ok(vec![SnapshotEvent::Gone { id: reading.id }])
             }
             (_, Err(error)) => Err(error.into()),
         }
     }
 
-    fn step_done(&mut self, begun: u64, step: Step) -> Vec<SnapshotEvent> {
+    fn step_done(&mut self, begun: u64, step: SnapshotWriteStep) -> Vec<SnapshotEvent> {
         let mut events = if self.trying {
             self.disk_has_space()
         } else {
             Vec::new()
         };
-        if let Step::Rename(manifest) = step {
+        if let SnapshotWriteStep::Rename(manifest) = step {
             // It exists, even if it was abandoned in the meantime.
             events.push(SnapshotEvent::Saved(manifest.index));
             self.save(*manifest);
@@ -396,13 +412,13 @@ impl Snapshots {
         events
     }
 
-    fn save(&mut self, manifest: Manifest) {
+    fn save(&mut self, manifest: StoredSnapshotManifest) {
         let index = manifest.index;
         self.corrupt.remove(&index);
         self.kept.insert(index, manifest);
         let corrupt = self.corrupt.split_off(&index);
         let old = std::mem::replace(&mut self.corrupt, corrupt);
-        self.removals.extend(old.into_iter().map(FileName::snapshot));
+        self.removals.extend(old.into_iter().map(DataFileName::snapshot));
         let first = self.first().map(|first| first.index);
         let earlier = self
             .kept
@@ -411,7 +427,7 @@ impl Snapshots {
         let displaced: Vec<LogIndex> = earlier.copied().filter(|&index| Some(index) != first).collect();
         for index in displaced {
             self.kept.remove(&index);
-            self.removals.push_back(FileName::snapshot(index));
+            self.removals.push_back(DataFileName::snapshot(index));
         }
     }
 
@@ -440,9 +456,9 @@ impl Snapshots {
         self.trying = self.full;
     }
 
-    fn data_read(&mut self, reading: &Reading, outcome: Outcome) -> SnapshotEvent {
+    fn data_read(&mut self, reading: &PendingSnapshotRead, outcome: DiskOpOutcome) -> SnapshotEvent {
         let id = reading.id;
-        let (Some(manifest), Outcome::Data(data)) = (self.kept.get(&reading.index), outcome) else {
+        let (Some(manifest), DiskOpOutcome::Data(data)) = (self.kept.get(&reading.index), outcome) else {
             return SnapshotEvent::Gone { id };
         };
         match self.data_of(manifest, reading.offset, &data) {
@@ -456,8 +472,13 @@ impl Snapshots {
     }
 
     /// The data from this offset on in a chunk that was read.
-    fn data_of(&self, manifest: &Manifest, offset: u64, chunk: &Bytes) -> Result<Bytes, Corruption> {
-        data_of(manifest, offset, chunk).map_err(|(at, problem)| Corruption {
+    fn data_of(
+        &self,
+        manifest: &StoredSnapshotManifest,
+        offset: u64,
+        chunk: &Bytes,
+    ) -> Result<Bytes, SnapshotCorruption> {
+        data_of(manifest, offset, chunk).map_err(|(at, problem)| SnapshotCorruption {
             index: manifest.index,
             file: self.file(manifest.index),
             offset: at,

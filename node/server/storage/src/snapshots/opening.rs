@@ -7,22 +7,27 @@ use bytes::Bytes;
 use raftlog_raft::ids::LogIndex;
 
 use super::chunk::chunk_id;
-use super::format::{self, CHUNK_BYTES, DecodedStart, FRAME_BYTES, SNAPSHOT_VERSION, START_BYTES_MAX};
-use super::incoming::Incoming;
-use super::{Corruption, INCOMING, Manifest, SNAPSHOTS_MAX, Whole};
-use crate::disk::{Disk, DiskErrorKind, FileName, Op, Outcome};
-use crate::error::OpenError;
+use super::format::{
+    self, CHUNK_BYTES, DecodedSnapshotHeader, FRAME_BYTES, SNAPSHOT_VERSION, START_BYTES_MAX,
+};
+use super::incoming::IncomingSnapshotWriter;
+use super::{INCOMING, SNAPSHOTS_MAX, SnapshotChecksum, SnapshotCorruption, StoredSnapshotManifest};
+use crate::disk::{DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpOutcome};
+use crate::error::StorageOpenError;
 
 /// The snapshots that a start finds.
-pub(super) struct Opened {
-    pub(super) kept: BTreeMap<LogIndex, Manifest>,
-    pub(super) corruptions: Vec<Corruption>,
-    pub(super) incoming: Option<Incoming>,
+pub(super) struct RecoveredSnapshots {
+    pub(super) kept: BTreeMap<LogIndex, StoredSnapshotManifest>,
+    pub(super) corruptions: Vec<SnapshotCorruption>,
+    pub(super) incoming: Option<IncomingSnapshotWriter>,
 }
 
 /// Keeps the newest snapshots, and the oldest at or after `first_from`.
-pub(super) fn open(disk: &mut dyn Disk, first_from: Option<LogIndex>) -> Result<Opened, OpenError> {
-    let mut files = Files {
+pub(super) fn open(
+    disk: &mut dyn DiskBackend,
+    first_from: Option<LogIndex>,
+) -> Result<RecoveredSnapshots, StorageOpenError> {
+    let mut files = SnapshotDirectory {
         directory: disk.directory(),
         disk,
     };
@@ -33,7 +38,7 @@ pub(super) fn open(disk: &mut dyn Disk, first_from: Option<LogIndex>) -> Result<
     for (&index, &bytes) in found.iter().rev() {
         // Snapshots older than those to keep are removed, corrupt or not.
         if kept.len() >= SNAPSHOTS_MAX && Some(&index) != first {
-            files.remove(FileName::snapshot(index))?;
+            files.remove(DataFileName::snapshot(index))?;
             continue;
         }
         match files.check_snapshot(index, bytes)? {
@@ -41,7 +46,9 @@ pub(super) fn open(disk: &mut dyn Disk, first_from: Option<LogIndex>) -> Result<
                 files.make_durable(&manifest)?;
                 kept.insert(index, manifest);
             }
-            Err(_) if !kept.is_empty() && Some(&index) != first => files.remove(FileName::snapshot(index))?,
+            Err(_) if !kept.is_empty() && Some(&index) != first => {
+                files.remove(DataFileName::snapshot(index))?
+            }
             Err(corruption) => corruptions.push(corruption),
         }
     }
@@ -50,30 +57,30 @@ pub(super) fn open(disk: &mut dyn Disk, first_from: Option<LogIndex>) -> Result<
         Some(bytes) => files.resume(bytes, newest)?,
         None => None,
     };
-    Ok(Opened {
+    Ok(RecoveredSnapshots {
         kept,
         corruptions,
         incoming,
     })
 }
 
-struct Files<'a> {
-    disk: &'a mut dyn Disk,
+struct SnapshotDirectory<'a> {
+    disk: &'a mut dyn DiskBackend,
     directory: String,
 }
 
-impl Files<'_> {
+impl SnapshotDirectory<'_> {
     /// The snapshots by index and the incomplete snapshot, with the lengths of their files.
-    fn list(&mut self) -> Result<(BTreeMap<LogIndex, u64>, Option<u64>), OpenError> {
-        let files = match self.disk.execute(&Op::List)? {
-            Outcome::Files(files) => files,
+    fn list(&mut self) -> Result<(BTreeMap<LogIndex, u64>, Option<u64>), StorageOpenError> {
+        let files = match self.disk.execute(&DiskIoOp::List)? {
+            DiskOpOutcome::Files(files) => files,
             other => unreachable!("expected files, not {other:?}"),
         };
         let incoming = INCOMING.to_string();
         Ok((
             files
                 .iter()
-                .filter_map(|file| Some((FileName::parse_snapshot(&file.name)?, file.bytes)))
+                .filter_map(|file| Some((DataFileName::parse_snapshot(&file.name)?, file.bytes)))
                 .collect(),
             files
                 .iter()
@@ -82,23 +89,23 @@ impl Files<'_> {
         ))
     }
 
-    fn remove(&mut self, file: FileName) -> Result<(), OpenError> {
-        self.disk.execute(&Op::Remove { file })?;
+    fn remove(&mut self, file: DataFileName) -> Result<(), StorageOpenError> {
+        self.disk.execute(&DiskIoOp::Remove { file })?;
         Ok(())
     }
 
-    fn read(&mut self, file: FileName, offset: u64, length: usize) -> Result<Bytes, OpenError> {
-        match self.disk.execute(&Op::Read { file, offset, length }) {
-            Ok(Outcome::Data(data)) => Ok(data),
+    fn read(&mut self, file: DataFileName, offset: u64, length: usize) -> Result<Bytes, StorageOpenError> {
+        match self.disk.execute(&DiskIoOp::Read { file, offset, length }) {
+            Ok(DiskOpOutcome::Data(data)) => Ok(data),
             Ok(other) => unreachable!("expected data, not {other:?}"),
             Err(error) if error.kind == DiskErrorKind::Missing => Ok(Bytes::new()),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn read_start(&mut self, file: FileName) -> Result<DecodedStart, OpenError> {
+    fn read_start(&mut self, file: DataFileName) -> Result<DecodedSnapshotHeader, StorageOpenError> {
         match format::decode_start(&self.read(file, 0, START_BYTES_MAX)?) {
-            DecodedStart::Version(found) => Err(OpenError::Version {
+            DecodedSnapshotHeader::Version(found) => Err(StorageOpenError::Version {
                 file: format!("{}/{file}", self.directory),
                 found,
                 expected: SNAPSHOT_VERSION,
@@ -112,11 +119,11 @@ impl Files<'_> {
         &mut self,
         index: LogIndex,
         bytes: u64,
-    ) -> Result<Result<Manifest, Corruption>, OpenError> {
-        let file = FileName::snapshot(index);
+    ) -> Result<Result<StoredSnapshotManifest, SnapshotCorruption>, StorageOpenError> {
+        let file = DataFileName::snapshot(index);
         let name = format!("{}/{file}", self.directory);
         let corruption = |offset, problem: &str| {
-            Ok(Err(Corruption {
+            Ok(Err(SnapshotCorruption {
                 index,
                 file: name.clone(),
                 offset,
@@ -124,12 +131,12 @@ impl Files<'_> {
             }))
         };
         let manifest = match self.read_start(file)? {
-            DecodedStart::Good(manifest, Some(_)) if manifest.index == index => manifest,
-            DecodedStart::Bad(offset, problem) => return corruption(offset, problem),
+            DecodedSnapshotHeader::Good(manifest, Some(_)) if manifest.index == index => manifest,
+            DecodedSnapshotHeader::Bad(offset, problem) => return corruption(offset, problem),
             _ => return corruption(0, "its head is that of another file"),
         };
         let metadata = manifest.metadata.len();
-        let whole = manifest.whole;
+        let whole = manifest.checksum;
         if bytes < format::file_bytes(metadata, whole.bytes) {
             return corruption(bytes, "the file is cut short");
         }
@@ -147,11 +154,11 @@ impl Files<'_> {
     /// corrupt.
     fn chunk(
         &mut self,
-        file: FileName,
-        manifest: &Manifest,
+        file: DataFileName,
+        manifest: &StoredSnapshotManifest,
         number: u64,
         bytes: u64,
-    ) -> Result<Option<u32>, OpenError> {
+    ) -> Result<Option<u32>, StorageOpenError> {
         let offset = format::frame_offset(manifest.metadata.len(), number);
         let data = self.read(file, offset, FRAME_BYTES)?;
         let length = format::chunk_length(bytes, number);
@@ -160,9 +167,9 @@ impl Files<'_> {
 
     /// Makes the name of the file durable: it may have been renamed without an fsync of the directory. The content was fsynced
     /// before, and is not written again, because that may need space.
-    fn make_durable(&mut self, manifest: &Manifest) -> Result<(), OpenError> {
-        let file = FileName::snapshot(manifest.index);
-        self.disk.execute(&Op::Rename {
+    fn make_durable(&mut self, manifest: &StoredSnapshotManifest) -> Result<(), StorageOpenError> {
+        let file = DataFileName::snapshot(manifest.index);
+        self.disk.execute(&DiskIoOp::Rename {
             file,
             head: Bytes::new(),
             to: file,
@@ -171,13 +178,17 @@ impl Files<'_> {
     }
 
     /// Continues an announced snapshot after the last chunk that is known to be on disk, or removes the file.
-    fn resume(&mut self, bytes: u64, newest: LogIndex) -> Result<Option<Incoming>, OpenError> {
+    fn resume(
+        &mut self,
+        bytes: u64,
+        newest: LogIndex,
+    ) -> Result<Option<IncomingSnapshotWriter>, StorageOpenError> {
         let incoming = match self.read_start(INCOMING) {
-            Ok(DecodedStart::Good(manifest, Some(whole))) if manifest.index > newest => {
+            Ok(DecodedSnapshotHeader::Good(manifest, Some(whole))) if manifest.index > newest => {
                 self.resume_at(manifest, whole, bytes)?
             }
             // A file of another version is useless to this binary.
-            Ok(_) | Err(OpenError::Version { .. }) => None,
+            Ok(_) | Err(StorageOpenError::Version { .. }) => None,
             Err(error) => return Err(error),
         };
         if incoming.is_none() {
@@ -192,10 +203,10 @@ impl Files<'_> {
     /// on disk, because a chunk is only written after the previous chunk was fsynced. They are checked when they are read.
     fn resume_at(
         &mut self,
-        manifest: Manifest,
-        whole: Whole,
+        manifest: StoredSnapshotManifest,
+        whole: SnapshotChecksum,
         bytes: u64,
-    ) -> Result<Option<Incoming>, OpenError> {
+    ) -> Result<Option<IncomingSnapshotWriter>, StorageOpenError> {
         let space = bytes.saturating_sub(format::data_start(manifest.metadata.len()));
         let most = whole.bytes.div_ceil(CHUNK_BYTES as u64);
         let mut last = space.div_ceil(FRAME_BYTES as u64).min(most);
@@ -209,6 +220,6 @@ impl Files<'_> {
             return Ok(None);
         };
         let crc = self.chunk(INCOMING, &manifest, fsynced, whole.bytes)?;
-        Ok(crc.map(|crc| Incoming::resumed(manifest, last * CHUNK_BYTES as u64, crc)))
+        Ok(crc.map(|crc| IncomingSnapshotWriter::resumed(manifest, last * CHUNK_BYTES as u64, crc)))
     }
 }

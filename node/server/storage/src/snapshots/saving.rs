@@ -6,9 +6,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{INCOMING, Manifest, Refused, Snapshots};
-use crate::disk::{Disk as _, FileDisk, FileName, LOCK_FILE, Op, Outcome};
-use crate::error::OpenError;
+use super::{INCOMING, SnapshotStore, SnapshotStoreRejection, StoredSnapshotManifest};
+use crate::disk::{DataFileName, DiskBackend as _, DiskIoOp, DiskOpOutcome, FileDisk, LOCK_FILE};
+use crate::error::StorageOpenError;
 use raftlog_raft::ids::LogIndex;
 
 /// The suffix of the temporary directory next to the file.
@@ -17,16 +17,16 @@ const TEMPORARY_SUFFIX: &str = "part";
 /// A snapshot cannot be saved.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot save {}: {source}", path.display())]
-pub struct SaveError {
+pub struct SnapshotSaveError {
     /// The file.
     pub path: PathBuf,
     /// The reason.
-    pub source: SaveFailure,
+    pub source: SnapshotSaveErrorKind,
 }
 
 /// Why a snapshot cannot be saved.
 #[derive(Debug, thiserror::Error)]
-pub enum SaveFailure {
+pub enum SnapshotSaveErrorKind {
     /// The path has no file name.
     #[error("it is a directory: give a file in it")]
     IsDirectory,
@@ -46,20 +46,20 @@ pub enum SaveFailure {
     },
     /// The data do not fit their manifest. The disk is fine, so another download may succeed.
     #[error("{0}; nothing was saved")]
-    Refused(#[from] Refused),
+    Rejected(#[from] SnapshotStoreRejection),
     /// The temporary file cannot be written or read back.
     #[error("{0}; nothing was saved")]
-    Disk(#[source] OpenError),
+    Disk(#[source] StorageOpenError),
     /// The file cannot get its name.
     #[error("{0}; nothing was saved")]
     Rename(#[from] io::Error),
 }
 
-impl From<OpenError> for SaveFailure {
-    fn from(error: OpenError) -> Self {
+impl From<StorageOpenError> for SnapshotSaveErrorKind {
+    fn from(error: StorageOpenError) -> Self {
         match error {
-            OpenError::InUse { holder, .. } => Self::InUse(holder),
-            OpenError::Directory { directory, problem } => Self::Unwritable { directory, problem },
+            StorageOpenError::InUse { holder, .. } => Self::InUse(holder),
+            StorageOpenError::Directory { directory, problem } => Self::Unwritable { directory, problem },
             other => Self::Disk(other),
         }
     }
@@ -67,18 +67,18 @@ impl From<OpenError> for SaveFailure {
 
 /// A snapshot that is being saved. If it is dropped before the end, it leaves no files.
 #[derive(Debug)]
-pub struct Saving {
+pub struct SnapshotFileWriter {
     path: PathBuf,
     temporary: PathBuf,
     disk: FileDisk,
-    snapshots: Snapshots,
+    snapshots: SnapshotStore,
     index: LogIndex,
 }
 
-impl Saving {
+impl SnapshotFileWriter {
     /// Begins to save a snapshot, or continues after a process that was killed. Returns the offset from which data are
     /// needed.
-    pub fn begin(path: &Path, manifest: &Manifest) -> Result<(Self, u64), SaveError> {
+    pub fn begin(path: &Path, manifest: &StoredSnapshotManifest) -> Result<(Self, u64), SnapshotSaveError> {
         let temporary = temporary_directory(path).map_err(|error| cannot_save(path, error))?;
         let mut disk = FileDisk::open(&temporary).map_err(|error| cannot_save(path, error))?;
         let opened = begin(&mut disk, manifest).map_err(|error| cannot_save(path, error));
@@ -103,16 +103,16 @@ impl Saving {
     }
 
     /// Takes the next data, in order and without gaps.
-    pub fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), SaveError> {
+    pub fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), SnapshotSaveError> {
         let taken = self.snapshots.receive(offset, data);
-        taken.map_err(|refused| cannot_save(&self.path, refused))?;
+        taken.map_err(|rejected| cannot_save(&self.path, rejected))?;
         self.write()
     }
 
     /// Completes the file after all data were received. On success, the file is on disk under its final name.
-    pub fn finish(mut self) -> Result<(), SaveError> {
+    pub fn finish(mut self) -> Result<(), SnapshotSaveError> {
         let whole = self.snapshots.finish();
-        whole.map_err(|refused| cannot_save(&self.path, refused))?;
+        whole.map_err(|rejected| cannot_save(&self.path, rejected))?;
         self.write()?;
         let named = fs::rename(self.snapshots.file(self.index), &self.path).and_then(|()| {
             let directory = self
@@ -124,33 +124,33 @@ impl Saving {
         named.map_err(|error| cannot_save(&self.path, error))
     }
 
-    fn write(&mut self) -> Result<(), SaveError> {
+    fn write(&mut self) -> Result<(), SnapshotSaveError> {
         let written = self.snapshots.write_now(&mut self.disk);
         written.map_err(|error| cannot_save(&self.path, error))
     }
 }
 
-impl Drop for Saving {
+impl Drop for SnapshotFileWriter {
     fn drop(&mut self) {
         remove(&mut self.disk, &self.temporary);
     }
 }
 
-fn cannot_save(path: &Path, failure: impl Into<SaveFailure>) -> SaveError {
-    SaveError {
+fn cannot_save(path: &Path, failure: impl Into<SnapshotSaveErrorKind>) -> SnapshotSaveError {
+    SnapshotSaveError {
         path: path.to_owned(),
         source: failure.into(),
     }
 }
 
-fn temporary_directory(path: &Path) -> Result<PathBuf, SaveFailure> {
+fn temporary_directory(path: &Path) -> Result<PathBuf, SnapshotSaveErrorKind> {
     let name = path.file_name().filter(|_| !path.is_dir());
-    let name = name.ok_or(SaveFailure::IsDirectory)?;
+    let name = name.ok_or(SnapshotSaveErrorKind::IsDirectory)?;
     let directory = path
         .parent()
         .filter(|directory| !directory.as_os_str().is_empty());
     if let Some(directory) = directory.filter(|directory| !directory.is_dir()) {
-        return Err(SaveFailure::NoDirectory(directory.to_owned()));
+        return Err(SnapshotSaveErrorKind::NoDirectory(directory.to_owned()));
     }
     let mut temporary = name.to_owned();
     temporary.push(".");
@@ -160,34 +160,37 @@ fn temporary_directory(path: &Path) -> Result<PathBuf, SaveFailure> {
 
 /// Of the files that another process left, only an incomplete snapshot can continue. Complete snapshots belong to an
 /// earlier call.
-fn begin(disk: &mut FileDisk, manifest: &Manifest) -> Result<(Snapshots, u64), OpenError> {
+fn begin(
+    disk: &mut FileDisk,
+    manifest: &StoredSnapshotManifest,
+) -> Result<(SnapshotStore, u64), StorageOpenError> {
     for index in finished(disk) {
-        let file = FileName::snapshot(index);
-        disk.execute(&Op::Remove { file })?;
+        let file = DataFileName::snapshot(index);
+        disk.execute(&DiskIoOp::Remove { file })?;
     }
-    let (mut snapshots, _) = Snapshots::open(disk)?;
+    let (mut snapshots, _) = SnapshotStore::open(disk)?;
     let offset = snapshots
-        .begin(manifest.clone(), super::DataLength::Announced)
-        .map_err(|refused| OpenError::Identity(refused.to_string()))?;
+        .begin(manifest.clone(), super::SnapshotLengthMode::Announced)
+        .map_err(|rejected| StorageOpenError::Identity(rejected.to_string()))?;
     Ok((snapshots, offset))
 }
 
 fn finished(disk: &mut FileDisk) -> Vec<LogIndex> {
-    let Ok(Outcome::Files(files)) = disk.execute(&Op::List) else {
+    let Ok(DiskOpOutcome::Files(files)) = disk.execute(&DiskIoOp::List) else {
         return Vec::new();
     };
     let names = files.iter().map(|file| file.name.as_str());
-    names.filter_map(FileName::parse_snapshot).collect()
+    names.filter_map(DataFileName::parse_snapshot).collect()
 }
 
 /// Removes the temporary files, and no other files in the directory. A file that cannot be removed only takes disk space.
 fn remove(disk: &mut FileDisk, temporary: &Path) {
     let left = finished(disk)
         .into_iter()
-        .map(FileName::snapshot)
+        .map(DataFileName::snapshot)
         .chain([INCOMING]);
     for file in left {
-        let _ = disk.execute(&Op::Remove { file });
+        let _ = disk.execute(&DiskIoOp::Remove { file });
     }
     let _ = fs::remove_file(temporary.join(LOCK_FILE));
     let _ = fs::remove_dir(temporary);
@@ -195,31 +198,31 @@ fn remove(disk: &mut FileDisk, temporary: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use crate::snapshots::FileError;
+    use crate::snapshots::SnapshotFileError;
     use bytes::Bytes;
     use raftlog_raft::ids::Term;
 
     use super::*;
-    use crate::snapshots::{SnapshotFile, Whole};
+    use crate::snapshots::{SnapshotChecksum, SnapshotFile};
 
     fn data() -> Vec<u8> {
         (0..=250).cycle().take(700_000).collect()
     }
 
-    fn manifest() -> Manifest {
+    fn manifest() -> StoredSnapshotManifest {
         let data = data();
-        Manifest {
+        StoredSnapshotManifest {
             index: LogIndex(9),
             term: Term(2),
             metadata: Bytes::from_static(b"whose"),
-            whole: Whole {
+            checksum: SnapshotChecksum {
                 bytes: data.len() as u64,
                 crc: crc32fast::hash(&data),
             },
         }
     }
 
-    fn receive(saving: &mut Saving, from: u64, to: u64) {
+    fn receive(saving: &mut SnapshotFileWriter, from: u64, to: u64) {
         let first = usize::try_from(from).unwrap();
         let last = usize::try_from(to).unwrap();
         let mut offset = from;
@@ -243,9 +246,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("backup");
         fs::write(&path, "the previous file").unwrap();
-        let (mut saving, offset) = Saving::begin(&path, &manifest()).unwrap();
+        let (mut saving, offset) = SnapshotFileWriter::begin(&path, &manifest()).unwrap();
         assert_eq!(offset, 0);
-        let busy = Saving::begin(&path, &manifest()).unwrap_err();
+        let busy = SnapshotFileWriter::begin(&path, &manifest()).unwrap_err();
         assert!(busy.to_string().contains("is being saved by process"), "{busy}");
         receive(&mut saving, 0, 700_000);
         assert_eq!(fs::read(&path).unwrap(), b"the previous file");
@@ -263,22 +266,25 @@ mod tests {
     fn incomplete_snapshot_leaves_no_files() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("backup");
-        let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
+        let (mut saving, _) = SnapshotFileWriter::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 600_000);
         let why = saving.finish().unwrap_err();
         assert!(
             matches!(
                 why.source,
-                SaveFailure::Refused(Refused::OutOfOrder { expected: 600_000 })
+                SnapshotSaveErrorKind::Rejected(SnapshotStoreRejection::OutOfOrder { expected: 600_000 })
             ),
             "{why}"
         );
-        let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
+        let (mut saving, _) = SnapshotFileWriter::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 600_000);
         saving.receive(600_000, &vec![0; 100_000]).unwrap();
         let why = saving.finish().unwrap_err();
         assert!(
-            matches!(why.source, SaveFailure::Refused(Refused::Mismatch)),
+            matches!(
+                why.source,
+                SnapshotSaveErrorKind::Rejected(SnapshotStoreRejection::Mismatch)
+            ),
             "{why}"
         );
         assert_eq!(names(directory.path()), [""; 0]);
@@ -289,7 +295,7 @@ mod tests {
                 "there is no directory",
             ),
         ] {
-            let why = Saving::begin(&path, &manifest()).unwrap_err();
+            let why = SnapshotFileWriter::begin(&path, &manifest()).unwrap_err();
             assert!(why.to_string().contains(part), "{why}");
         }
     }
@@ -298,13 +304,13 @@ mod tests {
     fn saving_continues_after_a_killed_process() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("backup");
-        let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
+        let (mut saving, _) = SnapshotFileWriter::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 600_000);
         let left = directory.path().join("left");
         fs::rename(&saving.temporary, &left).unwrap();
         drop(saving);
         fs::rename(left, temporary_directory(&path).unwrap()).unwrap();
-        let (mut saving, offset) = Saving::begin(&path, &manifest()).unwrap();
+        let (mut saving, offset) = SnapshotFileWriter::begin(&path, &manifest()).unwrap();
         assert_eq!(offset, crate::snapshots::CHUNK_BYTES as u64);
         receive(&mut saving, offset, 700_000);
         saving.finish().unwrap();
@@ -316,7 +322,7 @@ mod tests {
     fn corruption_anywhere_is_reported_in_one_line() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("backup");
-        let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
+        let (mut saving, _) = SnapshotFileWriter::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 700_000);
         saving.finish().unwrap();
         let whole = fs::read(&path).unwrap();
@@ -326,7 +332,7 @@ mod tests {
             let why = opened.and_then(|file| file.check(&mut |_| {})).unwrap_err();
             let line = why.to_string();
             assert!(!line.contains('\n') && line.contains("backup"), "{why}");
-            assert!(!matches!(why, FileError::Io { .. }), "{why}");
+            assert!(!matches!(why, SnapshotFileError::Io { .. }), "{why}");
             why
         };
         for at in [0, 9, 20, 30, 45, 514, 1_100, 300_000, whole.len() - 1] {
@@ -337,17 +343,20 @@ mod tests {
         for length in [0, 8, 100, 512, 1_024, 1_100, 500_000, whole.len() - 1] {
             problem(&whole[..length]);
         }
-        assert!(matches!(problem(b"#!/bin/sh"), FileError::NotASnapshot(_)));
+        assert!(matches!(
+            problem(b"#!/bin/sh"),
+            SnapshotFileError::NotASnapshot(_)
+        ));
         assert!(matches!(
             problem(&whole[..500_000]),
-            FileError::Corrupt { offset: 500_000, .. }
+            SnapshotFileError::Corrupt { offset: 500_000, .. }
         ));
         let none = SnapshotFile::open(&directory.path().join("none")).unwrap_err();
         assert!(
-            matches!(&none, FileError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound),
+            matches!(&none, SnapshotFileError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound),
             "{none}"
         );
         let directory = SnapshotFile::open(directory.path()).unwrap_err();
-        assert!(matches!(directory, FileError::NotAFile(_)), "{directory}");
+        assert!(matches!(directory, SnapshotFileError::NotAFile(_)), "{directory}");
     }
 }

@@ -2,20 +2,20 @@
 
 use bytes::Bytes;
 
-use crate::Record;
+use crate::WalRecord;
 
 /// The number of an append since the log was opened: 1, 2, 3, ...
-pub type Ticket = u64;
+pub type WalAppendTicket = u64;
 
 /// The number of a disk operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct OpId(pub u64);
+pub struct DiskOpId(pub u64);
 
 /// Changes that become durable together, in this order: the truncation, the records, the state. So the state may refer
 /// to the records, for example with a commit index, and never refers to records that do not exist. An append longer
 /// than [`crate::BATCH_BYTES_MAX`] may become durable piece by piece, in the same order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Append<R: Record> {
+pub struct WalAppend<R: WalRecord> {
     /// Removes all records from this index on.
     pub truncate_from: Option<R::Index>,
     /// Consecutive records. The first follows the last remaining record, or the compacted index if none remains. An empty log
@@ -25,7 +25,7 @@ pub struct Append<R: Record> {
     pub state: Option<Bytes>,
 }
 
-impl<R: Record> Default for Append<R> {
+impl<R: WalRecord> Default for WalAppend<R> {
     fn default() -> Self {
         Self {
             truncate_from: None,
@@ -37,7 +37,7 @@ impl<R: Record> Default for Append<R> {
 
 /// An item of the log, passed in log order while the log is opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Visit<R: Record> {
+pub enum WalReplayItem<R: WalRecord> {
     /// All records from this index on are removed.
     Truncate(R::Index),
     /// A record.
@@ -48,7 +48,7 @@ pub enum Visit<R: Record> {
 
 /// The result of opening a log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Recovery {
+pub struct WalRecoveryReport {
     /// The index of the first record; 0 if there is none.
     pub first_index: u64,
     /// The index of the last record, dropped or not; 0 if there never was a record.
@@ -76,8 +76,8 @@ pub struct Recovery {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WalEvent<R> {
     /// This append and all earlier appends survive a power failure.
-    Persisted(Ticket),
-    /// The answer to [`Wal::read`](super::Wal::read). It has fewer records than requested if `max_bytes` was reached,
+    Persisted(WalAppendTicket),
+    /// The response to [`Wal::read`](super::Wal::read). It has fewer records than requested if `max_bytes` was reached,
     /// or if the other records were truncated or compacted in the meantime or were not on disk. It has no records only
     /// if all were truncated or the first was compacted.
     Read {

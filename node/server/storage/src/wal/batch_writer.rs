@@ -1,58 +1,58 @@
 //! Writes the queued appends in batches, one batch at a time.
 
-use super::api::{OpId, Ticket, WalEvent};
-use super::compaction::Synced;
-use super::format::{self, Link, SegmentId, encoded_bytes, payload_capacity};
-use super::queue::{Change, Encoded};
-use super::sparse_index::Position;
-use super::{DiskSpace, Purpose, Wal};
-use crate::disk::{FileName, Op};
-use crate::record::Record;
+use super::api::{DiskOpId, WalAppendTicket, WalEvent};
+use super::compaction::FsyncedBatchPosition;
+use super::format::{self, BatchChainLink, SegmentId, encoded_bytes, payload_capacity};
+use super::queue::{EncodedWalItem, WalItemChange};
+use super::sparse_index::WalBatchPosition;
+use super::{DiskSpaceState, Wal, WalOpPurpose};
+use crate::disk::{DataFileName, DiskIoOp};
+use crate::record::WalRecord;
 
 /// The state of a batch that is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WriteState {
+pub(super) enum BatchWriteState {
     /// It can be passed to the disk.
     Ready,
     /// It was passed to the disk.
     InFlight,
     /// The disk had no space for it, although the space was preallocated. It is written again at the next retry.
-    Held,
+    WaitingForSpace,
 }
 
 /// The batch that is written.
 #[derive(Debug)]
-pub(super) struct BatchWrite {
-    pub(super) op: Op,
-    pub(super) progress: WriteState,
+pub(super) struct WalBatchWrite {
+    pub(super) op: DiskIoOp,
+    pub(super) progress: BatchWriteState,
     /// The disk had no space for it before.
-    pub(super) was_held: bool,
+    pub(super) waited_for_space: bool,
     /// Its position in the log.
-    pub(super) at: Position,
+    pub(super) at: WalBatchPosition,
     /// All appends up to this one are complete with this batch.
-    pub(super) done: Option<Ticket>,
+    pub(super) done: Option<WalAppendTicket>,
     /// The number of its last record, as the queue counts them.
     pub(super) through: u64,
 }
 
-impl<R: Record> Wal<R> {
-    pub(super) fn next_write(&mut self) -> Option<(OpId, Op)> {
+impl<R: WalRecord> Wal<R> {
+    pub(super) fn next_write(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if self.writing.is_none() {
             self.writing = self.build_batch();
         }
-        let may_retry = self.disk_space != DiskSpace::Full;
+        let may_retry = self.disk_space != DiskSpaceState::Full;
         let write = self.writing.as_mut().filter(|write| match write.progress {
-            WriteState::Ready => true,
-            WriteState::InFlight => false,
-            WriteState::Held => may_retry,
+            BatchWriteState::Ready => true,
+            BatchWriteState::InFlight => false,
+            BatchWriteState::WaitingForSpace => may_retry,
         })?;
-        write.progress = WriteState::InFlight;
+        write.progress = BatchWriteState::InFlight;
         let op = write.op.clone();
-        Some(self.start_op(Purpose::Write, op))
+        Some(self.start_op(WalOpPurpose::Write, op))
     }
 
     /// Builds a batch of the queued appends that fit into it.
-    fn build_batch(&mut self) -> Option<BatchWrite> {
+    fn build_batch(&mut self) -> Option<WalBatchWrite> {
         if self.compaction.blocks_appends() {
             return None;
         }
@@ -73,7 +73,7 @@ impl<R: Record> Wal<R> {
         );
         let previous = std::mem::replace(&mut self.link, encoded.link);
         self.allocator.take(slot, encoded.bytes.len() as u64);
-        let at = Position {
+        let at = WalBatchPosition {
             segment: slot.segment,
             offset: slot.offset,
             sequence: encoded.link.sequence,
@@ -82,9 +82,9 @@ impl<R: Record> Wal<R> {
         let records = content
             .items
             .iter()
-            .filter(|item| matches!(item.change, Change::Record(_)));
+            .filter(|item| matches!(item.change, WalItemChange::Record(_)));
         let in_records: usize = records.map(|item| item.bytes).sum();
-        self.bytes_besides += (encoded.bytes.len() - in_records) as u64;
+        self.overhead_bytes += (encoded.bytes.len() - in_records) as u64;
         let map = self.maps.writing_to(at.segment);
         map.add(
             at.offset,
@@ -92,34 +92,40 @@ impl<R: Record> Wal<R> {
             &encoded.bytes,
             content.record_spans(),
         );
-        let file = FileName::segment(slot.segment);
-        Some(BatchWrite {
-            op: Op::Write {
+        let file = DataFileName::segment(slot.segment);
+        Some(WalBatchWrite {
+            op: DiskIoOp::Write {
                 file,
                 offset: slot.offset,
                 data: vec![encoded.bytes],
             },
-            progress: WriteState::Ready,
-            was_held: false,
+            progress: BatchWriteState::Ready,
+            waited_for_space: false,
             at,
             done: content.done,
             through: content.through,
         })
     }
 
-    fn index_batch(&mut self, at: Position, previous: Link, bytes: usize, items: &[Encoded]) {
+    fn index_batch(
+        &mut self,
+        at: WalBatchPosition,
+        previous: BatchChainLink,
+        bytes: usize,
+        items: &[EncodedWalItem],
+    ) {
         if let Some(checkpoints) = &mut self.checkpoints {
             checkpoints.batch(at, bytes, previous, &self.compaction.summaries);
         }
         self.sparse_index.batch(bytes);
         for item in items {
             match item.change {
-                Change::State(ref state) => self.compaction.summaries.state(state),
-                Change::Truncate(from) => {
+                WalItemChange::State(ref state) => self.compaction.summaries.state(state),
+                WalItemChange::Truncate(from) => {
                     self.sparse_index.truncate(from);
                     self.last_batched = from.saturating_sub(1);
                 }
-                Change::Record(index) => {
+                WalItemChange::Record(index) => {
                     self.sparse_index.record(index, at);
                     self.compaction.summaries.record(index);
                     self.last_batched = index;
@@ -136,14 +142,14 @@ impl<R: Record> Wal<R> {
     pub(super) fn batch_written(&mut self) -> Vec<WalEvent<R>> {
         let write = self.writing.take().expect("a batch was in write");
         self.queue.persisted(write.through);
-        self.fsynced = Synced {
+        self.fsynced = FsyncedBatchPosition {
             segment: write.at.segment,
             sequence: write.at.sequence,
         };
         let mut events: Vec<_> = write.done.map(WalEvent::Persisted).into_iter().collect();
         // A write to preallocated space does not prove that there is more space, unless this batch had to wait for
         // space.
-        if write.was_held {
+        if write.waited_for_space {
             events.extend(self.disk_has_space());
         }
         events

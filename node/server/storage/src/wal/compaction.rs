@@ -8,7 +8,7 @@ use super::segment_summaries::SegmentSummaries;
 
 /// The position of the newest durable batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Synced {
+pub(crate) struct FsyncedBatchPosition {
     /// 0 before the first segment.
     pub(crate) segment: u64,
     pub(crate) sequence: u64,
@@ -16,23 +16,23 @@ pub(crate) struct Synced {
 
 /// Whether the caller has requested a compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Request {
+enum CompactionRequestState {
     /// There is no request, or its log start is already being written.
     None,
     /// The log start must be written.
     Pending,
     /// The log start must be written when the disk has space.
-    Held,
+    WaitingForSpace,
 }
 
 /// The state of compactions. A compaction is requested, written to `log-start`, and durable; then segments are removed.
 #[derive(Debug)]
-pub(crate) struct Compaction {
+pub(crate) struct WalCompaction {
     pub(crate) summaries: SegmentSummaries,
     log_start: LogStart,
     /// Records up to this index are dropped, on disk or not.
     through: u64,
-    request: Request,
+    request: CompactionRequestState,
     writing: Option<LogStart>,
     /// New records follow `through`, beyond the last record on disk. They must wait until `log-start` explains the gap.
     gap: bool,
@@ -40,14 +40,14 @@ pub(crate) struct Compaction {
     removing: bool,
 }
 
-impl Compaction {
+impl WalCompaction {
     /// The state for a log with this start on disk.
     pub(crate) fn new(log_start: LogStart, summaries: SegmentSummaries) -> Self {
         Self {
             through: log_start.through,
             summaries,
             log_start,
-            request: Request::None,
+            request: CompactionRequestState::None,
             writing: None,
             gap: false,
             removals: VecDeque::new(),
@@ -68,7 +68,7 @@ impl Compaction {
     /// The index to request so that segments before `segment` are dropped which contain no record beyond `through`.
     /// `None` if there are none, or while a compaction is in progress.
     pub(crate) fn droppable(&self, through: u64, segment: u64) -> Option<u64> {
-        if self.writing.is_some() || self.request != Request::None {
+        if self.writing.is_some() || self.request != CompactionRequestState::None {
             return None;
         }
         let highest = self.summaries.droppable(through, segment)?;
@@ -81,7 +81,7 @@ impl Compaction {
             self.gap = true;
         }
         self.through = self.through.max(through);
-        self.request = Request::Pending;
+        self.request = CompactionRequestState::Pending;
     }
 
     /// Whether appends must not be written yet.
@@ -92,14 +92,14 @@ impl Compaction {
     /// The log start to write now. Segments from `first_in_use` on must remain.
     pub(crate) fn next_log_start(
         &mut self,
-        fsynced: Synced,
+        fsynced: FsyncedBatchPosition,
         first_in_use: u64,
         fresh: Option<FreshSegment>,
     ) -> Option<LogStart> {
-        if self.writing.is_some() || self.request != Request::Pending {
+        if self.writing.is_some() || self.request != CompactionRequestState::Pending {
             return None;
         }
-        self.request = Request::None;
+        self.request = CompactionRequestState::None;
         let last = fsynced.segment.min(first_in_use).max(self.log_start.segment);
         let mut segment = self.summaries.first_beyond(self.through, last);
         // The summaries also count truncated records, which must not keep retired segments.
@@ -134,22 +134,22 @@ impl Compaction {
         self.log_start.segment
     }
 
-    /// The disk had no space for the log start. It is written again after [`Compaction::retry`].
-    pub(crate) fn hold(&mut self) {
+    /// The disk had no space for the log start. It is written again after [`WalCompaction::retry`].
+    pub(crate) fn wait_for_space(&mut self) {
         self.writing = None;
-        self.request = Request::Held;
+        self.request = CompactionRequestState::WaitingForSpace;
     }
 
     /// The disk may have space again.
     pub(crate) fn retry(&mut self) {
-        if self.request == Request::Held {
-            self.request = Request::Pending;
+        if self.request == CompactionRequestState::WaitingForSpace {
+            self.request = CompactionRequestState::Pending;
         }
     }
 
     /// Whether a log start must be written, or is being written.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.request != Request::None || self.writing.is_some()
+        self.request != CompactionRequestState::None || self.writing.is_some()
     }
 
     /// Queues these segments for removal.
@@ -182,17 +182,17 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::wal::format::Link;
+    use crate::wal::format::BatchChainLink;
 
-    fn link(sequence: u64) -> Link {
-        Link {
+    fn link(sequence: u64) -> BatchChainLink {
+        BatchChainLink {
             sequence,
             crc: u32::try_from(sequence).unwrap(),
         }
     }
 
     /// Segments 1 to 4 with batches of ten records each. The records of segment 2 were truncated and written again.
-    fn compaction() -> Compaction {
+    fn compaction() -> WalCompaction {
         let mut summaries = SegmentSummaries::new(&LogStart::default());
         for (segment, records) in [(1, 1..=10), (2, 11..=30), (3, 15..=20), (4, 21..=40)] {
             summaries.batch(segment, link(segment - 1));
@@ -201,12 +201,12 @@ mod tests {
                 summaries.record(index);
             }
         }
-        Compaction::new(LogStart::default(), summaries)
+        WalCompaction::new(LogStart::default(), summaries)
     }
 
     #[test]
     fn segments_without_later_records_are_dropped() {
-        let fsynced = Synced {
+        let fsynced = FsyncedBatchPosition {
             segment: 4,
             sequence: 4,
         };
@@ -219,14 +219,14 @@ mod tests {
             (99, fsynced, 3, 3),
             (
                 99,
-                Synced {
+                FsyncedBatchPosition {
                     segment: 2,
                     ..fsynced
                 },
                 u64::MAX,
                 2,
             ),
-            (99, Synced::default(), u64::MAX, 1),
+            (99, FsyncedBatchPosition::default(), u64::MAX, 1),
         ] {
             let mut compaction = compaction();
             compaction.request(through, 40);
@@ -298,7 +298,7 @@ mod tests {
         compaction.request(40, 40);
         assert!(!compaction.blocks_appends());
         compaction
-            .next_log_start(Synced::default(), u64::MAX, None)
+            .next_log_start(FsyncedBatchPosition::default(), u64::MAX, None)
             .unwrap();
         compaction.request(50, 40);
         compaction.written();
@@ -307,14 +307,17 @@ mod tests {
             "the log starts after 40, not after 50"
         );
         compaction
-            .next_log_start(Synced::default(), u64::MAX, None)
+            .next_log_start(FsyncedBatchPosition::default(), u64::MAX, None)
             .unwrap();
-        compaction.hold();
+        compaction.wait_for_space();
         assert!(compaction.blocks_appends());
-        assert_eq!(compaction.next_log_start(Synced::default(), u64::MAX, None), None);
+        assert_eq!(
+            compaction.next_log_start(FsyncedBatchPosition::default(), u64::MAX, None),
+            None
+        );
         compaction.retry();
         compaction
-            .next_log_start(Synced::default(), u64::MAX, None)
+            .next_log_start(FsyncedBatchPosition::default(), u64::MAX, None)
             .unwrap();
         compaction.written();
         assert!(!compaction.blocks_appends());

@@ -3,12 +3,12 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::format::{FORMAT_VERSION, Link};
+use super::format::{BatchChainLink, FORMAT_VERSION};
 use super::options::STATE_BYTES_MAX;
-use crate::disk::{Disk, DiskErrorKind, FileName, Op, Outcome};
-use crate::error::OpenError;
+use crate::disk::{DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpOutcome};
+use crate::error::StorageOpenError;
 
-pub(crate) const FILE: FileName = FileName::named("log-start");
+pub(crate) const FILE: DataFileName = DataFileName::named("log-start");
 /// Its first bytes.
 const MAGIC: [u8; 8] = *b"raftlogs";
 /// The number of bytes before the state.
@@ -26,7 +26,7 @@ pub(crate) struct LogStart {
     /// The sequence of the first segment.
     pub(crate) segment: u64,
     /// The last batch before that segment.
-    pub(crate) link: Link,
+    pub(crate) link: BatchChainLink,
     /// The sequence of a batch that was durable when this file was written. A log that ends before it is corrupt.
     pub(crate) fsynced: u64,
     /// The last state before the first segment.
@@ -39,7 +39,7 @@ impl Default for LogStart {
         Self {
             through: 0,
             segment: 1,
-            link: Link::default(),
+            link: BatchChainLink::default(),
             fsynced: 0,
             state: None,
         }
@@ -48,7 +48,7 @@ impl Default for LogStart {
 
 /// The reason why a file is not the start of this owner's log.
 #[derive(Debug, PartialEq, Eq)]
-enum Problem {
+enum LogStartDecodeError {
     Version(u32),
     Foreign(u64),
     /// The problem, as a phrase.
@@ -57,30 +57,30 @@ enum Problem {
 
 impl LogStart {
     /// Reads the file.
-    pub(crate) fn load(disk: &mut dyn Disk, owner: u64) -> Result<Self, OpenError> {
-        let data = match disk.execute(&Op::Read {
+    pub(crate) fn load(disk: &mut dyn DiskBackend, owner: u64) -> Result<Self, StorageOpenError> {
+        let data = match disk.execute(&DiskIoOp::Read {
             file: FILE,
             offset: 0,
             length: FILE_BYTES_MAX + 1,
         }) {
-            Ok(Outcome::Data(data)) => data,
+            Ok(DiskOpOutcome::Data(data)) => data,
             Ok(other) => unreachable!("expected data, not {other:?}"),
             Err(error) if error.kind == DiskErrorKind::Missing => return Ok(Self::default()),
             Err(error) => return Err(error.into()),
         };
         let file = format!("{}/{FILE}", disk.directory());
         Self::decode(&data, owner).map_err(|problem| match problem {
-            Problem::Version(found) => OpenError::Version {
+            LogStartDecodeError::Version(found) => StorageOpenError::Version {
                 file,
                 found,
                 expected: FORMAT_VERSION,
             },
-            Problem::Foreign(found) => OpenError::Foreign {
+            LogStartDecodeError::Foreign(found) => StorageOpenError::Foreign {
                 file,
                 found,
                 expected: owner,
             },
-            Problem::Bad(problem) => OpenError::Corrupt {
+            LogStartDecodeError::Bad(problem) => StorageOpenError::Corrupt {
                 file,
                 offset: 0,
                 problem: problem.to_owned(),
@@ -89,16 +89,16 @@ impl LogStart {
     }
 
     /// The operation that stores the file.
-    pub(crate) fn store(&self, owner: u64) -> Op {
-        Op::Replace {
+    pub(crate) fn store(&self, owner: u64) -> DiskIoOp {
+        DiskIoOp::Replace {
             file: FILE,
             data: self.encode(owner),
         }
     }
 
     /// The operation that makes the existing file durable. It needs no space.
-    pub(crate) fn make_durable() -> Op {
-        Op::Rename {
+    pub(crate) fn make_durable() -> DiskIoOp {
+        DiskIoOp::Rename {
             file: FILE,
             head: Bytes::new(),
             to: FILE,
@@ -125,31 +125,31 @@ impl LogStart {
     }
 
     /// Magic bytes and version are checked before the CRC, because another version may store its CRC elsewhere.
-    fn decode(from: &Bytes, owner: u64) -> Result<Self, Problem> {
-        let short = Problem::Bad("it is cut short");
+    fn decode(from: &Bytes, owner: u64) -> Result<Self, LogStartDecodeError> {
+        let short = LogStartDecodeError::Bad("it is cut short");
         let covered = from.len().checked_sub(CRC_BYTES).ok_or(short)?;
         let mut fields = from.slice(..covered);
         let crc = crc32fast::hash(&fields);
         if !fields.starts_with(&MAGIC) {
-            return Err(Problem::Bad("it does not begin like this file"));
+            return Err(LogStartDecodeError::Bad("it does not begin like this file"));
         }
         fields.advance(MAGIC.len());
-        let short = |_| Problem::Bad("it is cut short");
+        let short = |_| LogStartDecodeError::Bad("it is cut short");
         let version = fields.try_get_u32_le().map_err(short)?;
         if version != FORMAT_VERSION {
-            return Err(Problem::Version(version));
+            return Err(LogStartDecodeError::Version(version));
         }
         if from.slice(covered..).get_u32_le() != crc {
-            return Err(Problem::Bad("it does not match its CRC"));
+            return Err(LogStartDecodeError::Bad("it does not match its CRC"));
         }
         let found = fields.try_get_u64_le().map_err(short)?;
         if found != owner {
-            return Err(Problem::Foreign(found));
+            return Err(LogStartDecodeError::Foreign(found));
         }
         let log_start = Self {
             through: fields.try_get_u64_le().map_err(short)?,
             segment: fields.try_get_u64_le().map_err(short)?,
-            link: Link {
+            link: BatchChainLink {
                 sequence: fields.try_get_u64_le().map_err(short)?,
                 crc: fields.try_get_u32_le().map_err(short)?,
             },
@@ -159,7 +159,7 @@ impl LogStart {
         let has_state = fields.try_get_u8().map_err(short)?;
         let length = fields.try_get_u64_le().map_err(short)?;
         if usize::try_from(length) != Ok(fields.len()) || log_start.segment == 0 {
-            return Err(Problem::Bad("its fields contradict each other"));
+            return Err(LogStartDecodeError::Bad("its fields contradict each other"));
         }
         Ok(Self {
             state: (has_state != 0).then_some(fields),
@@ -176,7 +176,7 @@ mod tests {
         LogStart {
             through: 10,
             segment: 3,
-            link: Link {
+            link: BatchChainLink {
                 sequence: 77,
                 crc: 0xfeed,
             },
@@ -191,7 +191,7 @@ mod tests {
             let log_start = log_start(state);
             let bytes = log_start.encode(7);
             assert_eq!(LogStart::decode(&bytes, 7), Ok(log_start));
-            assert_eq!(LogStart::decode(&bytes, 8), Err(Problem::Foreign(7)));
+            assert_eq!(LogStart::decode(&bytes, 8), Err(LogStartDecodeError::Foreign(7)));
         }
         assert_eq!(log_start(None).encode(7).len(), FIXED_BYTES + 4);
     }

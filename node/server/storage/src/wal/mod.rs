@@ -23,34 +23,34 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
-use crate::error::{Fatal, OpenError, Refusal};
-use crate::record::Record;
-pub use api::{Append, OpId, Recovery, Ticket, Visit, WalEvent};
-use batch_writer::{BatchWrite, WriteState};
-use checkpoint::Checkpoints;
-use compaction::{Compaction, Synced};
+use crate::disk::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
+use crate::error::{FatalStorageError, StorageOpenError, WalContentRejection};
+use crate::record::WalRecord;
+pub use api::{DiskOpId, WalAppend, WalAppendTicket, WalEvent, WalRecoveryReport, WalReplayItem};
+use batch_writer::{BatchWriteState, WalBatchWrite};
+use checkpoint::WalCheckpointScheduler;
+use compaction::{FsyncedBatchPosition, WalCompaction};
 pub use format::FORMAT_VERSION;
-use format::{Link, SegmentHeader};
+use format::{BatchChainLink, SegmentHeader};
 use log_start::LogStart;
-use maps::{Block, Maps};
+use maps::{SegmentMapBlock, SegmentMapStore};
 pub(crate) use options::SHORT_LOG_BYTES;
-use options::Sizes;
+use options::WalSizes;
 pub use options::{BATCH_BYTES_MAX, RECORD_BYTES_MAX, STATE_BYTES_MAX, WalOptions, sealed_segment_bytes};
-use queue::Queue;
-use reads::{Corruption, LogView, Progress, Reads, Step};
-use recovery::{Recovered, SUSPECT_TAIL_FILE};
+use queue::WalAppendQueue;
+use reads::{PendingWalReads, WalCorruption, WalReadProgress, WalReadStep, WalReadView};
+use recovery::{RecoveredWalState, SUSPECT_TAIL_FILE};
 use reserve_segment::ReserveSegment;
-use retirement::Retirement;
-use segment_allocator::{Method, Preallocation, SegmentAllocator};
+use retirement::SegmentRetirementState;
+use segment_allocator::{PreallocationMethod, SegmentAllocator, SegmentPreallocation};
 use sparse_index::SparseIndex;
-use verification::Verification;
+use verification::WalVerification;
 
 /// The purpose of an operation in flight.
 #[derive(Debug)]
-enum Purpose {
+enum WalOpPurpose {
     Write,
-    Preallocate(Preallocation),
+    Preallocate(SegmentPreallocation),
     CreateReserve,
     /// Bytes of a segment, for the read with this ID.
     Read(u64),
@@ -58,7 +58,7 @@ enum Purpose {
     ReadMap {
         read: u64,
         segment: u64,
-        block: Block,
+        block: SegmentMapBlock,
     },
     /// The map of the segment with this sequence.
     StoreMap(u64),
@@ -73,7 +73,7 @@ enum Purpose {
 
 /// Whether the disk has space, according to the last operation that needed some.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DiskSpace {
+enum DiskSpaceState {
     Available,
     Full,
     /// The disk was full, and the next operation tries again.
@@ -81,7 +81,7 @@ enum DiskSpace {
 }
 
 /// Whether an operation has succeeded or has only found the disk full. The log continues in both cases if the file merely saves time.
-fn is_done_or_full(result: &Result<Outcome, DiskError>) -> bool {
+fn is_done_or_full(result: &Result<DiskOpOutcome, DiskError>) -> bool {
     result
         .as_ref()
         .err()
@@ -93,25 +93,25 @@ fn is_done_or_full(result: &Result<Outcome, DiskError>) -> bool {
 pub struct Wal<R> {
     owner: u64,
     directory: String,
-    sizes: Sizes,
+    sizes: WalSizes,
     /// The last batch that was built, which the next batch continues. Unlike `fsynced`, it may not be on disk yet.
-    link: Link,
+    link: BatchChainLink,
     allocator: SegmentAllocator,
     reserve: ReserveSegment,
     sparse_index: SparseIndex,
-    queue: Queue,
-    writing: Option<BatchWrite>,
-    fsynced: Synced,
-    compaction: Compaction,
-    retirement: Option<Retirement>,
+    queue: WalAppendQueue,
+    writing: Option<WalBatchWrite>,
+    fsynced: FsyncedBatchPosition,
+    compaction: WalCompaction,
+    retirement: Option<SegmentRetirementState>,
     /// `None` if the log is always read completely when it is opened.
-    checkpoints: Option<Checkpoints>,
-    maps: Maps,
-    verification: Verification,
-    reads: Reads<R>,
-    in_flight: BTreeMap<OpId, Purpose>,
-    disk_space: DiskSpace,
-    /// The file that marks a suspect tail exists: see [`Recovery::suspect_tail`].
+    checkpoints: Option<WalCheckpointScheduler>,
+    maps: SegmentMapStore,
+    verification: WalVerification,
+    reads: PendingWalReads<R>,
+    in_flight: BTreeMap<DiskOpId, WalOpPurpose>,
+    disk_space: DiskSpaceState,
+    /// The file that marks a suspect tail exists: see [`WalRecoveryReport::suspect_tail`].
     suspect: bool,
     /// [`Wal::repaired`] was called, and its operation was not returned yet.
     repairing: bool,
@@ -120,26 +120,26 @@ pub struct Wal<R> {
     /// The last record after the batches that were built.
     last_batched: u64,
     last_op: u64,
-    last_ticket: Ticket,
-    bytes_besides: u64,
+    last_ticket: WalAppendTicket,
+    overhead_bytes: u64,
 }
 
-impl<R: Record> Wal<R> {
+impl<R: WalRecord> Wal<R> {
     /// Reads the log, passes its content to `visit`, and makes it durable again. Writes nothing to an empty
     /// directory.
     ///
     /// `visit` may return an error. Like a record that cannot be decoded, it counts as corruption.
     pub fn open(
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         options: WalOptions,
-        visit: &mut dyn FnMut(Visit<R>) -> Result<(), Refusal>,
-    ) -> Result<(Self, Recovery), OpenError> {
-        let volume_bytes = match disk.execute(&Op::Volume)? {
-            Outcome::Volume(bytes) => bytes,
+        visit: &mut dyn FnMut(WalReplayItem<R>) -> Result<(), WalContentRejection>,
+    ) -> Result<(Self, WalRecoveryReport), StorageOpenError> {
+        let volume_bytes = match disk.execute(&DiskIoOp::Volume)? {
+            DiskOpOutcome::Volume(bytes) => bytes,
             other => unreachable!("expected the size of the volume, not {other:?}"),
         };
-        let sizes = Sizes::new(&options, volume_bytes);
-        let Recovered {
+        let sizes = WalSizes::new(&options, volume_bytes);
+        let RecoveredWalState {
             link,
             segments,
             spares,
@@ -154,8 +154,8 @@ impl<R: Record> Wal<R> {
             recovery,
         } = recovery::recover(disk, options, sizes.segment, visit)?;
         if sizes.reserved == 0 && reserve_bytes.is_some() {
-            let file = FileName::RESERVE_SEGMENT;
-            disk.execute(&Op::Remove { file })?;
+            let file = DataFileName::RESERVE_SEGMENT;
+            disk.execute(&DiskIoOp::Remove { file })?;
         }
         let mut allocator = SegmentAllocator::new(segments, spares, current, sizes.segment, sizes.fill_ahead);
         allocator.never_reuse(not_reusable);
@@ -167,9 +167,9 @@ impl<R: Record> Wal<R> {
             allocator,
             reserve: ReserveSegment::new(sizes.reserved, reserve_bytes),
             sparse_index,
-            queue: Queue::default(),
+            queue: WalAppendQueue::default(),
             writing: None,
-            fsynced: Synced {
+            fsynced: FsyncedBatchPosition {
                 segment: current,
                 sequence: link.sequence,
             },
@@ -177,9 +177,9 @@ impl<R: Record> Wal<R> {
             checkpoints,
             maps,
             verification,
-            reads: Reads::default(),
+            reads: PendingWalReads::default(),
             in_flight: BTreeMap::new(),
-            disk_space: DiskSpace::Available,
+            disk_space: DiskSpaceState::Available,
             suspect: recovery.suspect_tail,
             repairing: false,
             first_index: recovery.first_index,
@@ -188,14 +188,17 @@ impl<R: Record> Wal<R> {
             retirement: None,
             last_op: 0,
             last_ticket: 0,
-            bytes_besides: 0,
+            overhead_bytes: 0,
         };
         Ok((wal, recovery))
     }
 
     /// The index up to which records of the log on this disk were compacted; 0 if none were. Does not open the log, so
     /// that the caller can first look for the snapshot that replaces these records.
-    pub fn compacted_through_of(disk: &mut dyn Disk, owner: u64) -> Result<R::Index, OpenError> {
+    pub fn compacted_through_of(
+        disk: &mut dyn DiskBackend,
+        owner: u64,
+    ) -> Result<R::Index, StorageOpenError> {
         Ok(LogStart::load(disk, owner)?.through.into())
     }
 
@@ -203,7 +206,7 @@ impl<R: Record> Wal<R> {
     /// ticket. The caller must limit the queue by [`Wal::pending_bytes`].
     ///
     /// Panics if the records are not consecutive, or longer than [`crate::RECORD_BYTES_MAX`].
-    pub fn append(&mut self, mut append: Append<R>) -> Ticket {
+    pub fn append(&mut self, mut append: WalAppend<R>) -> WalAppendTicket {
         append.truncate_from = append
             .truncate_from
             .filter(|&from| from.into() <= self.last_index);
@@ -270,7 +273,7 @@ impl<R: Record> Wal<R> {
 
     /// From now on the caller moves records into chunks, and compacts the log as soon as it can. So the log writes no checkpoints, and its
     /// segments have at most [`sealed_segment_bytes`].
-    pub fn keep_short(&mut self, volume_bytes: u64) {
+    pub fn use_short_segments(&mut self, volume_bytes: u64) {
         self.checkpoints = None;
         self.sizes = self.sizes.shortened(sealed_segment_bytes(volume_bytes));
         let spares = self.allocator.shorten(self.sizes.segment, self.sizes.fill_ahead);
@@ -317,8 +320,8 @@ impl<R: Record> Wal<R> {
 
     /// The overhead of all batches written since the log was opened: headers, states, and padding to whole sectors. It
     /// is highest for batches with a single short record.
-    pub fn bytes_besides(&self) -> u64 {
-        self.bytes_besides
+    pub fn overhead_bytes(&self) -> u64 {
+        self.overhead_bytes
     }
 
     /// Reads as many of the records `first..=last` as fit into `max_bytes`, but at least one. Returns records
@@ -345,7 +348,7 @@ impl<R: Record> Wal<R> {
 
     /// The next operation for the disk. Call it until it returns `None`, whenever records were appended or requested or
     /// an operation was completed. Operations may be executed in any order, but their own order is the fastest.
-    pub fn next_op(&mut self) -> Option<(OpId, Op)> {
+    pub fn next_op(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if self.retirement.is_some() {
             self.continue_retirement();
         }
@@ -360,81 +363,82 @@ impl<R: Record> Wal<R> {
             .or_else(|| self.next_verification())
     }
 
-    fn start_op(&mut self, purpose: Purpose, op: Op) -> (OpId, Op) {
+    fn start_op(&mut self, purpose: WalOpPurpose, op: DiskIoOp) -> (DiskOpId, DiskIoOp) {
         self.last_op += 1;
-        let id = OpId(self.last_op);
+        let id = DiskOpId(self.last_op);
         self.in_flight.insert(id, purpose);
         (id, op)
     }
 
-    fn next_preallocation(&mut self) -> Option<(OpId, Op)> {
-        let preallocation = if self.disk_space == DiskSpace::Full {
+    fn next_preallocation(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
+        let preallocation = if self.disk_space == DiskSpaceState::Full {
             self.use_reserve()?
         } else {
             self.allocator
                 .next_preallocation(self.next_batch_bytes().unwrap_or(0))?
         };
-        let file = FileName::segment(preallocation.segment);
+        let file = DataFileName::segment(preallocation.segment);
         let head = SegmentHeader {
             owner: self.owner,
             sequence: preallocation.segment,
             capacity: self.allocator.capacity(preallocation),
         };
         let op = match preallocation.method {
-            Method::Create => Op::Create {
+            PreallocationMethod::Create => DiskIoOp::Create {
                 file,
                 head: head.encode(),
                 length: preallocation.to,
             },
-            Method::Reuse(spare) => Op::Rename {
-                file: FileName::segment(spare),
+            PreallocationMethod::Reuse(spare) => DiskIoOp::Rename {
+                file: DataFileName::segment(spare),
                 head: head.encode(),
                 to: file,
             },
-            Method::Reserve => Op::Rename {
-                file: FileName::RESERVE_SEGMENT,
+            PreallocationMethod::Reserve => DiskIoOp::Rename {
+                file: DataFileName::RESERVE_SEGMENT,
                 head: head.encode(),
                 to: file,
             },
-            Method::Fill => Op::Fill {
+            PreallocationMethod::Fill => DiskIoOp::Fill {
                 file,
                 from: preallocation.from,
                 to: preallocation.to,
             },
         };
-        Some(self.start_op(Purpose::Preallocate(preallocation), op))
+        Some(self.start_op(WalOpPurpose::Preallocate(preallocation), op))
     }
 
-    fn next_read(&mut self) -> Option<(OpId, Op)> {
-        let view = LogView {
+    fn next_read(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
+        let view = WalReadView {
             sparse_index: &self.sparse_index,
             allocator: &self.allocator,
         };
         let (read, step) = self.reads.next_step(&view, &self.maps, &self.queue)?;
         Some(match step {
-            Step::Segment(op) => self.start_op(Purpose::Read(read), op),
-            Step::Map(segment, block) => {
-                self.start_op(Purpose::ReadMap { read, segment, block }, block.read(segment))
-            }
+            WalReadStep::Segment(op) => self.start_op(WalOpPurpose::Read(read), op),
+            WalReadStep::Map(segment, block) => self.start_op(
+                WalOpPurpose::ReadMap { read, segment, block },
+                block.read(segment),
+            ),
         })
     }
 
-    fn next_repair(&mut self) -> Option<(OpId, Op)> {
+    fn next_repair(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if !std::mem::take(&mut self.repairing) {
             return None;
         }
         Some(self.start_op(
-            Purpose::RemoveSuspect,
-            Op::Remove {
+            WalOpPurpose::RemoveSuspect,
+            DiskIoOp::Remove {
                 file: SUSPECT_TAIL_FILE,
             },
         ))
     }
 
-    fn next_compaction(&mut self) -> Option<(OpId, Op)> {
+    fn next_compaction(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if let Some(segment) = self.compaction.next_removal() {
-            let file = FileName::segment(segment);
-            return Some(self.start_op(Purpose::Remove, Op::Remove { file }));
+            let file = DataFileName::segment(segment);
+            return Some(self.start_op(WalOpPurpose::Remove, DiskIoOp::Remove { file }));
         }
         // The log start is written even on a full disk, because it frees space.
         let log_start = self.compaction.next_log_start(
@@ -442,7 +446,7 @@ impl<R: Record> Wal<R> {
             self.allocator.first_in_use(),
             self.fresh_segment(),
         )?;
-        Some(self.start_op(Purpose::StoreLogStart, log_start.store(self.owner)))
+        Some(self.start_op(WalOpPurpose::StoreLogStart, log_start.store(self.owner)))
     }
 
     /// The new log start is durable: drops the segments before it.
@@ -460,84 +464,86 @@ impl<R: Record> Wal<R> {
     /// Takes the result of an operation. An error is final: the log may no longer be used.
     pub fn complete(
         &mut self,
-        id: OpId,
-        result: Result<Outcome, DiskError>,
-    ) -> Result<Vec<WalEvent<R>>, Fatal> {
+        id: DiskOpId,
+        result: Result<DiskOpOutcome, DiskError>,
+    ) -> Result<Vec<WalEvent<R>>, FatalStorageError> {
         let purpose = self
             .in_flight
             .remove(&id)
             .unwrap_or_else(|| panic!("{id:?} is not in flight"));
         match (purpose, result) {
-            (Purpose::Write, Ok(Outcome::DoneInReserve)) => {
+            (WalOpPurpose::Write, Ok(DiskOpOutcome::DoneInReserve)) => {
                 let mut events = self.reserve_used();
                 events.extend(self.batch_written());
                 Ok(events)
             }
-            (Purpose::Write, Ok(_)) => Ok(self.batch_written()),
-            (Purpose::Preallocate(preallocation), Ok(_)) => Ok(self.preallocated(preallocation)),
-            (Purpose::CreateReserve, Ok(_)) => Ok(self.reserve_created()),
-            (Purpose::Read(read), Ok(Outcome::Data(data))) => self.data_read(read, &data),
-            (Purpose::Read(read), Err(_)) if self.reads.is_stale(read) => self.data_read(read, &Bytes::new()),
-            (Purpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
-            (Purpose::StoreCheckpoint, result) if is_done_or_full(&result) => {
+            (WalOpPurpose::Write, Ok(_)) => Ok(self.batch_written()),
+            (WalOpPurpose::Preallocate(preallocation), Ok(_)) => Ok(self.preallocated(preallocation)),
+            (WalOpPurpose::CreateReserve, Ok(_)) => Ok(self.reserve_created()),
+            (WalOpPurpose::Read(read), Ok(DiskOpOutcome::Data(data))) => self.data_read(read, &data),
+            (WalOpPurpose::Read(read), Err(_)) if self.reads.is_stale(read) => {
+                self.data_read(read, &Bytes::new())
+            }
+            (WalOpPurpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
+            (WalOpPurpose::StoreCheckpoint, result) if is_done_or_full(&result) => {
                 if let Some(checkpoints) = &mut self.checkpoints {
                     checkpoints.written();
                 }
                 Ok(Vec::new())
             }
-            (Purpose::ReadMap { read, segment, block }, result) => {
+            (WalOpPurpose::ReadMap { read, segment, block }, result) => {
                 // An error is ignored, because a segment can be read without its map. If the disk fails, that read reports it.
                 let data = match result {
-                    Ok(Outcome::Data(data)) => data,
+                    Ok(DiskOpOutcome::Data(data)) => data,
                     _ => Bytes::new(),
                 };
                 self.map_read(read, segment, block, &data);
                 Ok(Vec::new())
             }
-            (Purpose::StoreMap(segment), result) if is_done_or_full(&result) => {
+            (WalOpPurpose::StoreMap(segment), result) if is_done_or_full(&result) => {
                 match result {
                     Ok(_) => self.maps.stored(segment),
                     Err(_) => self.maps.not_stored(segment),
                 }
                 Ok(Vec::new())
             }
-            (Purpose::RemoveMap, Ok(_)) => {
+            (WalOpPurpose::RemoveMap, Ok(_)) => {
                 self.maps.removed();
                 Ok(Vec::new())
             }
-            (Purpose::Verify, result) => self.verify(result).map(|()| Vec::new()),
-            (Purpose::ChangeBookmark, result) if is_done_or_full(&result) => {
+            (WalOpPurpose::Verify, result) => self.verify(result).map(|()| Vec::new()),
+            (WalOpPurpose::ChangeBookmark, result) if is_done_or_full(&result) => {
                 self.verification.bookmark_changed();
                 Ok(Vec::new())
             }
-            (Purpose::Remove, Ok(_)) => {
+            (WalOpPurpose::Remove, Ok(_)) => {
                 self.compaction.removed();
                 Ok(Vec::new())
             }
-            (Purpose::RemoveSuspect, Ok(_)) => {
+            (WalOpPurpose::RemoveSuspect, Ok(_)) => {
                 self.suspect = false;
                 Ok(vec![WalEvent::Repaired])
             }
-            (Purpose::Write, Err(error)) if error.kind == DiskErrorKind::Full => {
+            (WalOpPurpose::Write, Err(error)) if error.kind == DiskErrorKind::Full => {
                 // Nothing was fsynced and nothing follows this batch, so the same bytes are written to the same offset
                 // later.
                 let write = self.writing.as_mut().expect("a batch was in flight");
-                write.progress = WriteState::Held;
-                write.was_held = true;
+                write.progress = BatchWriteState::WaitingForSpace;
+                write.waited_for_space = true;
                 Ok(self.disk_is_full())
             }
-            (Purpose::Preallocate(preallocation), Err(error)) if error.kind == DiskErrorKind::Full => {
+            (WalOpPurpose::Preallocate(preallocation), Err(error)) if error.kind == DiskErrorKind::Full => {
                 self.allocator.preallocation_failed(preallocation);
-                if preallocation.method == Method::Reserve {
-                    self.reserve = ReserveSegment::Held(preallocation.to);
+                if preallocation.method == PreallocationMethod::Reserve {
+                    self.reserve = ReserveSegment::WaitingForSpace(preallocation.to);
                 }
                 Ok(self.disk_is_full())
             }
-            (Purpose::CreateReserve, Err(error)) if error.kind == DiskErrorKind::Full => {
-                Ok(self.reserve_refused())
+            (WalOpPurpose::CreateReserve, Err(error)) if error.kind == DiskErrorKind::Full => {
+                Ok(self.reserve_creation_failed())
             }
-            (Purpose::StoreLogStart, Err(error)) if error.kind == DiskErrorKind::Full => {
-                self.compaction.hold();
+            (WalOpPurpose::StoreLogStart, Err(error)) if error.kind == DiskErrorKind::Full => {
+                self.compaction.wait_for_space();
                 Ok(self.disk_is_full())
             }
             (_, Ok(other)) => unreachable!("the operation cannot return {other:?}"),
@@ -545,16 +551,16 @@ impl<R: Record> Wal<R> {
         }
     }
 
-    fn preallocated(&mut self, preallocation: Preallocation) -> Vec<WalEvent<R>> {
+    fn preallocated(&mut self, preallocation: SegmentPreallocation) -> Vec<WalEvent<R>> {
         self.allocator.preallocated(preallocation);
-        if preallocation.method == Method::Reserve {
+        if preallocation.method == PreallocationMethod::Reserve {
             self.reserve = ReserveSegment::Missing;
         }
         self.disk_has_space().into_iter().collect()
     }
 
-    fn data_read(&mut self, id: u64, data: &Bytes) -> Result<Vec<WalEvent<R>>, Fatal> {
-        let view = LogView {
+    fn data_read(&mut self, id: u64, data: &Bytes) -> Result<Vec<WalEvent<R>>, FatalStorageError> {
+        let view = WalReadView {
             sparse_index: &self.sparse_index,
             allocator: &self.allocator,
         };
@@ -566,30 +572,30 @@ impl<R: Record> Wal<R> {
             &mut self.maps,
             self.queue.first_pending(),
         ) {
-            Ok(Progress::More) => Ok(Vec::new()),
-            Ok(Progress::Done(records)) => Ok(vec![WalEvent::Read { id, records }]),
+            Ok(WalReadProgress::More) => Ok(Vec::new()),
+            Ok(WalReadProgress::Done(records)) => Ok(vec![WalEvent::Read { id, records }]),
             Err(corruption) => Err(self.corrupt(corruption)),
         }
     }
 
     fn corrupt(
         &self,
-        Corruption {
+        WalCorruption {
             file,
             offset,
             problem,
-        }: Corruption,
-    ) -> Fatal {
+        }: WalCorruption,
+    ) -> FatalStorageError {
         let file = format!("{}/{file}", self.directory);
         let problem = problem.to_string();
         if self.checkpoints.is_some() {
-            Fatal::CorruptHistory(OpenError::Corrupt {
+            FatalStorageError::CorruptHistory(StorageOpenError::Corrupt {
                 file,
                 offset,
                 problem,
             })
         } else {
-            Fatal::Corrupt {
+            FatalStorageError::Corrupt {
                 file,
                 offset,
                 problem,
@@ -598,18 +604,18 @@ impl<R: Record> Wal<R> {
     }
 
     fn disk_is_full(&mut self) -> Vec<WalEvent<R>> {
-        match std::mem::replace(&mut self.disk_space, DiskSpace::Full) {
-            DiskSpace::Available => vec![WalEvent::Full(true)],
-            DiskSpace::Full | DiskSpace::Retrying => Vec::new(),
+        match std::mem::replace(&mut self.disk_space, DiskSpaceState::Full) {
+            DiskSpaceState::Available => vec![WalEvent::Full(true)],
+            DiskSpaceState::Full | DiskSpaceState::Retrying => Vec::new(),
         }
     }
 
     fn disk_has_space(&mut self) -> Option<WalEvent<R>> {
         // An operation that started before the disk was full proves nothing.
-        if self.disk_space != DiskSpace::Retrying || self.reserve.is_lacking() {
+        if self.disk_space != DiskSpaceState::Retrying || self.reserve.is_lacking() {
             return None;
         }
-        self.disk_space = DiskSpace::Available;
+        self.disk_space = DiskSpaceState::Available;
         Some(WalEvent::Full(false))
     }
 
@@ -618,10 +624,10 @@ impl<R: Record> Wal<R> {
     pub fn retry(&mut self) -> Option<WalEvent<R>> {
         self.compaction.retry();
         self.reserve.retry();
-        if self.disk_space == DiskSpace::Available {
+        if self.disk_space == DiskSpaceState::Available {
             return None;
         }
-        self.disk_space = DiskSpace::Retrying;
+        self.disk_space = DiskSpaceState::Retrying;
         if self.waits_for_space() {
             None
         } else {
@@ -631,7 +637,9 @@ impl<R: Record> Wal<R> {
 
     /// Whether an operation needs disk space, or is about to.
     fn waits_for_space(&self) -> bool {
-        let is_held = |write: &BatchWrite| write.progress == WriteState::Held || write.was_held;
+        let is_held = |write: &WalBatchWrite| {
+            write.progress == BatchWriteState::WaitingForSpace || write.waited_for_space
+        };
         self.writing.as_ref().is_some_and(is_held)
             || self.compaction.is_waiting()
             || self
@@ -678,7 +686,7 @@ impl<R: Record> Wal<R> {
 
     /// Whether the disk was full when the log last needed space.
     pub fn is_full_disk(&self) -> bool {
-        self.disk_space != DiskSpace::Available
+        self.disk_space != DiskSpaceState::Available
     }
 
     /// The size of all segments on disk, including dropped segments that will be reused.

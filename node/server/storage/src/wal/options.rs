@@ -10,7 +10,7 @@ use crate::disk::SECTOR_BYTES;
 pub const RECORD_BYTES_MAX: usize = (1 << 20) + (192 << 10);
 /// The maximum length of a state in bytes.
 pub const STATE_BYTES_MAX: usize = 64 << 10;
-/// The maximum payload of a batch in bytes; lower for small segments. An [`crate::Append`] up to this length is atomic.
+/// The maximum payload of a batch in bytes; lower for small segments. An [`crate::WalAppend`] up to this length is atomic.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// A log up to this size is verified completely after each start, and at full speed.
@@ -42,7 +42,7 @@ pub fn sealed_segment_bytes(volume_bytes: u64) -> u64 {
 /// The options of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalOptions {
-    /// The member ID of the owner, which every CRC covers. The log of another owner is refused.
+    /// The member ID of the owner, which every CRC covers. The log of another owner is rejected.
     pub owner: u64,
     /// The size of new segments, at least 2 MiB. `None`: 64 MiB, or a 16th of the volume if that is less. Existing
     /// segments keep their size.
@@ -88,7 +88,7 @@ fn batch_bytes(segment_bytes: u64) -> usize {
 
 /// Consistent sizes, all in whole sectors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sizes {
+pub(crate) struct WalSizes {
     /// The size of a new segment.
     pub(crate) segment: u64,
     /// The space to preallocate.
@@ -99,7 +99,7 @@ pub(crate) struct Sizes {
     pub(crate) batch: usize,
 }
 
-impl Sizes {
+impl WalSizes {
     /// The sizes with segments of at most that length. A batch fits into the shortest segment, which an earlier start on a smaller volume may
     /// have prepared.
     pub(crate) fn shortened(self, segment_bytes: u64) -> Self {
@@ -147,7 +147,7 @@ mod tests {
             (1 << 30, 64 << 20),
             (u64::MAX, 64 << 20),
         ] {
-            let sizes = Sizes::new(&WalOptions::new(1), volume);
+            let sizes = WalSizes::new(&WalOptions::new(1), volume);
             assert_eq!(sizes.segment, segment, "volume of {volume}");
             assert!(sizes.fill_ahead <= segment / 4);
         }
@@ -159,6 +159,6 @@ mod tests {
             segment_bytes: Some(1),
             ..WalOptions::new(1)
         };
-        assert!(Sizes::new(&options, 0).batch > RECORD_BYTES_MAX + STATE_BYTES_MAX + 64);
+        assert!(WalSizes::new(&options, 0).batch > RECORD_BYTES_MAX + STATE_BYTES_MAX + 64);
     }
 }

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::format::{self, Item};
+use super::format::{self, WalBatchItem};
 
 /// The records of an append that are neither on disk nor truncated; at least one.
 #[derive(Debug)]
-struct Run {
+struct UnsyncedRecordRun {
     first_index: u64,
     /// The number of the first record.
     first_number: u64,
@@ -19,24 +19,24 @@ struct Run {
 
 /// Records are numbered from 1 in the order of appends, regardless of truncations.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct UnsyncedRecords {
     /// Ascending by both index and number.
-    runs: VecDeque<Run>,
+    runs: VecDeque<UnsyncedRecordRun>,
     /// The number of the newest record.
     newest: u64,
 }
 
-impl Run {
+impl UnsyncedRecordRun {
     /// The index after the last record.
     fn end(&self) -> u64 {
         self.first_index + self.count
     }
 }
 
-impl Pending {
+impl UnsyncedRecords {
     /// Adds the `count` records with which `items` begins.
     pub(super) fn push(&mut self, first_index: u64, count: u64, items: Bytes) {
-        self.runs.push_back(Run {
+        self.runs.push_back(UnsyncedRecordRun {
             first_index,
             first_number: self.newest + 1,
             count,
@@ -55,7 +55,7 @@ impl Pending {
 
     /// Removes the records up to this number.
     pub(super) fn persisted(&mut self, through: u64) {
-        let written = |run: &Run| (through + 1).saturating_sub(run.first_number);
+        let written = |run: &UnsyncedRecordRun| (through + 1).saturating_sub(run.first_number);
         while self.runs.pop_front_if(|run| written(run) >= run.count).is_some() {}
         if let Some(run) = self.runs.front_mut() {
             let written = written(run);
@@ -78,7 +78,7 @@ impl Pending {
                 let from = first.max(run.first_index);
                 let through = last.min(run.end() - 1);
                 let records = format::items(run.items.clone()).map_while(move |item| match item {
-                    Ok(Item::Record { index, body }) if index <= through => Some((index, body)),
+                    Ok(WalBatchItem::Record { index, body }) if index <= through => Some((index, body)),
                     _ => None,
                 });
                 records.filter_map(move |(index, body)| (index >= from).then_some(body))
@@ -97,7 +97,7 @@ mod tests {
         fn runs_behave_like_a_list_of_records(steps in prop::collection::vec((0..4, 1..6u64), 0..40)) {
             // Index and number of each record. The body is the number.
             let mut list: Vec<(u64, u64)> = Vec::new();
-            let mut pending = Pending::default();
+            let mut pending = UnsyncedRecords::default();
             let mut next = 1;
             let mut newest = 0;
             let mut through = 0;

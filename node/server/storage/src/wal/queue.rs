@@ -4,15 +4,15 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::api::{Append, Ticket};
+use super::api::{WalAppend, WalAppendTicket};
 use super::format::{RecordSpan, put_record, put_state, put_truncate};
 use super::options::{RECORD_BYTES_MAX, STATE_BYTES_MAX};
-use super::pending::Pending;
-use crate::record::Record;
+use super::pending::UnsyncedRecords;
+use crate::record::WalRecord;
 
 /// The change that an encoded item makes to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum WalItemChange {
     State(Bytes),
     Truncate(u64),
     Record(u64),
@@ -20,35 +20,35 @@ pub(crate) enum Change {
 
 /// An item that is encoded for the disk.
 #[derive(Debug, Clone)]
-pub(crate) struct Encoded {
-    pub(crate) change: Change,
+pub(crate) struct EncodedWalItem {
+    pub(crate) change: WalItemChange,
     /// The length of its encoding.
     pub(crate) bytes: usize,
 }
 
 /// The items of a batch.
 #[derive(Debug, Default)]
-pub(crate) struct BatchContent {
-    pub(crate) items: Vec<Encoded>,
+pub(crate) struct WalBatchContent {
+    pub(crate) items: Vec<EncodedWalItem>,
     /// The bytes of all items, in a piece for each append: checksums and copies of long pieces are faster.
     pub(crate) payload: Vec<Bytes>,
     /// All appends up to this append are complete with this batch. `None` if the batch has only a part of a long append, and
     /// not its end.
-    pub(crate) done: Option<Ticket>,
-    /// The number of the last record in this or an earlier batch; see [`Queue::persisted`]. A number is not an index: the queue
+    pub(crate) done: Option<WalAppendTicket>,
+    /// The number of the last record in this or an earlier batch; see [`WalAppendQueue::persisted`]. A number is not an index: the queue
     /// counts its records from 1, and does not go back after a truncation.
     pub(crate) through: u64,
 }
 
-impl BatchContent {
+impl WalBatchContent {
     pub(crate) fn record_spans(&self) -> impl Iterator<Item = RecordSpan> + Clone {
         let mut end = 0;
         self.items.iter().filter_map(move |item| {
             let start = end;
             end += item.bytes;
             match item.change {
-                Change::Record(index) => Some(RecordSpan { index, start, end }),
-                Change::State(_) | Change::Truncate(_) => None,
+                WalItemChange::Record(index) => Some(RecordSpan { index, start, end }),
+                WalItemChange::State(_) | WalItemChange::Truncate(_) => None,
             }
         })
     }
@@ -58,36 +58,36 @@ impl BatchContent {
 #[derive(Debug)]
 struct QueuedAppend {
     /// Absent if the log itself needs a batch.
-    ticket: Option<Ticket>,
-    items: VecDeque<Encoded>,
+    ticket: Option<WalAppendTicket>,
+    items: VecDeque<EncodedWalItem>,
     /// The bytes of these items.
     bytes: Bytes,
 }
 
 /// The appends in order, and their records by index.
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
+pub(crate) struct WalAppendQueue {
     waiting: VecDeque<QueuedAppend>,
     waiting_bytes: usize,
-    flight_bytes: usize,
-    pending: Pending,
+    in_flight_bytes: usize,
+    pending: UnsyncedRecords,
     /// The number of the newest record in a batch.
     batched: u64,
 }
 
-impl Queue {
-    pub(crate) fn push<R: Record>(&mut self, ticket: Ticket, append: &Append<R>) {
+impl WalAppendQueue {
+    pub(crate) fn push<R: WalRecord>(&mut self, ticket: WalAppendTicket, append: &WalAppend<R>) {
         let mut buffer = Vec::with_capacity(append.records.iter().map(R::bytes_hint).sum());
         let mut items = VecDeque::with_capacity(append.records.len() + 2);
         let mut end = 0;
         let mut added = |change, buffer: &[u8]| {
             let bytes = buffer.len() - end;
             end = buffer.len();
-            items.push_back(Encoded { change, bytes });
+            items.push_back(EncodedWalItem { change, bytes });
         };
         if let Some(from) = append.truncate_from.map(Into::into) {
             put_truncate(from, &mut buffer);
-            added(Change::Truncate(from), &buffer);
+            added(WalItemChange::Truncate(from), &buffer);
             self.pending.truncate(from);
         }
         let records_start = buffer.len();
@@ -97,7 +97,7 @@ impl Queue {
                 length <= RECORD_BYTES_MAX,
                 "a record has at most {RECORD_BYTES_MAX} bytes"
             );
-            added(Change::Record(record.index().into()), &buffer);
+            added(WalItemChange::Record(record.index().into()), &buffer);
         }
         if let Some(state) = &append.state {
             assert!(
@@ -105,7 +105,7 @@ impl Queue {
                 "a state has at most {STATE_BYTES_MAX} bytes"
             );
             put_state(state, &mut buffer);
-            added(Change::State(state.clone()), &buffer);
+            added(WalItemChange::State(state.clone()), &buffer);
         }
         let buffer = Bytes::from(buffer);
         if let Some(first) = append.records.first() {
@@ -133,7 +133,7 @@ impl Queue {
     /// Whether a truncation waits for its batch.
     pub(crate) fn has_truncation(&self) -> bool {
         let mut first_items = self.waiting.iter().filter_map(|append| append.items.front());
-        first_items.any(|item| matches!(item.change, Change::Truncate(_)))
+        first_items.any(|item| matches!(item.change, WalItemChange::Truncate(_)))
     }
 
     /// The minimum payload of the next batch, which has at most `batch_bytes`; `None` if nothing is queued.
@@ -153,10 +153,10 @@ impl Queue {
     }
 
     /// Takes the items that fit into a batch with `capacity` payload bytes: whole appends, or a part of an append that
-    /// is longer than `batch_bytes`. The capacity must be at least [`Queue::first_bytes`].
-    pub(crate) fn take(&mut self, capacity: usize, batch_bytes: usize) -> BatchContent {
+    /// is longer than `batch_bytes`. The capacity must be at least [`WalAppendQueue::first_bytes`].
+    pub(crate) fn take(&mut self, capacity: usize, batch_bytes: usize) -> WalBatchContent {
         let capacity = capacity.min(batch_bytes);
-        let mut taken = BatchContent::default();
+        let mut taken = WalBatchContent::default();
         let mut bytes = 0;
         while let Some(first) = self.waiting.front_mut() {
             if bytes + first.bytes.len() <= capacity {
@@ -179,19 +179,19 @@ impl Queue {
         let records = taken
             .items
             .iter()
-            .filter(|item| matches!(item.change, Change::Record(_)))
+            .filter(|item| matches!(item.change, WalItemChange::Record(_)))
             .count();
         self.batched += records as u64;
         taken.through = self.batched;
         self.waiting_bytes -= bytes;
-        self.flight_bytes = bytes;
+        self.in_flight_bytes = bytes;
         taken
     }
 
     /// The batch with the records up to this number is on disk.
     pub(crate) fn persisted(&mut self, through: u64) {
         self.pending.persisted(through);
-        self.flight_bytes = 0;
+        self.in_flight_bytes = 0;
     }
 
     /// The index of the first record that is not on disk yet.
@@ -216,7 +216,7 @@ impl Queue {
 
     /// The number of bytes that are queued or in flight.
     pub(crate) fn bytes(&self) -> usize {
-        self.waiting_bytes + self.flight_bytes
+        self.waiting_bytes + self.in_flight_bytes
     }
 
     /// Whether no append waits for a batch.

@@ -4,14 +4,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::format::{self, BatchHeader, DecodedBatch, DecodedHeader, Item, Link, SegmentId};
-use super::maps::{Block, Content, Excerpt, LONG_BATCH_BYTES, Located, Maps, Part, SegmentMap};
-use super::queue::Queue;
+use super::format::{
+    self, BatchChainLink, BatchHeader, DecodedBatch, DecodedHeader, SegmentId, WalBatchItem,
+};
+use super::maps::{
+    LONG_BATCH_BYTES, SegmentExcerpt, SegmentMap, SegmentMapBlock, SegmentMapLookup, SegmentMapStore,
+    SegmentPart, SegmentPartKind,
+};
+use super::queue::WalAppendQueue;
 use super::segment_allocator::SegmentAllocator;
-use super::sparse_index::{Position, SparseIndex};
-use crate::disk::{FileName, Op, SECTOR, SECTOR_BYTES};
-use crate::error::Problem;
-use crate::record::{Record, decode_stored};
+use super::sparse_index::{SparseIndex, WalBatchPosition};
+use crate::disk::{DataFileName, DiskIoOp, SECTOR, SECTOR_BYTES};
+use crate::error::WalCorruptionKind;
+use crate::record::{WalRecord, decode_stored};
 
 /// The number of bytes to read at a time from a segment without a map, unless a batch is longer.
 const READ_BYTES: usize = 256 << 10;
@@ -23,22 +28,22 @@ const READS_IN_FLIGHT_MAX: usize = 4;
 
 /// The state of the log that reads depend on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LogView<'a> {
+pub(crate) struct WalReadView<'a> {
     pub(crate) sparse_index: &'a SparseIndex,
     pub(crate) allocator: &'a SegmentAllocator,
 }
 
 /// The next disk operation of a read.
 #[derive(Debug)]
-pub(crate) enum Step {
-    Segment(Op),
+pub(crate) enum WalReadStep {
+    Segment(DiskIoOp),
     /// A block of the map of this segment.
-    Map(u64, Block),
+    Map(u64, SegmentMapBlock),
 }
 
 /// The progress of a read.
 #[derive(Debug)]
-pub(crate) enum Progress<R> {
+pub(crate) enum WalReadProgress<R> {
     /// The read needs another operation.
     More,
     /// The records of the completed read.
@@ -47,14 +52,14 @@ pub(crate) enum Progress<R> {
 
 /// The data on disk differ from the data that were written.
 #[derive(Debug)]
-pub(crate) struct Corruption {
-    pub(crate) file: FileName,
+pub(crate) struct WalCorruption {
+    pub(crate) file: DataFileName,
     pub(crate) offset: u64,
-    pub(crate) problem: Problem,
+    pub(crate) problem: WalCorruptionKind,
 }
 
 #[derive(Debug)]
-struct Reading<R> {
+struct PendingWalRead<R> {
     /// The index of the next record to find.
     next: u64,
     last: u64,
@@ -62,7 +67,7 @@ struct Reading<R> {
     bytes: usize,
     records: Vec<R>,
     /// The position of the next batch to read, once the read has found no map.
-    at: Option<Position>,
+    at: Option<WalBatchPosition>,
     /// The CRC of the previous batch, if it was read.
     previous_crc: Option<u32>,
     /// The known minimum size of the next batch.
@@ -75,10 +80,10 @@ struct Reading<R> {
     /// The read is for fewer than [`FEW_RECORDS`].
     is_narrow: bool,
     /// The operation in flight reads this, instead of whole batches.
-    excerpt: Option<Excerpt>,
+    excerpt: Option<SegmentExcerpt>,
 }
 
-impl<R> Reading<R> {
+impl<R> PendingWalRead<R> {
     fn is_done(&self, first_pending: Option<u64>) -> bool {
         let full = !self.records.is_empty() && self.bytes >= self.max_bytes;
         full || self.next > self.last || first_pending.is_some_and(|pending| pending <= self.next)
@@ -87,22 +92,22 @@ impl<R> Reading<R> {
 
 /// All reads, by the ID of the caller.
 #[derive(Debug)]
-pub(crate) struct Reads<R> {
-    readings: BTreeMap<u64, Reading<R>>,
+pub(crate) struct PendingWalReads<R> {
+    by_id: BTreeMap<u64, PendingWalRead<R>>,
 }
 
-impl<R> Default for Reads<R> {
+impl<R> Default for PendingWalReads<R> {
     fn default() -> Self {
         Self {
-            readings: BTreeMap::new(),
+            by_id: BTreeMap::new(),
         }
     }
 }
 
-impl<R: Record> Reads<R> {
+impl<R: WalRecord> PendingWalReads<R> {
     /// Starts to read records that exist. The first must be on disk.
     pub(crate) fn start(&mut self, id: u64, first: u64, last: u64, max_bytes: usize) {
-        let reading = Reading {
+        let reading = PendingWalRead {
             next: first,
             last,
             max_bytes,
@@ -116,14 +121,14 @@ impl<R: Record> Reads<R> {
             is_narrow: last - first < FEW_RECORDS,
             excerpt: None,
         };
-        let before = self.readings.insert(id, reading);
+        let before = self.by_id.insert(id, reading);
         assert!(before.is_none(), "read {id} is already in progress");
     }
 
     /// Records from `from` on are truncated. The read ends before them, and does not return the records that replace
     /// them.
     pub(crate) fn truncate(&mut self, from: u64) {
-        for reading in self.readings.values_mut() {
+        for reading in self.by_id.values_mut() {
             if reading.last >= from {
                 reading.last = from - 1;
                 reading.records.retain(|record| record.index().into() < from);
@@ -133,18 +138,14 @@ impl<R: Record> Reads<R> {
 
     /// Records up to `through` are compacted. A read that still needs one of them ends with the records that it has.
     pub(crate) fn compact(&mut self, through: u64) {
-        for reading in self
-            .readings
-            .values_mut()
-            .filter(|reading| reading.next <= through)
-        {
+        for reading in self.by_id.values_mut().filter(|reading| reading.next <= through) {
             reading.last = reading.next - 1;
         }
     }
 
     /// All segments before this segment are dropped. Affected reads look up their next position again.
     pub(crate) fn drop_before(&mut self, segment: u64) {
-        for reading in self.readings.values_mut() {
+        for reading in self.by_id.values_mut() {
             let mapped = reading.excerpt.as_ref().map(|excerpt| excerpt.segment);
             if mapped
                 .or(reading.at.map(|at| at.segment))
@@ -161,23 +162,23 @@ impl<R: Record> Reads<R> {
 
     /// Whether the result of the read's operation in flight must be ignored.
     pub(crate) fn is_stale(&self, id: u64) -> bool {
-        self.readings.get(&id).is_some_and(|reading| reading.stale)
+        self.by_id.get(&id).is_some_and(|reading| reading.stale)
     }
 
-    /// The operation for a [`Step::Map`] has ended.
+    /// The operation for a [`WalReadStep::Map`] has ended.
     pub(crate) fn resume(&mut self, id: u64) {
-        let reading = self.readings.get_mut(&id).expect("a read in flight is known");
+        let reading = self.by_id.get_mut(&id).expect("a read in flight is known");
         reading.requested = None;
     }
 
     pub(crate) fn next_step(
         &mut self,
-        view: &LogView<'_>,
-        maps: &Maps,
-        queue: &Queue,
-    ) -> Option<(u64, Step)> {
+        view: &WalReadView<'_>,
+        maps: &SegmentMapStore,
+        queue: &WalAppendQueue,
+    ) -> Option<(u64, WalReadStep)> {
         let in_flight = self
-            .readings
+            .by_id
             .values()
             .filter(|reading| reading.requested.is_some())
             .count();
@@ -185,16 +186,16 @@ impl<R: Record> Reads<R> {
             return None;
         }
         let (id, reading) = self
-            .readings
+            .by_id
             .iter_mut()
             .find(|(_, reading)| reading.requested.is_none())?;
         if let Some(step) = reading.step_by_map(view, maps, queue.first_pending()) {
             return Some((*id, step));
         }
-        // All records may have been dropped. Then any position will do, because an answer can only be returned with the
+        // All records may have been dropped. Then any position will do, because a response can only be returned with the
         // result of an operation.
         let at = reading.at.or_else(|| view.sparse_index.find(reading.next));
-        let at = at.unwrap_or(Position {
+        let at = at.unwrap_or(WalBatchPosition {
             segment: view.allocator.current(),
             offset: 0,
             sequence: 0,
@@ -206,8 +207,8 @@ impl<R: Record> Reads<R> {
         reading.requested = Some(length);
         Some((
             *id,
-            Step::Segment(Op::Read {
-                file: FileName::segment(at.segment),
+            WalReadStep::Segment(DiskIoOp::Read {
+                file: DataFileName::segment(at.segment),
                 offset: at.offset,
                 length,
             }),
@@ -220,19 +221,19 @@ impl<R: Record> Reads<R> {
         id: u64,
         data: &Bytes,
         owner: u64,
-        view: &LogView<'_>,
-        maps: &mut Maps,
+        view: &WalReadView<'_>,
+        maps: &mut SegmentMapStore,
         first_pending: Option<u64>,
-    ) -> Result<Progress<R>, Corruption> {
-        let reading = self.readings.get_mut(&id).expect("a read in flight is known");
+    ) -> Result<WalReadProgress<R>, WalCorruption> {
+        let reading = self.by_id.get_mut(&id).expect("a read in flight is known");
         let requested = reading.requested.take().expect("an operation was in flight");
         if std::mem::take(&mut reading.stale) && !reading.is_done(first_pending) {
-            return Ok(Progress::More);
+            return Ok(WalReadProgress::More);
         }
         if let Some(excerpt) = reading.excerpt.take() {
             take_excerpt(reading, &excerpt, owner, data)?;
             if !reading.is_done(first_pending) {
-                return Ok(Progress::More);
+                return Ok(WalReadProgress::More);
             }
         }
         let mut data = data.as_ref();
@@ -243,19 +244,19 @@ impl<R: Record> Reads<R> {
                 owner,
                 sequence: at.segment,
             };
-            let corruption = |problem| Corruption {
-                file: FileName::segment(at.segment),
+            let corruption = |problem| WalCorruption {
+                file: DataFileName::segment(at.segment),
                 offset: at.offset,
                 problem,
             };
             if data.is_empty() && requested > 0 {
-                return Ok(Progress::More);
+                return Ok(WalReadProgress::More);
             }
             let head = decode_header(segment_id, at, reading.previous_crc, data).map_err(corruption)?;
             let bytes = head.encoded_bytes();
             if data.len() < bytes && (requested < bytes || !begins) {
                 reading.needed = bytes;
-                return Ok(Progress::More);
+                return Ok(WalReadProgress::More);
             }
             let payload = checked_payload(segment_id, &head, data).map_err(corruption)?;
             // The records that replace truncated records may not be in a batch yet, and so not in the index either.
@@ -266,7 +267,7 @@ impl<R: Record> Reads<R> {
             take_records(reading, payload.clone(), bound).map_err(corruption)?;
             if (reading.is_narrow || reading.bytes >= reading.max_bytes)
                 && bytes >= LONG_BATCH_BYTES
-                && maps.takes_batches_of(at.segment)
+                && maps.caches_batches_of(at.segment)
                 && let Some(batch) = data.get(..bytes)
             {
                 let mut map = SegmentMap::default();
@@ -283,23 +284,28 @@ impl<R: Record> Reads<R> {
                 data = &[];
             }
         }
-        let reading = self.readings.remove(&id).expect("the read exists");
-        Ok(Progress::Done(reading.records))
+        let reading = self.by_id.remove(&id).expect("the read exists");
+        Ok(WalReadProgress::Done(reading.records))
     }
 }
 
-impl<R> Reading<R> {
+impl<R> PendingWalRead<R> {
     /// The next step, if a map has the next record.
-    fn step_by_map(&mut self, view: &LogView<'_>, maps: &Maps, first_pending: Option<u64>) -> Option<Step> {
+    fn step_by_map(
+        &mut self,
+        view: &WalReadView<'_>,
+        maps: &SegmentMapStore,
+        first_pending: Option<u64>,
+    ) -> Option<WalReadStep> {
         if self.at.is_some() || self.is_done(first_pending) {
             return None;
         }
         let segment = view.sparse_index.find(self.next)?.segment;
         let parts = match maps.locate(segment, self.next) {
-            Located::Among(parts) => parts,
-            Located::Needs(block) => {
+            SegmentMapLookup::Among(parts) => parts,
+            SegmentMapLookup::Needs(block) => {
                 self.requested = Some(0);
-                return Some(Step::Map(segment, block));
+                return Some(WalReadStep::Map(segment, block));
             }
         };
         // A map does not know of the records that replace its own in a later segment, or in the queue.
@@ -309,20 +315,26 @@ impl<R> Reading<R> {
             .min(first_pending.unwrap_or(u64::MAX))
             .min(self.last.saturating_add(1));
         let bytes = self.max_bytes.saturating_sub(self.bytes);
-        let excerpt = Excerpt::of(segment, parts, self.next..bound, bytes)?;
-        let op = Op::Read {
-            file: FileName::segment(segment),
+        let excerpt = SegmentExcerpt::of(segment, parts, self.next..bound, bytes)?;
+        let op = DiskIoOp::Read {
+            file: DataFileName::segment(segment),
             offset: excerpt.range.start,
             length: excerpt.length(),
         };
         self.requested = Some(excerpt.length());
         self.excerpt = Some(excerpt);
-        Some(Step::Segment(op))
+        Some(WalReadStep::Segment(op))
     }
 
     /// Continues after the batch at `at`, or at the next index entry. Returns whether that position is not directly
     /// after the batch.
-    fn advance(&mut self, at: Position, head: &BatchHeader, bound: u64, view: &LogView<'_>) -> bool {
+    fn advance(
+        &mut self,
+        at: WalBatchPosition,
+        head: &BatchHeader,
+        bound: u64,
+        view: &WalReadView<'_>,
+    ) -> bool {
         // The index entry may refer to this same batch, after a truncation, or skip batches that contain only truncated
         // records.
         if let Some(position) = view.sparse_index.find(self.next).filter(|_| self.next == bound) {
@@ -335,13 +347,13 @@ impl<R> Reading<R> {
         let elsewhere = offset >= view.allocator.segment(at.segment).used;
         self.previous_crc = Some(head.link.crc);
         self.at = Some(if elsewhere {
-            Position {
+            WalBatchPosition {
                 segment: at.segment + 1,
                 offset: SECTOR_BYTES,
                 sequence,
             }
         } else {
-            Position {
+            WalBatchPosition {
                 segment: at.segment,
                 offset,
                 sequence,
@@ -353,10 +365,10 @@ impl<R> Reading<R> {
 
 fn decode_header(
     segment_id: SegmentId,
-    at: Position,
+    at: WalBatchPosition,
     previous_crc: Option<u32>,
     data: &[u8],
-) -> Result<BatchHeader, Problem> {
+) -> Result<BatchHeader, WalCorruptionKind> {
     match format::decode_header(segment_id, data) {
         DecodedHeader::Good(head)
             if head.link.sequence == at.sequence
@@ -364,33 +376,39 @@ fn decode_header(
         {
             Ok(head)
         }
-        DecodedHeader::Good(head) => Err(Problem::OtherBatch {
+        DecodedHeader::Good(head) => Err(WalCorruptionKind::BatchMismatch {
             found: head.link.sequence,
             expected: at.sequence,
         }),
-        DecodedHeader::Bad { .. } | DecodedHeader::None => Err(Problem::BatchElsewhere(at.sequence)),
+        DecodedHeader::Bad { .. } | DecodedHeader::None => {
+            Err(WalCorruptionKind::BatchElsewhere(at.sequence))
+        }
     }
 }
 
-fn checked_payload(segment_id: SegmentId, head: &BatchHeader, data: &[u8]) -> Result<Bytes, Problem> {
+fn checked_payload(
+    segment_id: SegmentId,
+    head: &BatchHeader,
+    data: &[u8],
+) -> Result<Bytes, WalCorruptionKind> {
     match format::decode_batch(segment_id, head, data) {
         DecodedBatch::Good(payload) => Ok(payload),
-        DecodedBatch::Unstamped => Err(Problem::SectorMissing),
-        DecodedBatch::Bad => Err(Problem::BatchCrc),
+        DecodedBatch::Unstamped => Err(WalCorruptionKind::SectorMissing),
+        DecodedBatch::Bad => Err(WalCorruptionKind::BatchCrc),
     }
 }
 
 /// Checks the bytes of an excerpt, and takes the requested records from them.
-fn take_excerpt<R: Record>(
-    reading: &mut Reading<R>,
-    excerpt: &Excerpt,
+fn take_excerpt<R: WalRecord>(
+    reading: &mut PendingWalRead<R>,
+    excerpt: &SegmentExcerpt,
     owner: u64,
     data: &[u8],
-) -> Result<(), Corruption> {
+) -> Result<(), WalCorruption> {
     let sequence = excerpt.segment;
     for part in &excerpt.parts {
         let bound = part.next_index().min(excerpt.bound);
-        let mut rest = Rest {
+        let mut rest = SegmentPartCursor {
             offset: part.offset,
             data: excerpt.bytes_of(part, data),
             link: None,
@@ -399,37 +417,42 @@ fn take_excerpt<R: Record>(
             let offset = rest.offset / SECTOR_BYTES * SECTOR_BYTES;
             let payload = rest.next_payload(SegmentId { owner, sequence }, part, reading.next);
             let taken = payload.and_then(|payload| take_records(reading, payload, bound));
-            taken.map_err(|problem| Corruption {
-                file: FileName::segment(sequence),
+            taken.map_err(|problem| WalCorruption {
+                file: DataFileName::segment(sequence),
                 offset,
                 problem,
             })?;
         }
     }
-    if excerpt.fills {
+    if excerpt.reaches_byte_limit {
         reading.bytes = reading.bytes.max(reading.max_bytes);
     }
     Ok(())
 }
 
 /// The bytes of a part that are not checked yet.
-struct Rest<'a> {
+struct SegmentPartCursor<'a> {
     offset: u64,
     data: &'a [u8],
     /// The batch before them, if it belongs to the part.
-    link: Option<Link>,
+    link: Option<BatchChainLink>,
 }
 
-impl Rest<'_> {
+impl SegmentPartCursor<'_> {
     /// Checks and returns the next items. The record `wanted` is in the rest of the part.
-    fn next_payload(&mut self, segment_id: SegmentId, part: &Part, wanted: u64) -> Result<Bytes, Problem> {
+    fn next_payload(
+        &mut self,
+        segment_id: SegmentId,
+        part: &SegmentPart,
+        wanted: u64,
+    ) -> Result<Bytes, WalCorruptionKind> {
         if self.data.is_empty() {
-            return Err(Problem::RecordElsewhere(wanted));
+            return Err(WalCorruptionKind::RecordElsewhere(wanted));
         }
-        if part.content == Content::Items {
+        if part.content == SegmentPartKind::Items {
             let data = std::mem::take(&mut self.data);
             if crc32fast::hash(data) != part.crc {
-                return Err(Problem::ExcerptCrc);
+                return Err(WalCorruptionKind::ExcerptCrc);
             }
             return Ok(format::without_stamps(self.offset, data));
         }
@@ -441,7 +464,7 @@ impl Rest<'_> {
             {
                 head
             }
-            _ => return Err(Problem::BatchCrc),
+            _ => return Err(WalCorruptionKind::BatchCrc),
         };
         let payload = checked_payload(segment_id, &head, self.data)?;
         self.data = self.data.get(head.encoded_bytes()..).unwrap_or_default();
@@ -452,13 +475,17 @@ impl Rest<'_> {
 }
 
 /// Takes the requested records below `bound` from a batch.
-fn take_records<R: Record>(reading: &mut Reading<R>, payload: Bytes, bound: u64) -> Result<(), Problem> {
+fn take_records<R: WalRecord>(
+    reading: &mut PendingWalRead<R>,
+    payload: Bytes,
+    bound: u64,
+) -> Result<(), WalCorruptionKind> {
     let mut here: Vec<(u64, Bytes)> = Vec::new();
     for item in format::items(payload) {
         match item? {
-            Item::State(_) => {}
-            Item::Truncate(from) => while here.pop_if(|(index, _)| *index >= from).is_some() {},
-            Item::Record { index, body } => here.push((index, body)),
+            WalBatchItem::State(_) => {}
+            WalBatchItem::Truncate(from) => while here.pop_if(|(index, _)| *index >= from).is_some() {},
+            WalBatchItem::Record { index, body } => here.push((index, body)),
         }
     }
     for (index, body) in here {

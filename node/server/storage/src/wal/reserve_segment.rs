@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 
-use super::api::{OpId, WalEvent};
+use super::api::{DiskOpId, WalEvent};
 use super::options::RECORD_BYTES_MAX;
-use super::segment_allocator::Preallocation;
-use super::{DiskSpace, Purpose, Wal};
-use crate::disk::{FileName, Op, SECTOR_BYTES};
-use crate::record::Record;
+use super::segment_allocator::SegmentPreallocation;
+use super::{DiskSpaceState, Wal, WalOpPurpose};
+use crate::disk::{DataFileName, DiskIoOp, SECTOR_BYTES};
+use crate::record::WalRecord;
 
 /// Space for votes and for the first entries of terms. An election writes about 2 KiB.
 const ELECTIONS_BYTES: u64 = 444 << 10;
@@ -21,20 +21,20 @@ const RECORD_BYTES_PER_OVERHEAD: u64 = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReserveSegment {
     /// The log keeps no reserve.
-    Unwanted,
+    Disabled,
     Missing,
     /// It is being created, or being renamed to a segment.
     Changing,
     Ready(u64),
     /// The disk had no space even to rename it. The file still exists, and [`Wal::retry`] makes it ready again.
-    Held(u64),
+    WaitingForSpace(u64),
 }
 
 impl ReserveSegment {
     /// The state for a reserve of `reserved_bytes`, if the file has the length `found`.
     pub(super) fn new(reserved_bytes: u64, found: Option<u64>) -> Self {
         match found.map(|bytes| bytes / SECTOR_BYTES * SECTOR_BYTES) {
-            _ if reserved_bytes == 0 => Self::Unwanted,
+            _ if reserved_bytes == 0 => Self::Disabled,
             Some(bytes) if bytes >= file_bytes(reserved_bytes) => Self::Ready(bytes),
             _ => Self::Missing,
         }
@@ -46,7 +46,7 @@ impl ReserveSegment {
     }
 
     pub(super) fn retry(&mut self) {
-        if let Self::Held(bytes) = *self {
+        if let Self::WaitingForSpace(bytes) = *self {
             *self = Self::Ready(bytes);
         }
     }
@@ -60,24 +60,24 @@ fn file_bytes(reserved_bytes: u64) -> u64 {
     (records + records / RECORD_BYTES_PER_OVERHEAD + ELECTIONS_BYTES).next_multiple_of(SECTOR_BYTES)
 }
 
-impl<R: Record> Wal<R> {
+impl<R: WalRecord> Wal<R> {
     /// The bytes of records that the log can still store after [`WalEvent::Full`]; see [`super::WalOptions::reserved_bytes_max`].
     pub fn reserved_bytes(&self) -> u64 {
         self.sizes.reserved
     }
 
     /// Creates the reserve segment, unless the disk is known to be full.
-    pub(super) fn next_reserve_creation(&mut self) -> Option<(OpId, Op)> {
-        if self.reserve != ReserveSegment::Missing || self.disk_space == DiskSpace::Full {
+    pub(super) fn next_reserve_creation(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
+        if self.reserve != ReserveSegment::Missing || self.disk_space == DiskSpaceState::Full {
             return None;
         }
         self.reserve = ReserveSegment::Changing;
-        let op = Op::Create {
-            file: FileName::RESERVE_SEGMENT,
+        let op = DiskIoOp::Create {
+            file: DataFileName::RESERVE_SEGMENT,
             head: Bytes::new(),
             length: file_bytes(self.sizes.reserved),
         };
-        Some(self.start_op(Purpose::CreateReserve, op))
+        Some(self.start_op(WalOpPurpose::CreateReserve, op))
     }
 
     pub(super) fn reserve_created(&mut self) -> Vec<WalEvent<R>> {
@@ -87,7 +87,7 @@ impl<R: Record> Wal<R> {
 
     /// Handles a full disk at the creation of the reserve segment. The dropped segments that were kept for reuse are removed to free space.
     /// Otherwise a log that only reuses them would never get its reserve back.
-    pub(super) fn reserve_refused(&mut self) -> Vec<WalEvent<R>> {
+    pub(super) fn reserve_creation_failed(&mut self) -> Vec<WalEvent<R>> {
         self.reserve = ReserveSegment::Missing;
         self.compaction.remove(self.allocator.take_spares());
         self.disk_is_full()
@@ -96,13 +96,13 @@ impl<R: Record> Wal<R> {
     /// The disk has used the space of the reserve segment by itself, as it does where preallocation cannot notice a full disk.
     pub(super) fn reserve_used(&mut self) -> Vec<WalEvent<R>> {
         match self.reserve {
-            ReserveSegment::Ready(_) | ReserveSegment::Held(_) => self.reserve_refused(),
-            ReserveSegment::Unwanted | ReserveSegment::Missing | ReserveSegment::Changing => Vec::new(),
+            ReserveSegment::Ready(_) | ReserveSegment::WaitingForSpace(_) => self.reserve_creation_failed(),
+            ReserveSegment::Disabled | ReserveSegment::Missing | ReserveSegment::Changing => Vec::new(),
         }
     }
 
     /// Makes the reserve segment the next segment, if the next batch fits only there.
-    pub(super) fn use_reserve(&mut self) -> Option<Preallocation> {
+    pub(super) fn use_reserve(&mut self) -> Option<SegmentPreallocation> {
         let ReserveSegment::Ready(length) = self.reserve else {
             return None;
         };

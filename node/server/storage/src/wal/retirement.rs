@@ -2,14 +2,14 @@
 //! that are reused as new segments.
 //!
 //! So the log *retires* all its segments: it continues in a new file, and removes the old files once their records are compacted. A
-//! retirement does not survive a restart; the caller asks again.
+//! retirement does not survive a restart; the caller requests it again.
 
 use super::Wal;
-use crate::disk::{FileInfo, FileName};
-use crate::record::Record;
+use crate::disk::{DataFileName, FileInfo};
+use crate::record::WalRecord;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Retirement {
+pub(super) enum SegmentRetirementState {
     /// The records up to this index have to reach the old segments first.
     Requested(u64),
     /// The log is about to continue in this segment.
@@ -25,13 +25,13 @@ pub(super) struct FreshSegment {
     pub(super) after: u64,
 }
 
-impl<R: Record> Wal<R> {
+impl<R: WalRecord> Wal<R> {
     /// Retires all files that have the records so far. The caller then compacts the log up to [`Wal::retired_through`].
     pub fn retire_segments(&mut self) {
-        self.retirement = Some(Retirement::Requested(self.last_index));
+        self.retirement = Some(SegmentRetirementState::Requested(self.last_index));
     }
 
-    /// Removes the files that are kept for reuse. A start takes any dropped segment for one, also a retired one from a backup.
+    /// Removes the files that are kept for reuse. A start treats any dropped segment as such a spare, even a retired segment from a backup.
     pub fn remove_spares(&mut self) {
         self.compaction.remove(self.allocator.take_spares());
     }
@@ -44,7 +44,7 @@ impl<R: Record> Wal<R> {
         let first = self.compaction.log_start().segment;
         let segments = files
             .iter()
-            .filter_map(|file| FileName::parse_segment(&file.name));
+            .filter_map(|file| DataFileName::parse_segment(&file.name));
         let restored: Vec<_> = segments
             .filter(|&sequence| sequence < first && !self.allocator.may_reuse(sequence))
             .collect();
@@ -53,7 +53,7 @@ impl<R: Record> Wal<R> {
 
     /// Whether the log needs a new file for a retirement.
     pub fn is_leaving_segments(&self) -> bool {
-        matches!(self.retirement, Some(Retirement::Leaving(_)))
+        matches!(self.retirement, Some(SegmentRetirementState::Leaving(_)))
     }
 
     /// The last record of the retired segments, once the log has left them. It can change until that record is final.
@@ -69,18 +69,18 @@ impl<R: Record> Wal<R> {
 
     pub(super) fn fresh_segment(&self) -> Option<FreshSegment> {
         match self.retirement? {
-            Retirement::Left(fresh) => Some(fresh),
-            Retirement::Requested(_) | Retirement::Leaving(_) => None,
+            SegmentRetirementState::Left(fresh) => Some(fresh),
+            SegmentRetirementState::Requested(_) | SegmentRetirementState::Leaving(_) => None,
         }
     }
 
     pub(super) fn continue_retirement(&mut self) {
-        if let Some(Retirement::Requested(last)) = self.retirement
+        if let Some(SegmentRetirementState::Requested(last)) = self.retirement
             && (self.queue.is_empty() || self.last_batched >= last && !self.queue.has_truncation())
             && let Some(fresh) = self.allocator.retire()
         {
             self.remove_spares();
-            self.retirement = Some(Retirement::Leaving(fresh));
+            self.retirement = Some(SegmentRetirementState::Leaving(fresh));
         }
         // A segment belongs to the log only from its first batch on.
         if self.is_leaving_segments() && !self.is_pending() && self.allocator.has_next() {
@@ -98,9 +98,9 @@ impl<R: Record> Wal<R> {
 
     /// Notes that the next batch is written to this segment.
     pub(super) fn note_segment(&mut self, sequence: u64) {
-        if self.retirement == Some(Retirement::Leaving(sequence)) {
+        if self.retirement == Some(SegmentRetirementState::Leaving(sequence)) {
             let after = self.last_batched.max(self.compaction.through());
-            self.retirement = Some(Retirement::Left(FreshSegment { sequence, after }));
+            self.retirement = Some(SegmentRetirementState::Left(FreshSegment { sequence, after }));
         }
     }
 

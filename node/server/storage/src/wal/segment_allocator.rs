@@ -12,7 +12,7 @@ const FILL_STEPS: u64 = 4;
 
 /// The file of a segment. All sizes are in bytes, and multiples of the sector size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Segment {
+pub(crate) struct WalSegment {
     /// The size of the header and the batches.
     pub(crate) used: u64,
     /// The size that is preallocated on disk, counted from the start of the file, so it includes `used`.
@@ -23,7 +23,7 @@ pub(crate) struct Segment {
 
 /// Space for a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Slot {
+pub(crate) struct WalBatchSlot {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     /// The preallocated bytes after `offset`.
@@ -32,16 +32,16 @@ pub(crate) struct Slot {
 
 /// The bytes `from..to` of a segment, which are to be preallocated. Afterwards, `to` is the `filled` size of the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Preallocation {
+pub(crate) struct SegmentPreallocation {
     pub(crate) segment: u64,
-    pub(crate) method: Method,
+    pub(crate) method: PreallocationMethod,
     pub(crate) from: u64,
     pub(crate) to: u64,
 }
 
 /// The method of a preallocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Method {
+pub(crate) enum PreallocationMethod {
     /// Write zeros to the existing segment.
     Fill,
     /// Create the segment.
@@ -55,7 +55,7 @@ pub(crate) enum Method {
 /// All segments. Batches are written to the current segment, and the next segment is prepared.
 #[derive(Debug)]
 pub(crate) struct SegmentAllocator {
-    segments: BTreeMap<u64, Segment>,
+    segments: BTreeMap<u64, WalSegment>,
     /// 0 before the first segment.
     current: u64,
     /// Each segment up to the current one, and the used bytes of all segments before it since the log was opened.
@@ -78,7 +78,7 @@ impl SegmentAllocator {
     /// All `segments` must be durable. Batches are written to `current`, and at most one segment follows it. `spares`
     /// are dropped segments with their sizes.
     pub(crate) fn new(
-        segments: BTreeMap<u64, Segment>,
+        segments: BTreeMap<u64, WalSegment>,
         spares: BTreeMap<u64, u64>,
         current: u64,
         segment_bytes: u64,
@@ -140,7 +140,7 @@ impl SegmentAllocator {
     }
 
     /// Preallocated space for a batch of at least this size, if there is any.
-    pub(crate) fn slot(&self, bytes: u64) -> Option<Slot> {
+    pub(crate) fn slot(&self, bytes: u64) -> Option<WalBatchSlot> {
         if self.current < self.fresh
             && let Some(slot) = self.slot_in_next(bytes)
         {
@@ -149,7 +149,7 @@ impl SegmentAllocator {
         let current = self.segment(self.current);
         if current.used + bytes <= current.filled {
             let bytes = current.filled - current.used;
-            return Some(Slot {
+            return Some(WalBatchSlot {
                 segment: self.current,
                 offset: current.used,
                 bytes,
@@ -161,9 +161,9 @@ impl SegmentAllocator {
         self.slot_in_next(bytes)
     }
 
-    fn slot_in_next(&self, bytes: u64) -> Option<Slot> {
+    fn slot_in_next(&self, bytes: u64) -> Option<WalBatchSlot> {
         let next = self.segments.get(&(self.current + 1))?;
-        let slot = Slot {
+        let slot = WalBatchSlot {
             segment: self.current + 1,
             offset: next.used,
             bytes: next.filled - next.used,
@@ -185,7 +185,7 @@ impl SegmentAllocator {
     }
 
     /// Uses the space for a batch.
-    pub(crate) fn take(&mut self, slot: Slot, bytes: u64) {
+    pub(crate) fn take(&mut self, slot: WalBatchSlot, bytes: u64) {
         assert!(bytes <= slot.bytes, "a batch of {bytes} bytes overruns {slot:?}");
         if slot.segment != self.current {
             self.starts.push_back((slot.segment, self.end_of_current()));
@@ -201,20 +201,22 @@ impl SegmentAllocator {
 
     /// The next preallocation. A batch of at least `bytes` is waiting, or none if `bytes` is 0. Only one preallocation
     /// is in progress at a time.
-    pub(crate) fn next_preallocation(&mut self, bytes: u64) -> Option<Preallocation> {
+    pub(crate) fn next_preallocation(&mut self, bytes: u64) -> Option<SegmentPreallocation> {
         if self.in_progress.is_some() {
             return None;
         }
         let preallocation = self.necessary_preallocation(bytes);
         self.in_progress = preallocation.map(|preallocation| preallocation.segment);
-        if let Some(Method::Reuse(spare)) = preallocation.map(|preallocation| preallocation.method) {
+        if let Some(PreallocationMethod::Reuse(spare)) =
+            preallocation.map(|preallocation| preallocation.method)
+        {
             self.spares.remove(&spare);
         }
         preallocation
     }
 
     /// Makes the reserve segment of this `length` the next segment, if a waiting batch of at least `bytes` fits only there.
-    pub(crate) fn use_reserve(&mut self, bytes: u64, length: u64) -> Option<Preallocation> {
+    pub(crate) fn use_reserve(&mut self, bytes: u64, length: u64) -> Option<SegmentPreallocation> {
         let segment = self.current + 1;
         // Batches may refer to the length of the next segment, so its file must not shrink.
         let fits = (SECTOR_BYTES + bytes).max(self.segment(segment).filled) <= length;
@@ -222,9 +224,9 @@ impl SegmentAllocator {
             return None;
         }
         self.in_progress = Some(segment);
-        Some(Preallocation {
+        Some(SegmentPreallocation {
             segment,
-            method: Method::Reserve,
+            method: PreallocationMethod::Reserve,
             from: 0,
             to: length,
         })
@@ -235,7 +237,7 @@ impl SegmentAllocator {
         self.in_progress.is_some() || self.spares.contains_key(&sequence)
     }
 
-    /// Gives up the dropped segments that were kept for reuse. They must be removed.
+    /// Takes out the dropped segments that were kept for reuse. They must be removed.
     pub(crate) fn take_spares(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.spares).into_keys().collect()
     }
@@ -245,7 +247,7 @@ impl SegmentAllocator {
         self.in_progress.is_some() || self.necessary_preallocation(bytes).is_some()
     }
 
-    fn necessary_preallocation(&self, bytes: u64) -> Option<Preallocation> {
+    fn necessary_preallocation(&self, bytes: u64) -> Option<SegmentPreallocation> {
         self.preallocation_of_current(bytes)
             .or_else(|| self.preallocation_of_next(bytes))
     }
@@ -255,7 +257,7 @@ impl SegmentAllocator {
         (self.fill_ahead_bytes / FILL_STEPS / SECTOR_BYTES).max(1) * SECTOR_BYTES
     }
 
-    fn preallocation_of_current(&self, bytes: u64) -> Option<Preallocation> {
+    fn preallocation_of_current(&self, bytes: u64) -> Option<SegmentPreallocation> {
         let segment = self.segment(self.current);
         let fits = segment.used + bytes <= segment.capacity;
         let needed = segment.used + if fits { bytes } else { 0 };
@@ -263,15 +265,15 @@ impl SegmentAllocator {
             .max(segment.used + self.fill_ahead_bytes)
             .min(segment.capacity);
         let to = self.step(segment.filled, needed, goal, segment.capacity)?;
-        Some(Preallocation {
+        Some(SegmentPreallocation {
             segment: self.current,
-            method: Method::Fill,
+            method: PreallocationMethod::Fill,
             from: segment.filled,
             to,
         })
     }
 
-    fn preallocation_of_next(&self, bytes: u64) -> Option<Preallocation> {
+    fn preallocation_of_next(&self, bytes: u64) -> Option<SegmentPreallocation> {
         let current = self.segment(self.current);
         let left = if self.current < self.fresh {
             0
@@ -291,9 +293,9 @@ impl SegmentAllocator {
         let step = self.step(filled, needed, goal, capacity);
         let spare = self.spares.last_key_value().filter(|_| next.is_none());
         if let Some((&spare, &bytes)) = spare {
-            return Some(Preallocation {
+            return Some(SegmentPreallocation {
                 segment: sequence,
-                method: Method::Reuse(spare),
+                method: PreallocationMethod::Reuse(spare),
                 from: 0,
                 to: bytes,
             });
@@ -301,16 +303,16 @@ impl SegmentAllocator {
         match next {
             None => {
                 let to = step.unwrap_or((filled + self.step_bytes()).min(capacity));
-                Some(Preallocation {
+                Some(SegmentPreallocation {
                     segment: sequence,
-                    method: Method::Create,
+                    method: PreallocationMethod::Create,
                     from: 0,
                     to,
                 })
             }
-            Some(_) => Some(Preallocation {
+            Some(_) => Some(SegmentPreallocation {
                 segment: sequence,
-                method: Method::Fill,
+                method: PreallocationMethod::Fill,
                 from: filled,
                 to: step?,
             }),
@@ -327,24 +329,24 @@ impl SegmentAllocator {
     }
 
     /// The disk had no space for a preallocation.
-    pub(crate) fn preallocation_failed(&mut self, preallocation: Preallocation) {
+    pub(crate) fn preallocation_failed(&mut self, preallocation: SegmentPreallocation) {
         self.in_progress = None;
-        if let Method::Reuse(spare) = preallocation.method {
+        if let PreallocationMethod::Reuse(spare) = preallocation.method {
             self.spares.insert(spare, preallocation.to);
         }
     }
 
     /// A preallocation has succeeded.
-    pub(crate) fn preallocated(&mut self, preallocation: Preallocation) {
+    pub(crate) fn preallocated(&mut self, preallocation: SegmentPreallocation) {
         self.in_progress = None;
-        if preallocation.method == Method::Reserve {
+        if preallocation.method == PreallocationMethod::Reserve {
             let replaced = self.segments.remove(&preallocation.segment);
             self.filled_bytes -= replaced.map_or(0, |segment| segment.filled);
             if let Some(current) = self.segments.get_mut(&self.current) {
                 current.capacity = current.filled;
             }
         }
-        let fresh = Segment {
+        let fresh = WalSegment {
             used: SECTOR_BYTES,
             filled: 0,
             capacity: self.capacity(preallocation),
@@ -356,7 +358,7 @@ impl SegmentAllocator {
     }
 
     /// The maximum size of a new segment. A reused segment may be larger than new segments are today.
-    pub(crate) fn capacity(&self, preallocation: Preallocation) -> u64 {
+    pub(crate) fn capacity(&self, preallocation: SegmentPreallocation) -> u64 {
         self.segment_bytes.max(preallocation.to)
     }
 
@@ -396,7 +398,7 @@ impl SegmentAllocator {
     }
 
     /// A segment; an empty segment if it does not exist.
-    pub(crate) fn segment(&self, sequence: u64) -> Segment {
+    pub(crate) fn segment(&self, sequence: u64) -> WalSegment {
         self.segments.get(&sequence).copied().unwrap_or_default()
     }
 
@@ -460,7 +462,7 @@ mod tests {
         SegmentAllocator::new(BTreeMap::new(), BTreeMap::new(), 0, CAPACITY, AHEAD)
     }
 
-    fn fill(allocator: &mut SegmentAllocator, bytes: u64) -> Preallocation {
+    fn fill(allocator: &mut SegmentAllocator, bytes: u64) -> SegmentPreallocation {
         let preallocation = allocator
             .next_preallocation(bytes)
             .expect("a preallocation is necessary");
@@ -477,16 +479,16 @@ mod tests {
     fn first_segment_is_created_before_a_batch_waits() {
         let mut allocator = allocator();
         let step = AHEAD / FILL_STEPS;
-        let create = Preallocation {
+        let create = SegmentPreallocation {
             segment: 1,
-            method: Method::Create,
+            method: PreallocationMethod::Create,
             from: 0,
             to: 512 + step,
         };
         assert_eq!((allocator.slot(512), fill(&mut allocator, 0)), (None, create));
         assert_eq!(
             allocator.slot(512),
-            Some(Slot {
+            Some(WalBatchSlot {
                 segment: 1,
                 offset: 512,
                 bytes: step
@@ -498,7 +500,7 @@ mod tests {
         assert_eq!(allocator.next_preallocation(0), None);
         assert_eq!(
             allocator.slot(512),
-            Some(Slot {
+            Some(WalBatchSlot {
                 segment: 1,
                 offset: 512,
                 bytes: AHEAD
@@ -569,7 +571,7 @@ mod tests {
                 allocator.take(slot, 512);
             }
             if let Some(preallocation) = allocator.next_preallocation(512) {
-                if let Method::Reuse(spare) = preallocation.method {
+                if let PreallocationMethod::Reuse(spare) = preallocation.method {
                     reused.push((spare, preallocation.segment));
                 }
                 allocator.preallocated(preallocation);
@@ -585,7 +587,7 @@ mod tests {
     }
 
     fn six_full_segments() -> SegmentAllocator {
-        let whole = Segment {
+        let whole = WalSegment {
             used: CAPACITY,
             filled: CAPACITY,
             capacity: CAPACITY,
@@ -627,7 +629,7 @@ mod tests {
         let preallocation = allocator.next_preallocation(512).unwrap();
         assert_eq!(
             (preallocation.segment, preallocation.method, preallocation.to),
-            (7, Method::Reuse(5), CAPACITY)
+            (7, PreallocationMethod::Reuse(5), CAPACITY)
         );
         allocator.preallocation_failed(preallocation);
         assert_eq!(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::format::Link;
+use super::format::BatchChainLink;
 use super::log_start::LogStart;
 
 /// Describes each segment as far as necessary to let the log begin with it.
@@ -20,7 +20,7 @@ pub(crate) struct SegmentSummaries {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentSummary {
     /// The last batch before the segment.
-    pub(super) link: Link,
+    pub(super) link: BatchChainLink,
     /// The last state before the segment.
     pub(super) state: Option<Bytes>,
     /// The highest index of its records, including truncated records.
@@ -38,7 +38,7 @@ impl SegmentSummaries {
     }
 
     /// A batch is in this segment, after `previous`. Calls for its items follow.
-    pub(crate) fn batch(&mut self, segment: u64, previous: Link) {
+    pub(crate) fn batch(&mut self, segment: u64, previous: BatchChainLink) {
         if self
             .by_segment
             .last_key_value()

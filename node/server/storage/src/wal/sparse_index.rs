@@ -1,5 +1,5 @@
 //! A sparse index of the positions of records. A record is a Raft entry in a node's log, and an operation in a replicator's log. In this
-//! file, an *entry* is always an [`IndexEntry`].
+//! file, an *entry* is always an [`SparseIndexEntry`].
 //!
 //! The index tells the segment of a record, whose [map](super::maps) leads to the record itself. Only without that map does a read depend
 //! on the distance between entries. A segment has no map if version 0.2.0 wrote it, or if its map was not stored or is corrupt, until the
@@ -7,7 +7,7 @@
 
 /// The position of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Position {
+pub(crate) struct WalBatchPosition {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     /// The sequence of the batch.
@@ -16,9 +16,9 @@ pub(crate) struct Position {
 
 /// The records from `first` up to, but not including, the `first` of the next entry are found by reading from `at` on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct IndexEntry {
+pub(crate) struct SparseIndexEntry {
     pub(crate) first: u64,
-    pub(crate) at: Position,
+    pub(crate) at: WalBatchPosition,
     /// The entry follows a truncation, or is the first of a segment. It must not be joined with the previous entry.
     pub(crate) is_separate: bool,
 }
@@ -26,7 +26,7 @@ pub(crate) struct IndexEntry {
 /// The sparse index. Its entries ascend both in the log and in the files.
 #[derive(Debug)]
 pub(crate) struct SparseIndex {
-    entries: Vec<IndexEntry>,
+    entries: Vec<SparseIndexEntry>,
     stride_bytes: u64,
     entries_max: usize,
     /// The size of the batches since the last entry.
@@ -44,7 +44,7 @@ impl SparseIndex {
     }
 
     /// Continues the result of [`SparseIndex::through`].
-    pub(crate) fn resumed(stride_bytes: u64, entries: Vec<IndexEntry>) -> Self {
+    pub(crate) fn resumed(stride_bytes: u64, entries: Vec<SparseIndexEntry>) -> Self {
         Self {
             entries,
             ..Self::new(stride_bytes)
@@ -52,7 +52,7 @@ impl SparseIndex {
     }
 
     /// The interval, and the entries for the records up to `index`.
-    pub(crate) fn through(&self, index: u64) -> (u64, &[IndexEntry]) {
+    pub(crate) fn through(&self, index: u64) -> (u64, &[SparseIndexEntry]) {
         let count = self.entries.partition_point(|entry| entry.first <= index);
         (self.stride_bytes, self.entries.split_at(count).0)
     }
@@ -74,7 +74,7 @@ impl SparseIndex {
 
     /// Adds a record in the batch at `at`. The first record of a segment gets its own entry, because earlier segments
     /// may be dropped.
-    pub(crate) fn record(&mut self, index: u64, at: Position) {
+    pub(crate) fn record(&mut self, index: u64, at: WalBatchPosition) {
         self.entry_is_due |= self
             .entries
             .last()
@@ -88,7 +88,7 @@ impl SparseIndex {
             .last()
             .is_none_or(|last| last.at.sequence < at.sequence)
         {
-            self.entries.push(IndexEntry {
+            self.entries.push(SparseIndexEntry {
                 first: index,
                 at,
                 is_separate: self.entry_is_due,
@@ -115,13 +115,13 @@ impl SparseIndex {
     }
 
     /// The position from which to read to find a record.
-    pub(crate) fn find(&self, index: u64) -> Option<Position> {
+    pub(crate) fn find(&self, index: u64) -> Option<WalBatchPosition> {
         self.find_first(index).map(|(_, at)| at)
     }
 
     /// The position from which to read to find a record, and the first record at that position. The two belong together, so the size of
     /// the log from there on can be divided by the number of its records.
-    pub(crate) fn find_first(&self, index: u64) -> Option<(u64, Position)> {
+    pub(crate) fn find_first(&self, index: u64) -> Option<(u64, WalBatchPosition)> {
         let after = self.entries.partition_point(|entry| entry.first <= index);
         let entry = self.entries.get(after.checked_sub(1)?)?;
         Some((entry.first, entry.at))
@@ -158,8 +158,8 @@ impl SparseIndex {
 mod tests {
     use super::*;
 
-    fn at(sequence: u64) -> Position {
-        Position {
+    fn at(sequence: u64) -> WalBatchPosition {
+        WalBatchPosition {
             segment: 1,
             offset: sequence * 512,
             sequence,
@@ -205,7 +205,7 @@ mod tests {
         let mut sparse_index = SparseIndex::bounded(1 << 20, 2);
         for (segment, index) in [(1, 1), (1, 2), (2, 3), (2, 4), (3, 5)] {
             sparse_index.batch(512);
-            let at = Position { segment, ..at(index) };
+            let at = WalBatchPosition { segment, ..at(index) };
             sparse_index.record(index, at);
         }
         for (first, index, sequence) in [(2, 3, Some(3)), (2, 4, Some(3)), (3, 4, None), (3, 5, Some(5))] {

@@ -1,26 +1,26 @@
 //! A process that dies during an operation on its disk.
 
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, Outcome};
+use raftlog_storage::{DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 
 /// The way in which a process ends without warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Crash {
+pub(crate) enum CrashKind {
     /// The host keeps running, and may still write what was not fsynced.
     Kill,
     PowerFailure,
 }
 
 /// A disk whose process dies at the given operation that changes a file.
-pub(crate) struct DyingDisk<'a> {
+pub(crate) struct CrashingDisk<'a> {
     pub(crate) disk: &'a mut MemoryDisk,
     pub(crate) changes_left: usize,
-    pub(crate) died_at: Option<Op>,
+    pub(crate) died_at: Option<DiskIoOp>,
 }
 
-impl Disk for DyingDisk<'_> {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
-        if !matches!(op, Op::Read { .. } | Op::List | Op::Volume) {
+impl DiskBackend for CrashingDisk<'_> {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
+        if !matches!(op, DiskIoOp::Read { .. } | DiskIoOp::List | DiskIoOp::Volume) {
             if self.changes_left == 0 {
                 self.died_at = Some(op.clone());
                 return Err(DiskError {

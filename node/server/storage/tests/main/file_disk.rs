@@ -8,10 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::ids::MemberId;
-use raftlog_storage::identity::{Binary, Identity};
-use raftlog_storage::{Disk, DiskErrorKind, FileDisk, FileName, Op, OpId, OpenError, Outcome, Scanner};
+use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
+use raftlog_storage::{
+    DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome, DiskScanner, FileDisk,
+    StorageOpenError,
+};
 
-pub(crate) const FILE: FileName = FileName::named("some-file");
+pub(crate) const FILE: DataFileName = DataFileName::named("some-file");
 
 #[test_support::test]
 fn error_names_the_process_that_uses_the_directory() {
@@ -35,7 +38,7 @@ fn open_waits_for_a_directory_in_use() {
     let (told, heard) = mpsc::channel();
     let path = directory.path().to_owned();
     let second = thread::spawn(move || {
-        let waits = |error: &OpenError| told.send(error.to_string()).unwrap();
+        let waits = |error: &StorageOpenError| told.send(error.to_string()).unwrap();
         FileDisk::open_within(&path, Duration::from_mins(5), waits).map(drop)
     });
     let line = heard.recv().unwrap();
@@ -74,13 +77,13 @@ fn files_are_written_filled_read_replaced_and_removed() {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(&directory.path().join("new/directory")).unwrap();
     let head = Bytes::from_static(b"head");
-    let mut done = |op: Op| disk.execute(&op).unwrap();
-    done(Op::Create {
+    let mut done = |op: DiskIoOp| disk.execute(&op).unwrap();
+    done(DiskIoOp::Create {
         file: FILE,
         head,
         length: 1_000_000,
     });
-    done(Op::Fill {
+    done(DiskIoOp::Fill {
         file: FILE,
         from: 1_000_000,
         to: 1_500_000,
@@ -88,22 +91,22 @@ fn files_are_written_filled_read_replaced_and_removed() {
     let pieces: Vec<Bytes> = (0..3000_u32)
         .map(|n| Bytes::copy_from_slice(&n.to_le_bytes()))
         .collect();
-    done(Op::Write {
+    done(DiskIoOp::Write {
         file: FILE,
         offset: 999_999,
         data: pieces.clone(),
     });
-    let read = done(Op::Read {
+    let read = done(DiskIoOp::Read {
         file: FILE,
         offset: 999_999,
         length: 12_000,
     });
     assert_eq!(
         read,
-        Outcome::Data(pieces.concat().into()),
+        DiskOpOutcome::Data(pieces.concat().into()),
         "more pieces than a single call takes"
     );
-    let Outcome::Data(end) = done(Op::Read {
+    let DiskOpOutcome::Data(end) = done(DiskIoOp::Read {
         file: FILE,
         offset: 1_499_000,
         length: 5000,
@@ -111,42 +114,45 @@ fn files_are_written_filled_read_replaced_and_removed() {
         panic!("expected data");
     };
     assert_eq!(end, Bytes::from(vec![0; 1000]), "not beyond the end of the file");
-    done(Op::Replace {
+    done(DiskIoOp::Replace {
         file: FILE,
         data: Bytes::from_static(b"small"),
     });
-    let read = done(Op::Read {
+    let read = done(DiskIoOp::Read {
         file: FILE,
         offset: 0,
         length: 100,
     });
-    assert_eq!(read, Outcome::Data(Bytes::from_static(b"small")));
-    done(Op::Remove { file: FILE });
-    done(Op::Remove { file: FILE });
+    assert_eq!(read, DiskOpOutcome::Data(Bytes::from_static(b"small")));
+    done(DiskIoOp::Remove { file: FILE });
+    done(DiskIoOp::Remove { file: FILE });
     let missing = disk
-        .execute(&Op::Read {
+        .execute(&DiskIoOp::Read {
             file: FILE,
             offset: 0,
             length: 1,
         })
         .unwrap_err();
     assert_eq!(missing.kind, DiskErrorKind::Missing);
-    assert!(matches!(disk.execute(&Op::Volume), Ok(Outcome::Volume(1..))));
+    assert!(matches!(
+        disk.execute(&DiskIoOp::Volume),
+        Ok(DiskOpOutcome::Volume(1..))
+    ));
 }
 
 #[test_support::test]
 fn identity_is_stored_as_text_and_corruption_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(directory.path()).unwrap();
-    assert_eq!(Identity::load(&mut disk).unwrap(), None);
-    let identity = Identity::new(Binary::Node, 1, MemberId::new(7).unwrap());
+    assert_eq!(DataDirectoryIdentity::load(&mut disk).unwrap(), None);
+    let identity = DataDirectoryIdentity::new(ServerBinaryKind::Node, 1, MemberId::new(7).unwrap());
     disk.execute(&identity.store()).unwrap();
-    assert_eq!(Identity::load(&mut disk).unwrap(), Some(identity));
+    assert_eq!(DataDirectoryIdentity::load(&mut disk).unwrap(), Some(identity));
     let file = directory.path().join("identity");
     let text = fs::read_to_string(&file).unwrap();
     assert!(text.contains("\nnode = 1\nmember = 0000000000000007\n"), "{text}");
     fs::write(&file, text.replace("node = 1", "node = 2")).unwrap();
-    let line = Identity::load(&mut disk).unwrap_err().to_string();
+    let line = DataDirectoryIdentity::load(&mut disk).unwrap_err().to_string();
     assert!(line.contains("identity is corrupt at offset"), "{line}");
 }
 
@@ -156,9 +162,9 @@ fn loss_of_a_segment_that_was_never_opened_is_noticed() {
     let segment = directory.path().join("log-0000000000000001");
     fs::write(&segment, "old").unwrap();
     let mut disk = FileDisk::open(directory.path()).unwrap();
-    disk.execute(&Op::List).unwrap();
+    disk.execute(&DiskIoOp::List).unwrap();
     fs::remove_file(&segment).unwrap();
-    let create = Op::Create {
+    let create = DiskIoOp::Create {
         file: FILE,
         head: Bytes::new(),
         length: 512,
@@ -168,8 +174,8 @@ fn loss_of_a_segment_that_was_never_opened_is_noticed() {
 
 #[test_support::test]
 fn write_fails_after_the_file_has_lost_its_name() {
-    type Loss = fn(&std::path::Path);
-    let losses: [(&str, Loss); 4] = [
+    type FileLossFn = fn(&std::path::Path);
+    let losses: [(&str, FileLossFn); 4] = [
         ("the directory is deleted", |directory| {
             fs::remove_dir_all(directory).unwrap();
         }),
@@ -188,12 +194,12 @@ fn write_fails_after_the_file_has_lost_its_name() {
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("data");
         let mut disk = FileDisk::open(&directory).unwrap();
-        let create = Op::Create {
+        let create = DiskIoOp::Create {
             file: FILE,
             head: Bytes::new(),
             length: 512,
         };
-        let write = Op::Write {
+        let write = DiskIoOp::Write {
             file: FILE,
             offset: 0,
             data: vec!["precious".into()],
@@ -213,19 +219,22 @@ fn scans_are_executed_by_another_thread() {
     let disk = FileDisk::open(directory.path()).unwrap();
     let (told, heard) = mpsc::channel();
     let done = move |id, result| told.send((id, result, thread::current().id())).unwrap();
-    let scanner = Scanner::start(&disk, done).unwrap();
+    let scanner = DiskScanner::start(&disk, done).unwrap();
     let file = FILE;
     let offset = 2;
     let length = 100;
-    assert!(!scanner.takes(OpId(1), &Op::Read { file, offset, length }));
+    assert!(!scanner.try_submit(DiskOpId(1), &DiskIoOp::Read { file, offset, length }));
 
-    assert!(scanner.takes(OpId(2), &Op::Scan { file, offset, length }));
+    assert!(scanner.try_submit(DiskOpId(2), &DiskIoOp::Scan { file, offset, length }));
     assert_eq!(heard.recv().unwrap().1.unwrap_err().kind, DiskErrorKind::Lost);
 
     fs::write(directory.path().join("some-file"), "a history").unwrap();
-    assert!(scanner.takes(OpId(3), &Op::Scan { file, offset, length }));
+    assert!(scanner.try_submit(DiskOpId(3), &DiskIoOp::Scan { file, offset, length }));
     let (id, result, thread) = heard.recv().unwrap();
-    assert_eq!((id, result), (OpId(3), Ok(Outcome::Data("history".into()))));
+    assert_eq!(
+        (id, result),
+        (DiskOpId(3), Ok(DiskOpOutcome::Data("history".into())))
+    );
     assert_ne!(thread, thread::current().id());
 }
 
@@ -243,10 +252,10 @@ fn zeros_are_only_written_ahead_of_short_writes() {
         let file = FILE;
         let length = 1 << 20;
         let head = Bytes::new();
-        disk.execute(&Op::Create { file, head, length }).unwrap();
+        disk.execute(&DiskIoOp::Create { file, head, length }).unwrap();
         for _ in 0..8 {
             let data = vec![vec![7; bytes].into()];
-            disk.execute(&Op::Write {
+            disk.execute(&DiskIoOp::Write {
                 file,
                 offset: 0,
                 data,
@@ -254,7 +263,7 @@ fn zeros_are_only_written_ahead_of_short_writes() {
             .unwrap();
         }
         let before = written();
-        disk.execute(&Op::Fill {
+        disk.execute(&DiskIoOp::Fill {
             file,
             from: length,
             to: 2 * length,

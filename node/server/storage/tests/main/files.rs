@@ -9,7 +9,8 @@ use bytes::Bytes;
 use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::{
-    Append, Disk, DiskErrorKind, FileDisk, Op, OpenError, Recovery, Visit, Wal, WalEvent, WalOptions,
+    DiskBackend, DiskErrorKind, DiskIoOp, FileDisk, StorageOpenError, Wal, WalAppend, WalEvent, WalOptions,
+    WalRecoveryReport, WalReplayItem,
 };
 use tempfile::TempDir;
 
@@ -35,9 +36,14 @@ fn entry(log_index: u64) -> LogEntry {
     }
 }
 
-type Opened = (FileDisk, Wal<LogEntry>, Recovery, Vec<Visit<LogEntry>>);
+type OpenedFileWal = (
+    FileDisk,
+    Wal<LogEntry>,
+    WalRecoveryReport,
+    Vec<WalReplayItem<LogEntry>>,
+);
 
-fn open(directory: &Path) -> Result<Opened, OpenError> {
+fn open(directory: &Path) -> Result<OpenedFileWal, StorageOpenError> {
     let mut disk = FileDisk::open(directory)?;
     let mut visits = Vec::new();
     let (wal, recovery) = Wal::open(&mut disk, options(), &mut |visit| {
@@ -61,9 +67,9 @@ fn with_log(entries: u64) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (mut disk, mut wal, ..) = open(directory.path()).expect("it opens");
     for index in 1..=entries {
-        let ticket = wal.append(Append {
+        let ticket = wal.append(WalAppend {
             records: vec![entry(index)],
-            ..Append::default()
+            ..WalAppend::default()
         });
         assert!(drive(&mut wal, &mut disk).contains(&WalEvent::Persisted(ticket)));
     }
@@ -80,7 +86,7 @@ fn overwrite(file: &Path, offset: u64, data: &[u8]) {
 }
 
 /// The error of opening the log, which must be a single line.
-fn refusal(directory: &Path) -> String {
+fn open_error(directory: &Path) -> String {
     let line = open(directory).expect_err("it is refused").to_string();
     assert!(
         !line.contains('\n') && line.contains(&directory.display().to_string()),
@@ -89,9 +95,9 @@ fn refusal(directory: &Path) -> String {
     line
 }
 
-fn records(visits: &[Visit<LogEntry>]) -> Vec<u64> {
-    let index = |visit: &Visit<LogEntry>| match visit {
-        Visit::Record(entry) => entry.log_index.0,
+fn records(visits: &[WalReplayItem<LogEntry>]) -> Vec<u64> {
+    let index = |visit: &WalReplayItem<LogEntry>| match visit {
+        WalReplayItem::Record(entry) => entry.log_index.0,
         other => panic!("{other:?} was never appended"),
     };
     visits.iter().map(index).collect()
@@ -109,9 +115,9 @@ fn log_survives_restarts_and_spans_segments() {
         );
         for index in start * 1500 + 1..=(start + 1) * 1500 {
             expected.push(index);
-            wal.append(Append {
+            wal.append(WalAppend {
                 records: vec![entry(index)],
-                ..Append::default()
+                ..WalAppend::default()
             });
             if index % 50 == 0 {
                 drive(&mut wal, &mut disk);
@@ -162,7 +168,7 @@ fn corruption_in_the_middle_is_reported_with_file_and_offset() {
         512 + 2 * 3 * 512 + 100,
         b"corruption",
     );
-    let line = refusal(directory.path());
+    let line = open_error(directory.path());
     assert!(
         line.contains("log-0000000000000001 is corrupt at offset 3584"),
         "{line}"
@@ -199,7 +205,7 @@ fn truncated_segment_is_refused() {
             .open(segment(directory.path(), 1))
             .unwrap();
         file.set_len(length).unwrap();
-        let line = refusal(directory.path());
+        let line = open_error(directory.path());
         assert!(
             line.contains(&format!(
                 "log-0000000000000001 is corrupt at offset {length}: it ends here"
@@ -214,9 +220,11 @@ fn truncated_segment_is_refused() {
         .open(segment(directory.path(), 1))
         .unwrap();
     file.set_len(100 * 512).unwrap();
-    assert!(refusal(directory.path()).contains("log-0000000000000001 is corrupt at offset"));
+    assert!(open_error(directory.path()).contains("log-0000000000000001 is corrupt at offset"));
     fs::remove_file(segment(directory.path(), 1)).unwrap();
-    assert!(refusal(directory.path()).contains("log-0000000000000001 is corrupt at offset 0: it is missing"));
+    assert!(
+        open_error(directory.path()).contains("log-0000000000000001 is corrupt at offset 0: it is missing")
+    );
 }
 
 #[test_support::test]
@@ -237,7 +245,7 @@ fn other_versions_and_owners_are_refused() {
     drop(disk);
     let other = raftlog_storage::FORMAT_VERSION + 1;
     overwrite(&segment(directory.path(), 1), 8, &other.to_le_bytes());
-    let line = refusal(directory.path());
+    let line = open_error(directory.path());
     assert!(
         line.contains(&format!("has format version {other}, this binary reads version")),
         "{line}"
@@ -252,11 +260,11 @@ fn other_versions_and_owners_are_refused() {
 fn error_of_the_visitor_is_reported_with_the_position() {
     let directory = with_log(3);
     let mut disk = FileDisk::open(directory.path()).unwrap();
-    let refused = Wal::<LogEntry>::open(&mut disk, options(), &mut |visit| match visit {
-        Visit::Record(entry) if entry.log_index == LogIndex(2) => Err("its hash is wrong".into()),
+    let rejected = Wal::<LogEntry>::open(&mut disk, options(), &mut |visit| match visit {
+        WalReplayItem::Record(entry) if entry.log_index == LogIndex(2) => Err("its hash is wrong".into()),
         _ => Ok(()),
     });
-    let line = refused.unwrap_err().to_string();
+    let line = rejected.unwrap_err().to_string();
     assert!(
         line.contains("log-0000000000000001 is corrupt at offset 2048: its hash is wrong"),
         "{line}"
@@ -267,20 +275,20 @@ fn error_of_the_visitor_is_reported_with_the_position() {
 #[test_support::test]
 fn appends_wait_for_a_full_disk_and_none_is_lost() {
     let directory = tempfile::tempdir().unwrap();
-    let _mounted = Tmpfs::mount(directory.path(), "size=4m");
+    let _mounted = TmpfsMount::mount(directory.path(), "size=4m");
     let hog = directory.path().join("hog");
     fs::write(&hog, vec![1; 3 << 20]).unwrap();
     let (mut disk, mut wal, ..) = open(directory.path()).unwrap();
     let mut full = false;
     for index in 1..=2000 {
-        wal.append(Append {
+        wal.append(WalAppend {
             records: vec![entry(index)],
-            ..Append::default()
+            ..WalAppend::default()
         });
         full |= drive(&mut wal, &mut disk).contains(&WalEvent::Full(true));
     }
     assert!(full && wal.is_pending());
-    let replace = disk.execute(&Op::Replace {
+    let replace = disk.execute(&DiskIoOp::Replace {
         file: FILE,
         data: Bytes::from(vec![1; 2 << 20]),
     });
@@ -301,9 +309,9 @@ fn appends_wait_for_a_full_disk_and_none_is_lost() {
 }
 
 /// A mounted file system, which is unmounted when this value is dropped.
-struct Tmpfs(PathBuf);
+struct TmpfsMount(PathBuf);
 
-impl Tmpfs {
+impl TmpfsMount {
     fn mount(directory: &Path, options: &str) -> Self {
         test_support::requirements::root("mount a file system");
         let mut command = std::process::Command::new("mount");
@@ -317,7 +325,7 @@ impl Tmpfs {
     }
 }
 
-impl Drop for Tmpfs {
+impl Drop for TmpfsMount {
     fn drop(&mut self) {
         let unmounted = std::process::Command::new("umount")
             .arg("-l")
@@ -339,9 +347,9 @@ fn size_of_a_compacted_log_in_real_files_is_limited() {
         for _ in 0..20 {
             let records: Vec<LogEntry> = (index.0 + 1..=index.0 + 200).map(entry).collect();
             index += 200;
-            wal.append(Append {
+            wal.append(WalAppend {
                 records,
-                ..Append::default()
+                ..WalAppend::default()
             });
             wal.compact(index - 200);
             drive(&mut wal, &mut disk);

@@ -3,15 +3,15 @@
 use std::fmt;
 
 use bytes::Bytes;
-use raftlog_storage::Record;
+use raftlog_storage::WalRecord;
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Numbered {
+pub(crate) struct NumberedTestRecord {
     pub(crate) index: u64,
     pub(crate) data: Bytes,
 }
 
-impl fmt::Debug for Numbered {
+impl fmt::Debug for NumberedTestRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -23,7 +23,7 @@ impl fmt::Debug for Numbered {
     }
 }
 
-impl Record for Numbered {
+impl WalRecord for NumberedTestRecord {
     type Index = u64;
     type Error = &'static str;
 

@@ -1,9 +1,9 @@
 //! The seeds of randomized tests.
 
 /// Prints how to repeat the run of this seed if it fails.
-pub(crate) struct Replay(pub(crate) u64);
+pub(crate) struct FailedSeedReporter(pub(crate) u64);
 
-impl Drop for Replay {
+impl Drop for FailedSeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!(

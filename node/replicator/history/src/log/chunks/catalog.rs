@@ -6,7 +6,9 @@ use std::ops::Range;
 use raftlog_chunk::{ChunkHeader, HEADER_BYTES_MAX};
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
-use raftlog_storage::{Disk, DiskError, FileInfo, FileName, Op, OpenError, Outcome};
+use raftlog_storage::{
+    DataFileName, DiskBackend, DiskError, DiskIoOp, DiskOpOutcome, FileInfo, StorageOpenError,
+};
 
 use super::damaged::file_of;
 use crate::log::durable_state::ReplicatorDurableState;
@@ -30,10 +32,10 @@ pub(in crate::log) struct ChunkCatalog {
 impl ChunkCatalog {
     /// Compares the files with the state, and removes those that a crash has left over.
     pub(super) fn open(
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         owner: MemberId,
         state: &ReplicatorDurableState,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, StorageOpenError> {
         let sealed = state.before_segments().index;
         let mut row = Self::default();
         let mut reached = state.base.index;
@@ -58,7 +60,7 @@ impl ChunkCatalog {
                         && head_of(disk, previous.range).is_some_and(|head| head.owner != owner.get())
                 };
                 let misfit = row.chunks.back().copied().filter(is_foreign).unwrap_or(chunk);
-                return Err(OpenError::Identity(format!(
+                return Err(StorageOpenError::Identity(format!(
                     "{}/{} does not fit the other files, whose chunks end with operation {sealed}: put back all files of one directory \
                      from one time, or move this file away",
                     disk.directory(),
@@ -68,7 +70,7 @@ impl ChunkCatalog {
         }
         row.push_missing(reached, sealed);
         for chunk in left_over {
-            disk.execute(&Op::Remove { file: file_of(chunk) })?;
+            disk.execute(&DiskIoOp::Remove { file: file_of(chunk) })?;
         }
         Ok(row)
     }
@@ -177,9 +179,9 @@ impl ChunkCatalog {
     }
 }
 
-pub(super) fn list_files(disk: &mut dyn Disk) -> Result<Vec<FileInfo>, DiskError> {
-    match disk.execute(&Op::List)? {
-        Outcome::Files(files) => Ok(files),
+pub(super) fn list_files(disk: &mut dyn DiskBackend) -> Result<Vec<FileInfo>, DiskError> {
+    match disk.execute(&DiskIoOp::List)? {
+        DiskOpOutcome::Files(files) => Ok(files),
         other => unreachable!("expected files, not {other:?}"),
     }
 }
@@ -188,7 +190,7 @@ pub(super) fn list_files(disk: &mut dyn Disk) -> Result<Vec<FileInfo>, DiskError
 pub(super) fn chunks_among(files: Vec<FileInfo>) -> Vec<StoredChunk> {
     let mut chunks = Vec::new();
     for file in files {
-        if let Some((first, last)) = FileName::parse_chunk(&file.name) {
+        if let Some((first, last)) = DataFileName::parse_chunk(&file.name) {
             chunks.push(StoredChunk {
                 range: ChunkRange { first, last },
                 bytes: file.bytes,
@@ -200,13 +202,13 @@ pub(super) fn chunks_among(files: Vec<FileInfo>) -> Vec<StoredChunk> {
 }
 
 /// The head of a chunk, if it can be read.
-pub(in crate::log) fn head_of(disk: &mut dyn Disk, chunk: ChunkRange) -> Option<ChunkHeader> {
-    let read = Op::Read {
+pub(in crate::log) fn head_of(disk: &mut dyn DiskBackend, chunk: ChunkRange) -> Option<ChunkHeader> {
+    let read = DiskIoOp::Read {
         file: file_of(chunk),
         offset: 0,
         length: HEADER_BYTES_MAX,
     };
-    let Ok(Outcome::Data(bytes)) = disk.execute(&read) else {
+    let Ok(DiskOpOutcome::Data(bytes)) = disk.execute(&read) else {
         return None;
     };
     ChunkHeader::decode(&bytes).ok()

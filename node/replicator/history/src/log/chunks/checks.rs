@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_chunk::{ChunkHeader, HEADER_BYTES_MAX};
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
-use raftlog_storage::{DiskError, Op, Outcome};
+use raftlog_storage::{DiskError, DiskIoOp, DiskOpOutcome};
 use raftlog_time::UnixMicros;
 
 use super::catalog::{StoredChunk, chunks_among};
@@ -79,15 +79,15 @@ impl ChunkStore {
     }
 
     /// Reads a whole chunk at a limited rate.
-    pub(in crate::log) fn scan(&self, chunk: ChunkRange) -> Op {
-        Op::Scan {
+    pub(in crate::log) fn scan(&self, chunk: ChunkRange) -> DiskIoOp {
+        DiskIoOp::Scan {
             file: file_of(chunk),
             offset: 0,
             length: self.length_of(chunk),
         }
     }
 
-    pub(super) fn check_done(&mut self, check: ChunkCheck, result: Result<Outcome, DiskError>) {
+    pub(super) fn check_done(&mut self, check: ChunkCheck, result: Result<DiskOpOutcome, DiskError>) {
         match check {
             ChunkCheck::Listing => self.listed(result),
             ChunkCheck::Probe(chunk) => {
@@ -165,13 +165,13 @@ impl ChunkStore {
 
     pub(in crate::log) fn list(&mut self) {
         if !self.checks().any(|check| matches!(check, ChunkCheck::Listing)) {
-            self.start(ChunkIoTask::Check(ChunkCheck::Listing), Op::List);
+            self.start(ChunkIoTask::Check(ChunkCheck::Listing), DiskIoOp::List);
         }
     }
 
     /// If the listing has failed, the checks go by the lengths that are known.
-    fn listed(&mut self, result: Result<Outcome, DiskError>) {
-        if let Ok(Outcome::Files(files)) = result {
+    fn listed(&mut self, result: Result<DiskOpOutcome, DiskError>) {
+        if let Ok(DiskOpOutcome::Files(files)) = result {
             self.stray = None;
             for file in chunks_among(files) {
                 self.note_file(file);
@@ -277,8 +277,8 @@ impl ChunkStore {
     }
 }
 
-fn read_head(chunk: ChunkRange) -> Op {
-    Op::Read {
+fn read_head(chunk: ChunkRange) -> DiskIoOp {
+    DiskIoOp::Read {
         file: file_of(chunk),
         offset: 0,
         length: HEADER_BYTES_MAX,

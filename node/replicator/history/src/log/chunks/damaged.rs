@@ -3,12 +3,12 @@
 use raftlog_chunk::{ChunkCorruption, ChunkHeader};
 use raftlog_raft::ids::MemberId;
 use raftlog_replicate_log::ChunkRange;
-use raftlog_storage::{DiskError, DiskErrorKind, FileName};
+use raftlog_storage::{DataFileName, DiskError, DiskErrorKind};
 use thiserror::Error;
 
 /// The name of the file of a chunk.
-pub fn file_of(chunk: ChunkRange) -> FileName {
-    FileName::chunk(chunk.first, chunk.last)
+pub fn file_of(chunk: ChunkRange) -> DataFileName {
+    DataFileName::chunk(chunk.first, chunk.last)
 }
 
 /// A chunk that is damaged, missing, foreign or outdated.

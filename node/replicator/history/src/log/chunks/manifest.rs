@@ -13,14 +13,14 @@ use prost::Message;
 use raftlog_chunk::ChunkHeader;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
+use raftlog_storage::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::catalog::{head_of, list_files};
 use super::damaged::ChunkFileError;
 
 /// A [`ManifestRecord`], and its XXH3 as a little-endian u64. The seed is the ID of the directory.
-const FILE: FileName = FileName::named("erasure-manifest");
+const FILE: DataFileName = DataFileName::named("erasure-manifest");
 /// A longer file is not loaded. This is enough for millions of chunks.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -72,18 +72,18 @@ struct ManifestRecord {
 
 impl ManifestRecord {
     /// `None` if the file is missing, damaged, or of another directory.
-    fn load(disk: &mut dyn Disk, owner: MemberId) -> Option<Self> {
+    fn load(disk: &mut dyn DiskBackend, owner: MemberId) -> Option<Self> {
         let name = FILE.to_string();
         let listed = list_files(disk)
             .ok()?
             .into_iter()
             .find(|file| file.name == name)?;
-        let read = Op::Read {
+        let read = DiskIoOp::Read {
             file: FILE,
             offset: 0,
             length: usize::try_from(listed.bytes.min(FILE_BYTES_MAX)).ok()?,
         };
-        let Ok(Outcome::Data(bytes)) = disk.execute(&read) else {
+        let Ok(DiskOpOutcome::Data(bytes)) = disk.execute(&read) else {
             return None;
         };
         let (record, hash) = bytes.split_last_chunk()?;
@@ -93,11 +93,11 @@ impl ManifestRecord {
         Self::decode(record).ok()
     }
 
-    fn store(&self, owner: MemberId) -> Op {
+    fn store(&self, owner: MemberId) -> DiskIoOp {
         let mut data = self.encode_to_vec();
         let hash = xxh3_64_with_seed(&data, owner.get());
         data.extend(hash.to_le_bytes());
-        Op::Replace {
+        DiskIoOp::Replace {
             file: FILE,
             data: Bytes::from(data),
         }
@@ -125,7 +125,7 @@ pub(in crate::log) struct ErasureManifest {
 
 impl ErasureManifest {
     /// The manifest of a directory in whose chunks the erasures up to `erased_through` are applied.
-    pub(super) fn load(disk: &mut dyn Disk, owner: MemberId, erased_through: OperationIndex) -> Self {
+    pub(super) fn load(disk: &mut dyn DiskBackend, owner: MemberId, erased_through: OperationIndex) -> Self {
         let record = ManifestRecord::load(disk, owner).unwrap_or_default();
         let mut manifest = Self::default();
         if record.complete_through < erased_through.0 {
@@ -146,7 +146,7 @@ impl ErasureManifest {
     }
 
     /// Stores the manifest of a new directory, in which no chunk has had an earlier file.
-    pub(in crate::log) fn store_empty(owner: MemberId, erased_through: OperationIndex) -> Op {
+    pub(in crate::log) fn store_empty(owner: MemberId, erased_through: OperationIndex) -> DiskIoOp {
         let record = ManifestRecord {
             complete_through: erased_through.0,
             ..ManifestRecord::default()
@@ -218,7 +218,7 @@ impl ErasureManifest {
     }
 
     /// The write that is due, whose result belongs to [`ErasureManifest::written`].
-    pub(super) fn next_write(&mut self, owner: MemberId) -> Option<Op> {
+    pub(super) fn next_write(&mut self, owner: MemberId) -> Option<DiskIoOp> {
         if !self.needs_write || self.write != ManifestWriteState::Idle {
             return None;
         }
@@ -236,7 +236,7 @@ impl ErasureManifest {
     }
 
     /// An error is fatal.
-    pub(super) fn written(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
+    pub(super) fn written(&mut self, result: Result<DiskOpOutcome, DiskError>) -> Result<(), DiskError> {
         match result {
             Ok(_) => self.write = ManifestWriteState::Idle,
             Err(error) if error.kind == DiskErrorKind::Full => {

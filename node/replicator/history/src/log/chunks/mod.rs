@@ -14,7 +14,7 @@ use bytes::Bytes;
 use raftlog_chunk::REWRITTEN_BYTES_MAX;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
-use raftlog_storage::{Disk, DiskError, Op, OpId, OpenError, Outcome};
+use raftlog_storage::{DiskBackend, DiskError, DiskIoOp, DiskOpId, DiskOpOutcome, StorageOpenError};
 
 use super::durable_state::{ReplicatorDurableState, SealedHistoryState};
 use super::request::DiskReadRequest;
@@ -72,11 +72,11 @@ pub(super) struct ChunkStore {
     pub(super) findings: Vec<DamagedChunk>,
     /// Dropped chunks whose files still exist. The first is being removed.
     removals: VecDeque<ChunkRange>,
-    in_flight: BTreeMap<OpId, ChunkIoTask>,
+    in_flight: BTreeMap<DiskOpId, ChunkIoTask>,
     /// The chunk that an erasure is replacing, and the tasks that wait for it. A table of the old file does not fit the new one.
     replacement: Option<(ChunkRange, Vec<ChunkIoTask>)>,
     /// Operations that are yet to be passed to the disk.
-    pub(super) ops: Vec<(OpId, Op)>,
+    pub(super) ops: Vec<(DiskOpId, DiskIoOp)>,
     last_op: u64,
     /// The last operation of the chunk that was probed last.
     probed: OperationIndex,
@@ -90,10 +90,10 @@ pub(super) struct ChunkStore {
 
 impl ChunkStore {
     pub(super) fn open(
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         owner: MemberId,
         state: &ReplicatorDurableState,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, StorageOpenError> {
         let catalog = ChunkCatalog::open(disk, owner, state)?;
         let missing: Vec<_> = catalog.iter().filter(|chunk| chunk.bytes == 0).collect();
         let sealed = state.sealed.unwrap_or(SealedHistoryState::through(state.base));
@@ -138,7 +138,7 @@ impl ChunkStore {
     }
 
     /// Opens only the files whose length differs from the manifest. Reads, probes and the scrub find any other outdated file.
-    fn find_outdated(&mut self, disk: &mut dyn Disk) {
+    fn find_outdated(&mut self, disk: &mut dyn DiskBackend) {
         let differs = |chunk: &StoredChunk| {
             self.manifest
                 .get(chunk.range)
@@ -311,15 +311,15 @@ impl ChunkStore {
     }
 
     /// Whether the result of this operation belongs to [`ChunkStore::complete`].
-    pub(super) fn awaits(&self, id: OpId) -> bool {
+    pub(super) fn awaits(&self, id: DiskOpId) -> bool {
         self.in_flight.contains_key(&id)
     }
 
     /// Takes the result of an operation. An error is fatal.
     pub(super) fn complete(
         &mut self,
-        id: OpId,
-        result: Result<Outcome, DiskError>,
+        id: DiskOpId,
+        result: Result<DiskOpOutcome, DiskError>,
     ) -> Result<Option<CompletedChunkRead>, DiskError> {
         match self.in_flight.remove(&id).expect("the operation is in flight") {
             ChunkIoTask::Read(read, chunk, part) => {
@@ -339,7 +339,7 @@ impl ChunkStore {
 
     fn read_section(&mut self, read: DiskReadRequest, chunk: ChunkRange, part: ChunkSection) {
         let extent = part.extent();
-        let op = Op::Read {
+        let op = DiskIoOp::Read {
             file: file_of(chunk),
             offset: extent.start as u64,
             length: extent.len(),
@@ -418,25 +418,25 @@ impl ChunkStore {
 
     fn remove_next(&mut self) {
         if let Some(&chunk) = self.removals.front() {
-            self.start(ChunkIoTask::Remove, Op::Remove { file: file_of(chunk) });
+            self.start(ChunkIoTask::Remove, DiskIoOp::Remove { file: file_of(chunk) });
         }
     }
 
-    fn start(&mut self, task: ChunkIoTask, op: Op) {
+    fn start(&mut self, task: ChunkIoTask, op: DiskIoOp) {
         if let Some((chunk, waiting)) = &mut self.replacement
             && task.reads(*chunk)
         {
             return waiting.push(task);
         }
         self.last_op += 1;
-        self.in_flight.insert(OpId(self.last_op), task);
-        self.ops.push((OpId(self.last_op), op));
+        self.in_flight.insert(DiskOpId(self.last_op), task);
+        self.ops.push((DiskOpId(self.last_op), op));
     }
 }
 
-pub(super) fn data_of(result: Result<Outcome, DiskError>) -> Result<Bytes, ChunkFileError> {
+pub(super) fn data_of(result: Result<DiskOpOutcome, DiskError>) -> Result<Bytes, ChunkFileError> {
     match result? {
-        Outcome::Data(data) => Ok(data),
+        DiskOpOutcome::Data(data) => Ok(data),
         other => unreachable!("expected data, not {other:?}"),
     }
 }

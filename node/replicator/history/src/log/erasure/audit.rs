@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
-use raftlog_storage::{DiskError, DiskErrorKind, FileName, Op, OpId, Outcome};
+use raftlog_storage::{DataFileName, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome};
 
 use crate::effect::{LogEffect, LogEffectSink, LogNotice};
 use crate::log::ReplicatorLog;
@@ -20,7 +20,7 @@ use crate::log::chunks::{ChunkFileError, ChunkFingerprint, check_head, data_of, 
 use crate::log::compression::{CompressionJob, CompressionJobKind};
 
 /// ID of the operations that read and replace a chunk. It is next to [`ERASE_CHUNK`](super::ERASE_CHUNK).
-pub(in crate::log) const AUDIT_CHUNK: OpId = OpId(u64::MAX - 4);
+pub(in crate::log) const AUDIT_CHUNK: DiskOpId = DiskOpId(u64::MAX - 4);
 /// Without a manifest, reads of chunks wait for the audit, but only this many ticks: a long history must not be unavailable for hours.
 const READ_DEFERRAL_TICKS_MAX: u64 = 5;
 
@@ -34,7 +34,7 @@ pub enum ErasureAuditStatus {
     /// A damaged file may have erased data, or an erasure that has to be applied to another file.
     Blocked,
     /// This file is no part of the history, so no erasure reaches it.
-    StrayFile(FileName),
+    StrayFile(DataFileName),
 }
 
 #[derive(Debug)]
@@ -222,7 +222,7 @@ impl ReplicatorLog {
                         node: self.config.node,
                         file,
                     }));
-                    effects.push(LogEffect::Disk(AUDIT_CHUNK, Op::Replace { file, data }));
+                    effects.push(LogEffect::Disk(AUDIT_CHUNK, DiskIoOp::Replace { file, data }));
                     audit.step = ErasureAuditStep::Storing(chunk, inspected);
                 }
                 None => self.audited(chunk, &inspected),
@@ -308,7 +308,7 @@ impl ReplicatorLog {
     /// Takes the result of [`AUDIT_CHUNK`]. An error is fatal.
     pub(in crate::log) fn audit_disk_done(
         &mut self,
-        result: Result<Outcome, DiskError>,
+        result: Result<DiskOpOutcome, DiskError>,
     ) -> Result<(), DiskError> {
         match std::mem::take(&mut self.audit().step) {
             ErasureAuditStep::Reading(chunk) => match data_of(result) {

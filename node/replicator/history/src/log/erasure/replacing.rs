@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ChunkRange;
-use raftlog_storage::{DiskError, DiskErrorKind, Op, OpId, Outcome};
+use raftlog_storage::{DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome};
 
 use super::{ErasurePassPhase, LogErasureState};
 use crate::effect::{LogEffect, LogEffectSink};
@@ -16,7 +16,7 @@ use crate::log::chunks::{ChunkFileError, ChunkFingerprint, data_of, file_of};
 use crate::log::compression::{CompressionJob, CompressionJobKind};
 
 /// ID of the operations that read and replace a chunk. It is next to [`STORE_CHUNK`](crate::log::sealing::STORE_CHUNK).
-pub(in crate::log) const ERASE_CHUNK: OpId = OpId(u64::MAX - 3);
+pub(in crate::log) const ERASE_CHUNK: DiskOpId = DiskOpId(u64::MAX - 3);
 
 #[derive(Debug)]
 pub(super) struct ChunkReplacementState {
@@ -98,7 +98,7 @@ impl ReplicatorLog {
                 let Some(chunk) = self.erasures.replacing().chunks.pop_first() else {
                     return self.end_replacing();
                 };
-                let read = Op::Read {
+                let read = DiskIoOp::Read {
                     file: file_of(chunk),
                     offset: 0,
                     length: self.chunks.length_of(chunk),
@@ -120,7 +120,7 @@ impl ReplicatorLog {
                 self.chunks.begin_replacement(chunk);
                 effects.push(LogEffect::Disk(
                     ERASE_CHUNK,
-                    Op::Replace {
+                    DiskIoOp::Replace {
                         file: file_of(chunk),
                         data: bytes.clone(),
                     },
@@ -169,7 +169,7 @@ impl ReplicatorLog {
     /// Takes the result of [`ERASE_CHUNK`]. An error is fatal.
     pub(in crate::log) fn erasure_disk_done(
         &mut self,
-        result: Result<Outcome, DiskError>,
+        result: Result<DiskOpOutcome, DiskError>,
     ) -> Result<(), DiskError> {
         let replacing = self.erasures.replacing();
         match std::mem::take(&mut replacing.step) {

@@ -2,8 +2,8 @@
 
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
-use raftlog_storage::identity::Identity;
-use raftlog_storage::{Disk, DiskError, Op, Outcome};
+use raftlog_storage::identity::DataDirectoryIdentity;
+use raftlog_storage::{DiskBackend, DiskError, DiskIoOp, DiskOpOutcome};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
@@ -15,13 +15,15 @@ use crate::log::durable_state::ReplicatorDurableState;
 use crate::log::{ReplicatorLog, recovery};
 
 /// A disk that discards all changes, such as those with which a start cleans up after a crash.
-pub(super) struct WriteDiscardingDisk<'a>(&'a mut dyn Disk);
+pub(super) struct WriteDiscardingDisk<'a>(&'a mut dyn DiskBackend);
 
-impl Disk for WriteDiscardingDisk<'_> {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+impl DiskBackend for WriteDiscardingDisk<'_> {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         match op {
-            Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => self.0.execute(op),
-            _ => Ok(Outcome::Done),
+            DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } | DiskIoOp::List | DiskIoOp::Volume => {
+                self.0.execute(op)
+            }
+            _ => Ok(DiskOpOutcome::Done),
         }
     }
 
@@ -43,10 +45,10 @@ pub struct OfflineHistory<'a> {
 
 impl<'a> OfflineHistory<'a> {
     /// Checks all segments, but no chunks. Returns `None` if the directory belongs to no cluster.
-    pub fn open(disk: &'a mut dyn Disk) -> Result<Option<Self>, OfflineHistoryError> {
+    pub fn open(disk: &'a mut dyn DiskBackend) -> Result<Option<Self>, OfflineHistoryError> {
         let mut disk = WriteDiscardingDisk(disk);
         // A directory without an identity is opened too, so that other files in it are an error. Any node and any ID will do for that.
-        let node = Identity::load(&mut disk)?.map_or(1, |identity| identity.node);
+        let node = DataDirectoryIdentity::load(&mut disk)?.map_or(1, |identity| identity.node);
         let random = &mut SmallRng::seed_from_u64(0);
         let (pairing, mut log, state) = recovery::open(&LogConfig::new(node), &mut disk, random)?;
         // Without its first read, the verification of the chunks never begins.

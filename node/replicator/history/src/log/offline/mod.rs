@@ -7,8 +7,10 @@ use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
-use raftlog_storage::identity::{Binary, Identity};
-use raftlog_storage::{Append, Disk, DiskError, Fatal, OpenError, Wal, WalOptions, retain_all};
+use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
+use raftlog_storage::{
+    DiskBackend, DiskError, FatalStorageError, StorageOpenError, Wal, WalAppend, WalOptions, retain_all,
+};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 
@@ -31,11 +33,11 @@ const READ_BYTES: usize = 1 << 20;
 #[expect(missing_docs, reason = "the texts describe the variants")]
 pub enum OfflineHistoryError {
     #[error(transparent)]
-    Open(#[from] OpenError),
+    Open(#[from] StorageOpenError),
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error(transparent)]
-    Fatal(#[from] Fatal),
+    Fatal(#[from] FatalStorageError),
     #[error(transparent)]
     Damaged(#[from] DamagedChunk),
     #[error("cannot write a chunk, because {0}: check the source of the operations")]
@@ -57,7 +59,7 @@ impl ReplicatorLog {
     /// the chunks.
     pub fn read_blocking(
         &mut self,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         first: OperationIndex,
     ) -> Result<Vec<LogOperation>, OfflineHistoryError> {
         self.read_range_blocking(disk, first, self.commit.index)
@@ -65,7 +67,7 @@ impl ReplicatorLog {
 
     fn read_range_blocking(
         &mut self,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         first: OperationIndex,
         last: OperationIndex,
     ) -> Result<Vec<LogOperation>, OfflineHistoryError> {
@@ -83,7 +85,7 @@ impl ReplicatorLog {
     }
 
     /// Executes all pending operations, and returns the result of a read among them.
-    fn run_blocking(&mut self, disk: &mut dyn Disk) -> Result<Vec<LogOperation>, OfflineHistoryError> {
+    fn run_blocking(&mut self, disk: &mut dyn DiskBackend) -> Result<Vec<LogOperation>, OfflineHistoryError> {
         let mut found = Vec::new();
         while let Some((id, op)) = self.chunks.ops.pop().or_else(|| self.wal.next_op()) {
             for event in self.disk_done(id, disk.execute(&op))? {
@@ -126,7 +128,11 @@ impl HistoryDirectoryWriter {
     }
 
     /// Adds the next operation.
-    pub fn push(&mut self, disk: &mut dyn Disk, operation: LogOperation) -> Result<(), OfflineHistoryError> {
+    pub fn push(
+        &mut self,
+        disk: &mut dyn DiskBackend,
+        operation: LogOperation,
+    ) -> Result<(), OfflineHistoryError> {
         if operation.attributes.is_some() && self.builder.last().attributes_hash == 0 {
             self.attributes_from = operation.index;
         }
@@ -141,7 +147,7 @@ impl HistoryDirectoryWriter {
     /// Adds the next `operations` as a block of another chunk, which is known to expand to them.
     pub fn push_block(
         &mut self,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         operations: &[LogOperation],
         block: ChunkBlock,
         stored: &[u8],
@@ -173,7 +179,7 @@ impl HistoryDirectoryWriter {
         self.executed = self.last();
     }
 
-    fn store_if_full(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineHistoryError> {
+    fn store_if_full(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineHistoryError> {
         if self.builder.is_full() {
             self.store_chunk(disk)?;
         }
@@ -183,7 +189,7 @@ impl HistoryDirectoryWriter {
     /// Completes the directory for the replicator of that node. It has promised to keep all operations.
     pub fn finish(
         self,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         node: NodeNumber,
         cluster: ClusterId,
     ) -> Result<(), OfflineHistoryError> {
@@ -216,7 +222,7 @@ impl HistoryDirectoryWriter {
 
     fn finish_with(
         mut self,
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         node: NodeNumber,
         state: &ReplicatorDurableState,
     ) -> Result<(), OfflineHistoryError> {
@@ -225,22 +231,22 @@ impl HistoryDirectoryWriter {
         }
         let (mut wal, _) =
             Wal::<OperationRecord>::open(disk, WalOptions::new(self.owner.get()), &mut |_| Ok(()))?;
-        wal.append(Append {
+        wal.append(WalAppend {
             state: Some(state.encode()),
-            ..Append::default()
+            ..WalAppend::default()
         });
         while let Some((id, op)) = wal.next_op() {
             wal.complete(id, Ok(disk.execute(&op)?))?;
         }
-        let identity = Identity {
+        let identity = DataDirectoryIdentity {
             cluster: state.cluster,
-            ..Identity::new(Binary::Replicator, node, self.owner)
+            ..DataDirectoryIdentity::new(ServerBinaryKind::Replicator, node, self.owner)
         };
         disk.execute(&identity.store())?;
         Ok(())
     }
 
-    fn store_chunk(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineHistoryError> {
+    fn store_chunk(&mut self, disk: &mut dyn DiskBackend) -> Result<(), OfflineHistoryError> {
         let next = ChunkBuilder::after(self.builder.last());
         let chunk = UnwrittenChunk::of(std::mem::replace(&mut self.builder, next), self.owner)?;
         disk.execute(&chunk.store())?;

@@ -9,8 +9,8 @@ use raftlog_chunk::ChunkBuilder;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
-use raftlog_storage::identity::Identity;
-use raftlog_storage::{Disk, FileName, Op, Outcome};
+use raftlog_storage::identity::DataDirectoryIdentity;
+use raftlog_storage::{DataFileName, DiskBackend, DiskIoOp, DiskOpOutcome};
 
 use super::{HistoryDirectoryWriter, OfflineHistory, OfflineHistoryError};
 use crate::log::chain::TimedPosition;
@@ -53,13 +53,13 @@ pub enum SharedHistoryOutcome {
 ///
 /// Damaged chunks before the fork stay damaged. Damage in the chunk with the fork ends the new history early.
 pub fn keep_shared(
-    old: &mut dyn Disk,
-    new: &mut dyn Disk,
+    old: &mut dyn DiskBackend,
+    new: &mut dyn DiskBackend,
     fork: HistoryForkPoint,
     executions: ForkExecutionPolicy,
-    link: &mut dyn FnMut(FileName) -> bool,
+    link: &mut dyn FnMut(DataFileName) -> bool,
 ) -> Result<SharedHistoryOutcome, OfflineHistoryError> {
-    if Identity::load(new)?.is_some() {
+    if DataDirectoryIdentity::load(new)?.is_some() {
         return Ok(SharedHistoryOutcome::AlreadyComplete);
     }
     let Some(mut old) = OfflineHistory::open(old)?.filter(|old| old.base() < fork.index) else {
@@ -88,13 +88,16 @@ pub fn keep_shared(
 }
 
 /// Removes the chunks of an interrupted call. Writing over a link would change the old directory.
-fn remove_chunks(disk: &mut dyn Disk) -> Result<(), OfflineHistoryError> {
-    let Outcome::Files(files) = disk.execute(&Op::List)? else {
+fn remove_chunks(disk: &mut dyn DiskBackend) -> Result<(), OfflineHistoryError> {
+    let DiskOpOutcome::Files(files) = disk.execute(&DiskIoOp::List)? else {
         unreachable!("a listing returns files");
     };
-    for (first, last) in files.iter().filter_map(|file| FileName::parse_chunk(&file.name)) {
-        let file = FileName::chunk(first, last);
-        disk.execute(&Op::Remove { file })?;
+    for (first, last) in files
+        .iter()
+        .filter_map(|file| DataFileName::parse_chunk(&file.name))
+    {
+        let file = DataFileName::chunk(first, last);
+        disk.execute(&DiskIoOp::Remove { file })?;
     }
     Ok(())
 }
@@ -102,9 +105,9 @@ fn remove_chunks(disk: &mut dyn Disk) -> Result<(), OfflineHistoryError> {
 /// Returns a writer that continues after the chunks which end at or before `through`.
 fn take_whole_chunks(
     old: &mut OfflineHistory<'_>,
-    new: &mut dyn Disk,
+    new: &mut dyn DiskBackend,
     through: OperationIndex,
-    link: &mut dyn FnMut(FileName) -> bool,
+    link: &mut dyn FnMut(DataFileName) -> bool,
 ) -> Result<HistoryDirectoryWriter, OfflineHistoryError> {
     let mut chunks: Vec<_> = old.log.chunks().collect();
     chunks.retain(|chunk| chunk.range.last <= through);
@@ -129,9 +132,9 @@ fn take_whole_chunks(
 
 fn take_chunk(
     old: &mut OfflineHistory<'_>,
-    new: &mut dyn Disk,
+    new: &mut dyn DiskBackend,
     chunk: ChunkRange,
-    link: &mut dyn FnMut(FileName) -> bool,
+    link: &mut dyn FnMut(DataFileName) -> bool,
 ) -> Result<(), OfflineHistoryError> {
     let file = file_of(chunk);
     let pending = &old.log.erasures.pending;
@@ -141,12 +144,12 @@ fn take_chunk(
     if !may_change && link(file) {
         return Ok(());
     }
-    let read = Op::Read {
+    let read = DiskIoOp::Read {
         file,
         offset: 0,
         length: old.log.chunks.length_of(chunk),
     };
-    let Outcome::Data(mut head) = old.disk.execute(&read)? else {
+    let DiskOpOutcome::Data(mut head) = old.disk.execute(&read)? else {
         unreachable!("a read returns data");
     };
     if may_change {
@@ -159,7 +162,7 @@ fn take_chunk(
         }
     }
     let length = head.len() as u64;
-    new.execute(&Op::Create { file, head, length })?;
+    new.execute(&DiskIoOp::Create { file, head, length })?;
     Ok(())
 }
 

@@ -23,7 +23,9 @@ use raftlog_application::table::ReplicatedTable;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::snapshots::{DataLength, Manifest, Snapshots, Whole};
+use raftlog_storage::snapshots::{
+    SnapshotChecksum, SnapshotLengthMode, SnapshotStore, StoredSnapshotManifest,
+};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::contents::{SnapshotContentsInfo, SnapshotOrigin};
@@ -146,7 +148,7 @@ impl SnapshotBuilder {
     /// The responses to requests that are due.
     pub(crate) fn responses(
         &mut self,
-        snapshots: &Snapshots,
+        snapshots: &SnapshotStore,
     ) -> Vec<(RequestId, Result<CompletedSnapshot, TakeSnapshotError>)> {
         if snapshots
             .newest()
@@ -194,7 +196,7 @@ impl SnapshotBuilder {
     pub(crate) fn poll(
         &mut self,
         health: SnapshotBuilderContext<'_>,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
         now: MonotonicTime,
     ) -> Vec<SnapshotBuilderEffect> {
         // The disk may be full because of the unfinished snapshot. Also, while a chunk is held, no other message of the replicator is
@@ -206,7 +208,7 @@ impl SnapshotBuilder {
         self.write_held(snapshots, now);
         let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
         let delaying = snapshots.newest().filter(|_| !health.is_needed);
-        let bytes_min = delaying.map_or(0, |manifest| self.interval.bytes_min(manifest.whole.bytes));
+        let bytes_min = delaying.map_or(0, |manifest| self.interval.bytes_min(manifest.checksum.bytes));
         let mut steps = Vec::new();
         if matches!(self.state, SnapshotBuilderState::Idle)
             && self.not_before.is_none()
@@ -310,7 +312,7 @@ impl SnapshotBuilder {
         &mut self,
         chunk: SnapshotChunk,
         health: SnapshotBuilderContext<'_>,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
         now: MonotonicTime,
     ) -> anyhow::Result<()> {
         let taken = self.take_chunk(chunk, health, snapshots, now);
@@ -325,7 +327,7 @@ impl SnapshotBuilder {
         &mut self,
         chunk: SnapshotChunk,
         health: SnapshotBuilderContext<'_>,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
         now: MonotonicTime,
     ) -> anyhow::Result<()> {
         let order = match &self.state {
@@ -373,7 +375,7 @@ impl SnapshotBuilder {
         !matches!(&self.state, SnapshotBuilderState::Writing(writer) if writer.is_holding())
     }
 
-    fn write_held(&mut self, snapshots: &mut Snapshots, now: MonotonicTime) {
+    fn write_held(&mut self, snapshots: &mut SnapshotStore, now: MonotonicTime) {
         if let SnapshotBuilderState::Writing(writer) = &mut self.state
             && writer.write_held(snapshots).is_err()
         {
@@ -387,7 +389,7 @@ impl SnapshotBuilder {
         order: u64,
         state: StateSnapshot,
         health: SnapshotBuilderContext<'_>,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
         now: MonotonicTime,
     ) -> anyhow::Result<()> {
         let log = health.log;
@@ -431,13 +433,13 @@ impl SnapshotBuilder {
             state_bytes: state.size,
             origin: self.origin,
         };
-        let manifest = Manifest {
+        let manifest = StoredSnapshotManifest {
             index: last.index,
             term: last.term,
             metadata: contents.encode(),
-            whole: Whole::default(),
+            checksum: SnapshotChecksum::default(),
         };
-        if let Err(rejected) = snapshots.begin(manifest, DataLength::Unknown) {
+        if let Err(rejected) = snapshots.begin(manifest, SnapshotLengthMode::Unknown) {
             bail!("its snapshot of {} bytes is refused: {rejected}", state.size);
         }
         self.state = SnapshotBuilderState::Writing(Box::new(SnapshotWriter::new(order, last, contents, now)));
@@ -447,7 +449,7 @@ impl SnapshotBuilder {
     /// Writes the replicated state once the replicator's state is written. An error ends the stream.
     fn write_replicated_state(
         &mut self,
-        snapshots: &mut Snapshots,
+        snapshots: &mut SnapshotStore,
         now: MonotonicTime,
     ) -> anyhow::Result<()> {
         let SnapshotBuilderState::Writing(writer) = &mut self.state else {
@@ -504,7 +506,7 @@ impl SnapshotBuilder {
     }
 
     /// The stream to the replicator ended. A snapshot whose state is complete is still finished.
-    pub(crate) fn stream_closed(&mut self, snapshots: &mut Snapshots) {
+    pub(crate) fn stream_closed(&mut self, snapshots: &mut SnapshotStore) {
         let is_incomplete = match &self.state {
             SnapshotBuilderState::Idle => false,
             SnapshotBuilderState::Requested(_) => true,
@@ -529,13 +531,13 @@ impl SnapshotBuilder {
         self.reading_from = None;
     }
 
-    fn retry_later(&mut self, snapshots: &mut Snapshots, now: MonotonicTime, why: &'static str) {
+    fn retry_later(&mut self, snapshots: &mut SnapshotStore, now: MonotonicTime, why: &'static str) {
         self.abandon(snapshots);
         self.not_before = Some(now + RETRY_DELAY);
         self.requests.reject_all(why);
     }
 
-    fn abandon(&mut self, snapshots: &mut Snapshots) {
+    fn abandon(&mut self, snapshots: &mut SnapshotStore) {
         if let SnapshotBuilderState::Writing(_) =
             std::mem::replace(&mut self.state, SnapshotBuilderState::Idle)
         {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftlog_application::replicated_state::{ReplicatedState, StateEncodeProgress};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::snapshots::{Refused, Snapshots};
+use raftlog_storage::snapshots::{SnapshotStore, SnapshotStoreRejection};
 use raftlog_time::MonotonicTime;
 
 use crate::snapshot::contents::SnapshotContentsInfo;
@@ -92,13 +92,13 @@ impl SnapshotWriter {
     }
 
     /// Hands the held chunk to the disk, if its queue has space.
-    pub(super) fn write_held(&mut self, snapshots: &mut Snapshots) -> Result<(), Refused> {
+    pub(super) fn write_held(&mut self, snapshots: &mut SnapshotStore) -> Result<(), SnapshotStoreRejection> {
         let Some((offset, data)) = &self.held else {
             return Ok(());
         };
         match snapshots.receive(*offset, data) {
             Ok(()) => self.held = None,
-            Err(Refused::Busy) => {}
+            Err(SnapshotStoreRejection::Busy) => {}
             Err(rejected) => return Err(rejected),
         }
         Ok(())
@@ -142,8 +142,8 @@ impl SnapshotWriter {
     pub(super) fn write_replicated_state(
         &mut self,
         replicated_state: &ReplicatedState,
-        snapshots: &mut Snapshots,
-    ) -> Result<(), Refused> {
+        snapshots: &mut SnapshotStore,
+    ) -> Result<(), SnapshotStoreRejection> {
         while !self.encoded.is_complete() || !self.piece.is_empty() {
             if self.piece.is_empty() {
                 replicated_state.encode_piece(&mut self.encoded, PIECE_BYTES, &mut self.piece);
@@ -153,7 +153,7 @@ impl SnapshotWriter {
                     self.offset += self.piece.len() as u64;
                     self.piece.clear();
                 }
-                Err(Refused::Busy) => return Ok(()),
+                Err(SnapshotStoreRejection::Busy) => return Ok(()),
                 Err(rejected) => return Err(rejected),
             }
         }

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng;
 
-use super::{below, coin};
+use super::{coin_flip, random_below};
 use crate::disk::SECTOR;
 
 /// A file, with the content that the operating system shows and the content that is durable.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemoryFile {
-    pub(super) shown: Vec<u8>,
+    pub(super) visible: Vec<u8>,
     /// Its minimum length after a power failure.
     durable_length: usize,
-    /// The durable content of the sectors that differ from `shown`.
+    /// The durable content of the sectors that differ from `visible`.
     volatile: BTreeMap<usize, Vec<u8>>,
     /// The sectors whose write has failed. No later fsync writes them; they must be written again.
-    given_up: BTreeSet<usize>,
+    failed_sectors: BTreeSet<usize>,
     /// The directory contains the file even after a power failure.
     pub(super) linked: bool,
 }
@@ -30,12 +30,12 @@ impl MemoryFile {
         }
     }
 
-    pub(super) fn durable(shown: Vec<u8>) -> Self {
+    pub(super) fn durable(visible: Vec<u8>) -> Self {
         Self {
-            durable_length: shown.len(),
-            shown,
+            durable_length: visible.len(),
+            visible,
             volatile: BTreeMap::new(),
-            given_up: BTreeSet::new(),
+            failed_sectors: BTreeSet::new(),
             linked: true,
         }
     }
@@ -46,70 +46,70 @@ impl MemoryFile {
         }
         let end = offset + data.len();
         for sector in offset / SECTOR..end.div_ceil(SECTOR) {
-            let start = (sector * SECTOR).min(self.shown.len());
+            let start = (sector * SECTOR).min(self.visible.len());
             let before = self
-                .shown
-                .get(start..(start + SECTOR).min(self.shown.len()))
+                .visible
+                .get(start..(start + SECTOR).min(self.visible.len()))
                 .unwrap_or_default();
             self.volatile.entry(sector).or_insert_with(|| before.to_vec());
-            self.given_up.remove(&sector);
+            self.failed_sectors.remove(&sector);
         }
-        if self.shown.len() < end {
+        if self.visible.len() < end {
             // In a debug build, this is many times faster than `resize`.
-            self.shown.extend_from_slice(&vec![0; end - self.shown.len()]);
+            self.visible.extend_from_slice(&vec![0; end - self.visible.len()]);
         }
-        if let Some(part) = self.shown.get_mut(offset..end) {
+        if let Some(part) = self.visible.get_mut(offset..end) {
             part.copy_from_slice(data);
         }
     }
 
     pub(super) fn fsync(&mut self) {
-        let given_up = &self.given_up;
+        let given_up = &self.failed_sectors;
         self.volatile.retain(|sector, _| given_up.contains(sector));
-        self.durable_length = self.shown.len();
+        self.durable_length = self.visible.len();
     }
 
     /// The write of all sectors that are not fsynced has failed: no later fsync writes them.
-    pub(super) fn give_up(&mut self) {
-        self.given_up = self.volatile.keys().copied().collect();
+    pub(super) fn fail_unsynced_sectors(&mut self) {
+        self.failed_sectors = self.volatile.keys().copied().collect();
     }
 
     /// Loses some of the sectors that are not fsynced, and possibly the length that is not fsynced. Returns whether a
     /// sector survived although an earlier sector was lost.
-    pub(super) fn lose(&mut self, random: &mut dyn Rng) -> bool {
+    pub(super) fn lose_unsynced_sectors(&mut self, random: &mut dyn Rng) -> bool {
         let mut lost = false;
         let mut disordered = false;
-        let mut length = if coin(random) {
+        let mut length = if coin_flip(random) {
             self.durable_length
         } else {
-            self.shown.len()
+            self.visible.len()
         };
         // Each sector survives with a probability of 0, 1/4, 1/2, 3/4 or 31/32, which is chosen once for the file. So the extremes, that
         // all sectors or a single one are lost, occur often.
-        let keeps = below(random, 5);
-        let given_up = std::mem::take(&mut self.given_up);
+        let keeps = random_below(random, 5);
+        let given_up = std::mem::take(&mut self.failed_sectors);
         for (sector, before) in std::mem::take(&mut self.volatile) {
             let keep = if given_up.contains(&sector) {
                 false
             } else if keeps < 4 {
-                below(random, 4) < keeps
+                random_below(random, 4) < keeps
             } else {
-                below(random, 32) > 0
+                random_below(random, 32) > 0
             };
             lost |= !keep;
             disordered |= keep && lost;
             let start = sector * SECTOR;
-            let end = (start + SECTOR).min(self.shown.len());
+            let end = (start + SECTOR).min(self.visible.len());
             if keep {
                 length = length.max(end);
-            } else if let Some(part) = self.shown.get_mut(start..end) {
+            } else if let Some(part) = self.visible.get_mut(start..end) {
                 part.fill(0);
                 if let Some(part) = part.get_mut(..before.len()) {
                     part.copy_from_slice(&before);
                 }
             }
         }
-        self.shown.truncate(length);
+        self.visible.truncate(length);
         self.fsync();
         self.linked = true;
         disordered

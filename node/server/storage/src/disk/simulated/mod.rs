@@ -1,7 +1,7 @@
 //! A disk in memory for simulations and tests, which can crash, tear writes, fill up and corrupt data.
 //!
 //! Like a real disk, it distinguishes the content that the operating system shows from the content that survives a
-//! power failure. Completed operations are durable ([`Disk::execute`]). Operations that a crash interrupts are passed
+//! power failure. Completed operations are durable ([`DiskBackend::execute`]). Operations that a crash interrupts are passed
 //! to [`MemoryDisk::kill`] or [`MemoryDisk::power_failure`]. All random decisions come from the generator that the
 //! caller passes.
 
@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rand::Rng;
 
-use super::{Disk, DiskError, DiskErrorKind, FileInfo, FileName, Op, Outcome, SECTOR};
+use super::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileInfo, SECTOR};
 use memory_file::MemoryFile;
 
 /// The simulated disk.
 #[derive(Debug, Clone)]
 pub struct MemoryDisk {
-    files: BTreeMap<FileName, MemoryFile>,
+    files: BTreeMap<DataFileName, MemoryFile>,
     volume_bytes: u64,
     /// Maximum number of bytes in all files.
     files_bytes_max: u64,
@@ -41,14 +41,14 @@ impl MemoryDisk {
         }
     }
 
-    /// From now on [`Op::Write`] does not fsync, as in code that forgets the fsync.
+    /// From now on [`DiskIoOp::Write`] does not fsync, as in code that forgets the fsync.
     pub fn skip_fsync(&mut self) {
         self.skips_fsync = true;
     }
 
     /// The process is killed while these operations are in progress, in the order in which they were started. The
     /// host continues to run. A part of the first operation has taken effect, and nothing of it is fsynced.
-    pub fn kill(&mut self, in_flight: &[Op], random: &mut dyn Rng) {
+    pub fn kill(&mut self, in_flight: &[DiskIoOp], random: &mut dyn Rng) {
         // The first operation may have stopped at any point; the others have not begun.
         if let Some(op) = in_flight.first() {
             self.begin(op, random);
@@ -58,26 +58,26 @@ impl MemoryDisk {
 
     /// The operation fails because the device reports an error. A part of it has taken effect and is shown. The
     /// operating system treats the data that it could not write as written, so that a later fsync does not write them.
-    pub fn fail(&mut self, op: &Op, random: &mut dyn Rng) {
+    pub fn fail(&mut self, op: &DiskIoOp, random: &mut dyn Rng) {
         self.begin(op, random);
-        if let Op::Write { file, .. }
-        | Op::Fill { file, .. }
-        | Op::Create { file, .. }
-        | Op::Rename { file, .. } = op
+        if let DiskIoOp::Write { file, .. }
+        | DiskIoOp::Fill { file, .. }
+        | DiskIoOp::Create { file, .. }
+        | DiskIoOp::Rename { file, .. } = op
             && let Some(file) = self.files.get_mut(file)
         {
-            file.give_up();
+            file.fail_unsynced_sectors();
         }
     }
 
     /// The host loses power while these operations are in progress. Any subset of the sectors that are not fsynced
     /// survives. Returns whether a sector survived although an earlier sector of the same file was lost.
-    pub fn power_failure(&mut self, in_flight: &[Op], random: &mut dyn Rng) -> bool {
+    pub fn power_failure(&mut self, in_flight: &[DiskIoOp], random: &mut dyn Rng) -> bool {
         self.kill(in_flight, random);
-        self.files.retain(|_, file| file.linked || coin(random));
+        self.files.retain(|_, file| file.linked || coin_flip(random));
         let mut disordered = false;
         for file in self.files.values_mut() {
-            disordered |= file.lose(random);
+            disordered |= file.lose_unsynced_sectors(random);
         }
         disordered
     }
@@ -90,7 +90,7 @@ impl MemoryDisk {
 
     /// Total size of all files in bytes.
     pub fn used_bytes(&self) -> u64 {
-        self.files.values().map(|file| file.shown.len() as u64).sum()
+        self.files.values().map(|file| file.visible.len() as u64).sum()
     }
 
     /// The next operation that changes a file fails in this way, and has no effect.
@@ -99,11 +99,11 @@ impl MemoryDisk {
     }
 
     /// Inverts the bits of a byte, durably. Returns whether the byte exists.
-    pub fn rot(&mut self, file: FileName, offset: usize) -> bool {
+    pub fn corrupt_byte(&mut self, file: DataFileName, offset: usize) -> bool {
         match self
             .files
             .get_mut(&file)
-            .and_then(|file| file.shown.get_mut(offset))
+            .and_then(|file| file.visible.get_mut(offset))
         {
             Some(byte) => {
                 *byte = !*byte;
@@ -114,7 +114,7 @@ impl MemoryDisk {
     }
 
     /// Overwrites a part of a file durably, like a lost or misdirected write.
-    pub fn overwrite(&mut self, file: FileName, offset: usize, data: &[u8]) {
+    pub fn overwrite(&mut self, file: DataFileName, offset: usize, data: &[u8]) {
         let file = self.files.entry(file).or_default();
         file.write(offset, data);
         file.fsync();
@@ -122,25 +122,25 @@ impl MemoryDisk {
     }
 
     /// Truncates a file durably, as a person or a file system repair may do.
-    pub fn cut(&mut self, file: FileName, length: usize) {
+    pub fn truncate(&mut self, file: DataFileName, length: usize) {
         if let Some(file) = self.files.get_mut(&file) {
-            file.shown.truncate(length);
+            file.visible.truncate(length);
             file.fsync();
         }
     }
 
     /// Removes a file durably, as a person may do.
-    pub fn remove(&mut self, file: FileName) {
+    pub fn remove(&mut self, file: DataFileName) {
         self.files.remove(&file);
     }
 
     /// The content of a file that the operating system shows.
-    pub fn content(&self, file: FileName) -> Option<&[u8]> {
-        self.files.get(&file).map(|file| file.shown.as_slice())
+    pub fn content(&self, file: DataFileName) -> Option<&[u8]> {
+        self.files.get(&file).map(|file| file.visible.as_slice())
     }
 
     /// The names of all files.
-    pub fn names(&self) -> Vec<FileName> {
+    pub fn names(&self) -> Vec<DataFileName> {
         self.files.keys().copied().collect()
     }
 
@@ -156,17 +156,17 @@ impl MemoryDisk {
 
     /// Executes a part of the operation without an fsync. An operation that is a single step takes effect completely or
     /// not at all.
-    fn begin(&mut self, op: &Op, random: &mut dyn Rng) {
+    fn begin(&mut self, op: &DiskIoOp, random: &mut dyn Rng) {
         match op {
-            Op::Write { file, offset, data } => {
+            DiskIoOp::Write { file, offset, data } => {
                 let whole = data.concat();
                 let part = whole.get(..part_of(whole.len(), random)).unwrap_or_default();
                 if let Some(file) = self.files.get_mut(file) {
                     file.write(position(*offset), part);
                 }
             }
-            Op::Create { file, head, length } => {
-                if coin(random) {
+            DiskIoOp::Create { file, head, length } => {
+                if coin_flip(random) {
                     let linked = self.files.get(file).is_some_and(|file| file.linked);
                     self.files.insert(*file, MemoryFile::empty(linked));
                     let whole = new_file(head, position(*length));
@@ -174,38 +174,38 @@ impl MemoryDisk {
                     self.files.entry(*file).or_default().write(0, part);
                 }
             }
-            Op::Fill { file, from, to } => {
+            DiskIoOp::Fill { file, from, to } => {
                 let zeros = vec![0; part_of(position(to.saturating_sub(*from)), random)];
                 if let Some(file) = self.files.get_mut(file) {
                     file.write(position(*from), &zeros);
                 }
             }
-            Op::Rename { file, head, .. } => {
+            DiskIoOp::Rename { file, head, .. } => {
                 let part = head.get(..part_of(head.len(), random)).unwrap_or_default();
                 if let Some(file) = self.files.get_mut(file) {
                     file.write(0, part);
                 }
-                if coin(random) {
+                if coin_flip(random) {
                     // The rename can only fail as a whole, and then it has no effect.
                     let _ = self.change(op);
                 }
             }
-            Op::Replace { .. } | Op::Remove { .. } => {
-                if coin(random) {
+            DiskIoOp::Replace { .. } | DiskIoOp::Remove { .. } => {
+                if coin_flip(random) {
                     // It can only fail because the disk is full, and then it has no effect.
                     let _ = self.change(op);
                 }
             }
-            Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => {}
+            DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } | DiskIoOp::List | DiskIoOp::Volume => {}
         }
     }
 
-    fn change(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+    fn change(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         if let Some(kind) = self.fail_next.take() {
             return Err(error(kind, op));
         }
         match op {
-            Op::Write { file, offset, data } => {
+            DiskIoOp::Write { file, offset, data } => {
                 let whole = data.concat();
                 self.reserve(*file, position(*offset) + whole.len(), op)?;
                 let file = self
@@ -217,12 +217,12 @@ impl MemoryDisk {
                     file.fsync();
                 }
             }
-            Op::Create { file, head, length } => {
+            DiskIoOp::Create { file, head, length } => {
                 self.reserve(*file, position(*length), op)?;
                 let shown = new_file(head, position(*length));
                 self.files.insert(*file, MemoryFile::durable(shown));
             }
-            Op::Fill { file, from, to } => {
+            DiskIoOp::Fill { file, from, to } => {
                 self.reserve(*file, position(*to), op)?;
                 let file = self
                     .files
@@ -231,11 +231,11 @@ impl MemoryDisk {
                 file.write(position(*from), &vec![0; position(to.saturating_sub(*from))]);
                 file.fsync();
             }
-            Op::Replace { file, data } => {
+            DiskIoOp::Replace { file, data } => {
                 self.reserve(*file, data.len(), op)?;
                 self.files.insert(*file, MemoryFile::durable(data.to_vec()));
             }
-            Op::Rename { file, head, to } => {
+            DiskIoOp::Rename { file, head, to } => {
                 let mut content = self
                     .files
                     .remove(file)
@@ -245,18 +245,18 @@ impl MemoryDisk {
                 content.linked = true;
                 self.files.insert(*to, content);
             }
-            Op::Remove { file } => {
+            DiskIoOp::Remove { file } => {
                 self.files.remove(file);
             }
-            Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => {}
+            DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } | DiskIoOp::List | DiskIoOp::Volume => {}
         }
         self.fsyncs += 1;
-        Ok(Outcome::Done)
+        Ok(DiskOpOutcome::Done)
     }
 
     /// Fails if the disk has no space for a file of that length.
-    fn reserve(&self, file: FileName, length: usize, op: &Op) -> Result<(), DiskError> {
-        let now = self.files.get(&file).map_or(0, |file| file.shown.len());
+    fn reserve(&self, file: DataFileName, length: usize, op: &DiskIoOp) -> Result<(), DiskError> {
+        let now = self.files.get(&file).map_or(0, |file| file.visible.len());
         let grows = length.saturating_sub(now) as u64;
         if grows > 0 && self.used_bytes() + grows > self.files_bytes_max {
             return Err(error(DiskErrorKind::Full, op));
@@ -264,51 +264,57 @@ impl MemoryDisk {
         Ok(())
     }
 
-    fn read(&self, file: FileName, offset: u64, length: usize, op: &Op) -> Result<Bytes, DiskError> {
+    fn read(
+        &self,
+        file: DataFileName,
+        offset: u64,
+        length: usize,
+        op: &DiskIoOp,
+    ) -> Result<Bytes, DiskError> {
         let file = self
             .files
             .get(&file)
             .ok_or_else(|| error(DiskErrorKind::Missing, op))?;
-        let start = position(offset).min(file.shown.len());
-        let end = start.saturating_add(length).min(file.shown.len());
+        let start = position(offset).min(file.visible.len());
+        let end = start.saturating_add(length).min(file.visible.len());
         Ok(Bytes::copy_from_slice(
-            file.shown.get(start..end).unwrap_or_default(),
+            file.visible.get(start..end).unwrap_or_default(),
         ))
     }
 }
 
-impl Disk for MemoryDisk {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+impl DiskBackend for MemoryDisk {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         match op {
-            Op::Read { file, offset, length } | Op::Scan { file, offset, length } => {
-                self.read(*file, *offset, *length, op).map(Outcome::Data)
+            DiskIoOp::Read { file, offset, length } | DiskIoOp::Scan { file, offset, length } => {
+                self.read(*file, *offset, *length, op).map(DiskOpOutcome::Data)
             }
-            Op::List => {
-                let info = |(name, file): (&FileName, &MemoryFile)| FileInfo {
+            DiskIoOp::List => {
+                let info = |(name, file): (&DataFileName, &MemoryFile)| FileInfo {
                     name: name.to_string(),
-                    bytes: file.shown.len() as u64,
+                    bytes: file.visible.len() as u64,
                 };
-                Ok(Outcome::Files(self.files.iter().map(info).collect()))
+                Ok(DiskOpOutcome::Files(self.files.iter().map(info).collect()))
             }
-            Op::Volume => Ok(Outcome::Volume(self.volume_bytes)),
+            DiskIoOp::Volume => Ok(DiskOpOutcome::Volume(self.volume_bytes)),
             change => self.change(change),
         }
     }
 }
 
-fn error(kind: DiskErrorKind, op: &Op) -> DiskError {
+fn error(kind: DiskErrorKind, op: &DiskIoOp) -> DiskError {
     let what = match op {
-        Op::Write { file, offset, .. } => format!("cannot write {file} at offset {offset}"),
-        Op::Read { file, offset, .. } | Op::Scan { file, offset, .. } => {
+        DiskIoOp::Write { file, offset, .. } => format!("cannot write {file} at offset {offset}"),
+        DiskIoOp::Read { file, offset, .. } | DiskIoOp::Scan { file, offset, .. } => {
             format!("cannot read {file} at offset {offset}")
         }
-        Op::Create { file, .. } => format!("cannot create {file}"),
-        Op::Fill { file, from, .. } => format!("cannot fill {file} from offset {from}"),
-        Op::Replace { file, .. } => format!("cannot replace {file}"),
-        Op::Rename { file, to, .. } => format!("cannot rename {file} to {to}"),
-        Op::Remove { file } => format!("cannot remove {file}"),
-        Op::List => "cannot list the files".to_owned(),
-        Op::Volume => "cannot determine the size of the volume".to_owned(),
+        DiskIoOp::Create { file, .. } => format!("cannot create {file}"),
+        DiskIoOp::Fill { file, from, .. } => format!("cannot fill {file} from offset {from}"),
+        DiskIoOp::Replace { file, .. } => format!("cannot replace {file}"),
+        DiskIoOp::Rename { file, to, .. } => format!("cannot rename {file} to {to}"),
+        DiskIoOp::Remove { file } => format!("cannot remove {file}"),
+        DiskIoOp::List => "cannot list the files".to_owned(),
+        DiskIoOp::Volume => "cannot determine the size of the volume".to_owned(),
     };
     DiskError {
         kind,
@@ -316,17 +322,17 @@ fn error(kind: DiskErrorKind, op: &Op) -> DiskError {
     }
 }
 
-fn coin(random: &mut dyn Rng) -> bool {
+fn coin_flip(random: &mut dyn Rng) -> bool {
     random.next_u32() & 1 == 0
 }
 
 /// The part of a write that has taken effect, in whole sectors.
 fn part_of(length: usize, random: &mut dyn Rng) -> usize {
-    (below(random, length.div_ceil(SECTOR) + 1) * SECTOR).min(length)
+    (random_below(random, length.div_ceil(SECTOR) + 1) * SECTOR).min(length)
 }
 
 /// A random number below `bound`.
-fn below(random: &mut dyn Rng, bound: usize) -> usize {
+fn random_below(random: &mut dyn Rng, bound: usize) -> usize {
     let bound = u64::try_from(bound.max(1)).unwrap_or(u64::MAX);
     usize::try_from(random.next_u64() % bound).unwrap_or(0)
 }
@@ -350,10 +356,10 @@ mod tests {
 
     use super::*;
 
-    const FILE: FileName = FileName::named("file");
+    const FILE: DataFileName = DataFileName::named("file");
 
-    fn write(sector: u64, byte: u8) -> Op {
-        Op::Write {
+    fn write(sector: u64, byte: u8) -> DiskIoOp {
+        DiskIoOp::Write {
             file: FILE,
             offset: sector * 512,
             data: vec![vec![byte; SECTOR].into()],
@@ -368,7 +374,7 @@ mod tests {
             let mut disk = MemoryDisk::new(1 << 20);
             let head = vec![1; SECTOR * 2].into();
             let length = 2 * SECTOR as u64;
-            disk.execute(&Op::Create {
+            disk.execute(&DiskIoOp::Create {
                 file: FILE,
                 head,
                 length,

@@ -1,29 +1,29 @@
-//! The file `checkpoint`: what reading the log up to a batch would find out. Its table is in the documentation of the crate.
+//! The file `checkpoint`: the state that replaying the log up to a batch would produce. Its table is in the documentation of the crate.
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::disk::{Disk, DiskErrorKind, FileName, Op, Outcome};
-use crate::error::OpenError;
-use crate::wal::format::{FORMAT_VERSION, Link};
+use crate::disk::{DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpOutcome};
+use crate::error::StorageOpenError;
+use crate::wal::format::{BatchChainLink, FORMAT_VERSION};
 use crate::wal::log_start::LogStart;
 use crate::wal::segment_summaries::SegmentSummary;
-use crate::wal::sparse_index::{IndexEntry, Position};
+use crate::wal::sparse_index::{SparseIndexEntry, WalBatchPosition};
 
-pub(crate) const FILE: FileName = FileName::named("checkpoint");
+pub(crate) const FILE: DataFileName = DataFileName::named("checkpoint");
 /// Its first bytes.
 const MAGIC: [u8; 8] = *b"raftlogc";
 /// A longer file is ignored. This is enough for more than a million segments.
 const FILE_BYTES_MAX: u64 = 256 << 20;
-/// No segment is that long.
+/// An upper bound on offsets: no segment is that long.
 const OFFSET_MAX: u64 = 1 << 40;
 
 /// A batch at which reading can begin.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Resumption {
+pub(crate) struct WalResumePoint {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     /// The batch before it.
-    pub(crate) link: Link,
+    pub(crate) link: BatchChainLink,
     /// The last state before it.
     pub(crate) state: Option<Bytes>,
 }
@@ -38,30 +38,30 @@ pub(crate) struct SealedSegment {
 
 /// The content of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Checkpoint {
+pub(crate) struct WalCheckpoint {
     pub(crate) first_index: u64,
-    /// Records up to this index are never truncated, and no later record precedes the resumption.
+    /// Records up to this index are never truncated, and no later record precedes the resume point.
     pub(crate) through: u64,
     /// The sequence of a durable batch by which these records were written. A log that ends before it is corrupt.
     pub(crate) fsynced: u64,
-    pub(crate) resumption: Resumption,
-    /// The segments from the first through that of the resumption.
+    pub(crate) resume_point: WalResumePoint,
+    /// The segments from the first through that of the resume point.
     pub(crate) segments: Vec<SealedSegment>,
     pub(crate) stride_bytes: u64,
     /// The sparse index of the records up to `through`.
-    pub(crate) entries: Vec<IndexEntry>,
+    pub(crate) entries: Vec<SparseIndexEntry>,
 }
 
-impl Checkpoint {
+impl WalCheckpoint {
     /// Reads the file. Returns `None` if it is missing, corrupt, or belongs to a log with another start. That is no error, because
     /// everything in the file can also be found by reading the log.
     pub(crate) fn load(
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         owner: u64,
         log_start: &LogStart,
-    ) -> Result<Option<Self>, OpenError> {
-        let files = match disk.execute(&Op::List)? {
-            Outcome::Files(files) => files,
+    ) -> Result<Option<Self>, StorageOpenError> {
+        let files = match disk.execute(&DiskIoOp::List)? {
+            DiskOpOutcome::Files(files) => files,
             other => unreachable!("expected files, not {other:?}"),
         };
         let name = FILE.to_string();
@@ -73,12 +73,12 @@ impl Checkpoint {
         let Some(Ok(length)) = length.map(usize::try_from) else {
             return Ok(None);
         };
-        match disk.execute(&Op::Read {
+        match disk.execute(&DiskIoOp::Read {
             file: FILE,
             offset: 0,
             length,
         }) {
-            Ok(Outcome::Data(data)) => Ok(Self::decode(&data, owner, log_start)),
+            Ok(DiskOpOutcome::Data(data)) => Ok(Self::decode(&data, owner, log_start)),
             Ok(other) => unreachable!("expected data, not {other:?}"),
             Err(error) if error.kind == DiskErrorKind::Missing => Ok(None),
             Err(error) => Err(error.into()),
@@ -87,11 +87,11 @@ impl Checkpoint {
 
     pub(crate) fn encode(&self, owner: u64, log_start: &LogStart) -> Bytes {
         let mut out = head(owner, log_start);
-        let resumption = &self.resumption;
-        for field in [self.first_index, self.through, self.fsynced, resumption.offset] {
+        let resume_point = &self.resume_point;
+        for field in [self.first_index, self.through, self.fsynced, resume_point.offset] {
             out.put_u64_le(field);
         }
-        put_before(resumption.link, resumption.state.as_ref(), &mut out);
+        put_before(resume_point.link, resume_point.state.as_ref(), &mut out);
         out.put_u64_le(self.segments.len() as u64);
         for SealedSegment { used, summary } in &self.segments {
             out.put_u64_le(*used);
@@ -130,9 +130,9 @@ impl Checkpoint {
         let mut entries = Vec::new();
         while from.has_remaining() {
             let [first, segment, offset, sequence] = numbers(from)?;
-            entries.push(IndexEntry {
+            entries.push(SparseIndexEntry {
                 first,
-                at: Position {
+                at: WalBatchPosition {
                     segment,
                     offset,
                     sequence,
@@ -140,7 +140,7 @@ impl Checkpoint {
                 is_separate: from.try_get_u8().ok()? != 0,
             });
         }
-        let resumption = Resumption {
+        let resume_point = WalResumePoint {
             segment: log_start.segment.checked_add(count.checked_sub(1)?)?,
             offset,
             link,
@@ -159,7 +159,7 @@ impl Checkpoint {
             first_index,
             through,
             fsynced,
-            resumption,
+            resume_point,
             segments,
             stride_bytes,
             entries,
@@ -187,15 +187,15 @@ fn numbers<const N: usize>(from: &mut &[u8]) -> Option<[u64; N]> {
 }
 
 /// Appends the link of the batch that precedes a position in the log, and the last state before that position.
-fn put_before(link: Link, state: Option<&Bytes>, out: &mut Vec<u8>) {
+fn put_before(link: BatchChainLink, state: Option<&Bytes>, out: &mut Vec<u8>) {
     out.put_u64_le(link.sequence);
     out.put_u32_le(link.crc);
     out.put_u64_le(state.map_or(0, |state| state.len() as u64 + 1));
     out.put_slice(state.map_or(&[], Bytes::as_ref));
 }
 
-fn take_before(from: &mut &[u8]) -> Option<(Link, Option<Bytes>)> {
-    let link = Link {
+fn take_before(from: &mut &[u8]) -> Option<(BatchChainLink, Option<Bytes>)> {
+    let link = BatchChainLink {
         sequence: from.try_get_u64_le().ok()?,
         crc: from.try_get_u32_le().ok()?,
     };
@@ -210,8 +210,8 @@ fn take_before(from: &mut &[u8]) -> Option<(Link, Option<Bytes>)> {
 mod tests {
     use super::*;
 
-    fn checkpoint() -> Checkpoint {
-        let link = |sequence| Link {
+    fn checkpoint() -> WalCheckpoint {
+        let link = |sequence| BatchChainLink {
             sequence,
             crc: 0xfeed,
         };
@@ -223,11 +223,11 @@ mod tests {
                 highest: 9,
             },
         };
-        Checkpoint {
+        WalCheckpoint {
             first_index: 1,
             through: 8,
             fsynced: 12,
-            resumption: Resumption {
+            resume_point: WalResumePoint {
                 segment: 2,
                 offset: 1024,
                 link: link(9),
@@ -235,9 +235,9 @@ mod tests {
             },
             segments: vec![segment(0, None), segment(8, Some(""))],
             stride_bytes: 1 << 16,
-            entries: vec![IndexEntry {
+            entries: vec![SparseIndexEntry {
                 first: 1,
-                at: Position {
+                at: WalBatchPosition {
                     segment: 1,
                     offset: 512,
                     sequence: 1,
@@ -251,19 +251,19 @@ mod tests {
     fn only_an_intact_checkpoint_of_the_same_log_is_decoded() {
         let log_start = LogStart::default();
         let bytes = checkpoint().encode(7, &log_start);
-        assert_eq!(Checkpoint::decode(&bytes, 7, &log_start), Some(checkpoint()));
-        assert_eq!(Checkpoint::decode(&bytes, 8, &log_start), None);
+        assert_eq!(WalCheckpoint::decode(&bytes, 7, &log_start), Some(checkpoint()));
+        assert_eq!(WalCheckpoint::decode(&bytes, 8, &log_start), None);
         let compacted = LogStart {
             segment: 2,
             ..LogStart::default()
         };
-        assert_eq!(Checkpoint::decode(&bytes, 7, &compacted), None);
+        assert_eq!(WalCheckpoint::decode(&bytes, 7, &compacted), None);
         for at in 0..bytes.len() {
             let mut corrupt = bytes.to_vec();
             corrupt[at] ^= 1;
-            assert_eq!(Checkpoint::decode(&corrupt, 7, &log_start), None, "byte {at}");
+            assert_eq!(WalCheckpoint::decode(&corrupt, 7, &log_start), None, "byte {at}");
             assert_eq!(
-                Checkpoint::decode(&bytes[..at], 7, &log_start),
+                WalCheckpoint::decode(&bytes[..at], 7, &log_start),
                 None,
                 "cut at {at}"
             );

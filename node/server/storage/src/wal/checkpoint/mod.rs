@@ -7,13 +7,13 @@ mod file;
 
 use std::collections::VecDeque;
 
-use super::format::Link;
+use super::format::BatchChainLink;
 use super::segment_summaries::SegmentSummaries;
-use super::sparse_index::Position;
-use super::{DiskSpace, OpId, Purpose, Wal};
-use crate::disk::Op;
-use crate::record::Record;
-pub(crate) use file::{Checkpoint, FILE, Resumption, SealedSegment};
+use super::sparse_index::WalBatchPosition;
+use super::{DiskOpId, DiskSpaceState, Wal, WalOpPurpose};
+use crate::disk::DiskIoOp;
+use crate::record::WalRecord;
+pub(crate) use file::{FILE, SealedSegment, WalCheckpoint, WalResumePoint};
 
 /// A segment has this many candidates. So a start reads little more than the caller needs, and few candidates are in memory.
 const CANDIDATES_PER_SEGMENT: u64 = 16;
@@ -22,7 +22,7 @@ const LOG_BYTES_PER_FILE_BYTE: u64 = 16;
 
 /// The batches at which the next checkpoint may let reading begin.
 #[derive(Debug)]
-pub(crate) struct Checkpoints {
+pub(crate) struct WalCheckpointScheduler {
     interval_bytes: u64,
     /// The batches that were read or written since the log was opened.
     log_bytes: u64,
@@ -30,27 +30,27 @@ pub(crate) struct Checkpoints {
     next_candidate: u64,
     /// The value of `log_bytes` from which a candidate is worth a checkpoint.
     next_checkpoint: u64,
-    candidates: VecDeque<Candidate>,
-    requested: Option<Request>,
+    candidates: VecDeque<WalCheckpointCandidate>,
+    requested: Option<WalCheckpointRequest>,
     is_writing: bool,
 }
 
 #[derive(Debug)]
-struct Candidate {
-    resumption: Resumption,
+struct WalCheckpointCandidate {
+    resume_point: WalResumePoint,
     /// The highest index before it, including truncated records.
     highest: u64,
     log_bytes: u64,
 }
 
 #[derive(Debug)]
-struct Request {
-    candidate: Candidate,
+struct WalCheckpointRequest {
+    candidate: WalCheckpointCandidate,
     through: u64,
     fsynced: u64,
 }
 
-impl Checkpoints {
+impl WalCheckpointScheduler {
     pub(crate) fn new(segment_bytes: u64) -> Self {
         let interval_bytes = segment_bytes / CANDIDATES_PER_SEGMENT;
         Self {
@@ -65,11 +65,17 @@ impl Checkpoints {
     }
 
     /// A batch of this size follows `link`. Its items are not in `summaries` yet.
-    pub(crate) fn batch(&mut self, at: Position, bytes: usize, link: Link, summaries: &SegmentSummaries) {
+    pub(crate) fn batch(
+        &mut self,
+        at: WalBatchPosition,
+        bytes: usize,
+        link: BatchChainLink,
+        summaries: &SegmentSummaries,
+    ) {
         if self.log_bytes >= self.next_candidate {
             self.next_candidate = self.log_bytes + self.interval_bytes;
-            self.candidates.push_back(Candidate {
-                resumption: Resumption {
+            self.candidates.push_back(WalCheckpointCandidate {
+                resume_point: WalResumePoint {
                     segment: at.segment,
                     offset: at.offset,
                     link,
@@ -87,11 +93,13 @@ impl Checkpoints {
         if self.requested.is_some() || self.is_writing {
             return;
         }
-        let fits = |next: &mut Candidate| next.highest <= through && next.resumption.link.sequence < fsynced;
+        let fits = |next: &mut WalCheckpointCandidate| {
+            next.highest <= through && next.resume_point.link.sequence < fsynced
+        };
         let last = std::iter::from_fn(|| self.candidates.pop_front_if(fits)).last();
         self.requested = last
             .filter(|candidate| candidate.log_bytes >= self.next_checkpoint)
-            .map(|candidate| Request {
+            .map(|candidate| WalCheckpointRequest {
                 candidate,
                 through,
                 fsynced,
@@ -105,7 +113,7 @@ impl Checkpoints {
     }
 }
 
-impl<R: Record> Wal<R> {
+impl<R: WalRecord> Wal<R> {
     /// The records up to `through` are on disk and will never be truncated, and the caller does not need them when the log is opened.
     /// Call this regularly. It has no effect without [`WalOptions::skip_through`](super::WalOptions::skip_through).
     pub fn checkpoint(&mut self, through: R::Index) {
@@ -119,40 +127,48 @@ impl<R: Record> Wal<R> {
         }
     }
 
-    pub(super) fn next_checkpoint(&mut self) -> Option<(OpId, Op)> {
+    pub(super) fn next_checkpoint(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         let checkpoints = self.checkpoints.as_mut()?;
-        let may_write = self.disk_space == DiskSpace::Available && !self.compaction.is_waiting();
+        let may_write = self.disk_space == DiskSpaceState::Available && !self.compaction.is_waiting();
         // A corrupt final batch is dropped when the log is opened, so a checkpoint must not depend on it.
-        let is_due = |request: &mut Request| may_write && request.fsynced < self.fsynced.sequence;
-        let Request {
+        let is_due =
+            |request: &mut WalCheckpointRequest| may_write && request.fsynced < self.fsynced.sequence;
+        let WalCheckpointRequest {
             candidate,
             through,
             fsynced,
         } = checkpoints.requested.take_if(is_due)?;
         let log_start = self.compaction.log_start();
-        let resumption = candidate.resumption;
-        if !(1..=through).contains(&self.first_index) || resumption.segment < log_start.segment {
+        let resume_point = candidate.resume_point;
+        if !(1..=through).contains(&self.first_index) || resume_point.segment < log_start.segment {
             // These records were compacted.
             return None;
         }
-        let summaries = self.compaction.summaries.by_segment.range(..=resumption.segment);
+        let summaries = self
+            .compaction
+            .summaries
+            .by_segment
+            .range(..=resume_point.segment);
         let segments = summaries.map(|(&segment, summary)| SealedSegment {
             used: self.allocator.segment(segment).used,
             summary: summary.clone(),
         });
         let (stride_bytes, entries) = self.sparse_index.through(through);
-        let checkpoint = Checkpoint {
+        let checkpoint = WalCheckpoint {
             first_index: self.first_index,
             through,
             fsynced,
             segments: segments.collect(),
-            resumption,
+            resume_point,
             stride_bytes,
             entries: entries.to_vec(),
         };
         let data = checkpoint.encode(self.owner, log_start);
         checkpoints.next_checkpoint = candidate.log_bytes + LOG_BYTES_PER_FILE_BYTE * data.len() as u64;
         checkpoints.is_writing = true;
-        Some(self.start_op(Purpose::StoreCheckpoint, Op::Replace { file: FILE, data }))
+        Some(self.start_op(
+            WalOpPurpose::StoreCheckpoint,
+            DiskIoOp::Replace { file: FILE, data },
+        ))
     }
 }

@@ -16,9 +16,9 @@ const FIRST_SECTOR_PAYLOAD: usize = SECTOR - STAMP_BYTES - HEADER_BYTES;
 /// The number of payload bytes in each further sector.
 const SECTOR_PAYLOAD: usize = SECTOR - STAMP_BYTES;
 
-/// Identifies a batch in the chain, so that the next batch can refer to it. `Link::default()` precedes the first batch.
+/// Identifies a batch in the chain, so that the next batch can refer to it. `BatchChainLink::default()` precedes the first batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Link {
+pub(crate) struct BatchChainLink {
     pub(crate) sequence: u64,
     pub(crate) crc: u32,
 }
@@ -59,7 +59,7 @@ pub(crate) struct FsyncedLengths {
 /// The fields of a batch before its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
-    pub(crate) link: Link,
+    pub(crate) link: BatchChainLink,
     pub(crate) fsynced: FsyncedLengths,
     pub(crate) previous_crc: u32,
     pub(crate) payload_bytes: u32,
@@ -72,7 +72,7 @@ impl BatchHeader {
     }
 
     /// Whether the batch directly follows `link`.
-    pub(crate) fn follows(&self, link: Link) -> bool {
+    pub(crate) fn follows(&self, link: BatchChainLink) -> bool {
         self.link.sequence == link.sequence + 1 && self.previous_crc == link.crc
     }
 }
@@ -145,7 +145,7 @@ pub(crate) fn decode_header(segment_id: SegmentId, sector: &[u8]) -> DecodedHead
         },
         previous_crc: fields.get_u32_le(),
         payload_bytes: fields.get_u32_le(),
-        link: Link {
+        link: BatchChainLink {
             sequence,
             crc: fields.get_u32_le(),
         },
@@ -161,14 +161,14 @@ pub(crate) fn decode_header(segment_id: SegmentId, sector: &[u8]) -> DecodedHead
 /// A batch that can be written.
 #[derive(Debug)]
 pub(crate) struct EncodedBatch {
-    pub(crate) link: Link,
+    pub(crate) link: BatchChainLink,
     pub(crate) bytes: Bytes,
 }
 
 /// Builds the batch that follows `previous`. The payload consists of the given pieces.
 pub(crate) fn encode_batch(
     segment_id: SegmentId,
-    previous: Link,
+    previous: BatchChainLink,
     fsynced: FsyncedLengths,
     payload: &[Bytes],
 ) -> EncodedBatch {
@@ -176,7 +176,7 @@ pub(crate) fn encode_batch(
     let payload_bytes = u32::try_from(length).expect("a batch is bounded far below 4 GiB");
     let sequence = previous.sequence + 1;
     let mut head = BatchHeader {
-        link: Link { sequence, crc: 0 },
+        link: BatchChainLink { sequence, crc: 0 },
         fsynced,
         previous_crc: previous.crc,
         payload_bytes,
@@ -313,7 +313,7 @@ mod tests {
         owner: 7,
         sequence: 3,
     };
-    const PREVIOUS: Link = Link {
+    const PREVIOUS: BatchChainLink = BatchChainLink {
         sequence: 41,
         crc: 0xfeed,
     };
@@ -391,18 +391,18 @@ mod tests {
         assert!(head.follows(PREVIOUS));
         assert_eq!(head.fsynced, FSYNCED_LENGTHS);
         for link in [
-            Link { crc: 1, ..PREVIOUS },
-            Link {
+            BatchChainLink { crc: 1, ..PREVIOUS },
+            BatchChainLink {
                 sequence: 42,
                 ..PREVIOUS
             },
-            Link::default(),
+            BatchChainLink::default(),
         ] {
             assert!(!head.follows(link), "{link:?}");
         }
         let other = encode_batch(
             SEGMENT,
-            Link { crc: 1, ..PREVIOUS },
+            BatchChainLink { crc: 1, ..PREVIOUS },
             FSYNCED_LENGTHS,
             &[payload(1000)],
         );
@@ -453,7 +453,7 @@ mod tests {
     fn payload_cannot_imitate_a_batch() {
         let inner = encode_batch(
             SEGMENT,
-            Link { sequence: 42, crc: 5 },
+            BatchChainLink { sequence: 42, crc: 5 },
             FSYNCED_LENGTHS,
             &[payload(400)],
         )

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::error::Problem;
+use crate::error::WalCorruptionKind;
 
 // The kinds of items.
 const ITEM_STATE: u8 = 1;
@@ -14,7 +14,7 @@ const RECORD_HEADER_BYTES: usize = 1 + 8 + 4;
 
 /// An item in the payload of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Item {
+pub(crate) enum WalBatchItem {
     /// A state of the caller, which replaces the previous state.
     State(Bytes),
     /// All records from this index on are removed.
@@ -71,7 +71,7 @@ pub(crate) fn record_spans(payload: Bytes) -> impl Iterator<Item = RecordSpan> +
     std::iter::from_fn(move || {
         loop {
             let start = length - items.rest.len();
-            if let Item::Record { index, .. } = items.next()?.ok()? {
+            if let WalBatchItem::Record { index, .. } = items.next()?.ok()? {
                 let end = length - items.rest.len();
                 return Some(RecordSpan { index, start, end });
             }
@@ -80,18 +80,18 @@ pub(crate) fn record_spans(payload: Bytes) -> impl Iterator<Item = RecordSpan> +
 }
 
 /// Splits the payload of a batch into its items.
-pub(crate) fn items(payload: Bytes) -> Items {
-    Items { rest: payload }
+pub(crate) fn items(payload: Bytes) -> WalBatchItemIter {
+    WalBatchItemIter { rest: payload }
 }
 
 /// An iterator over the items of a payload. It ends after the first error.
 #[derive(Debug, Clone)]
-pub(crate) struct Items {
+pub(crate) struct WalBatchItemIter {
     rest: Bytes,
 }
 
-impl Iterator for Items {
-    type Item = Result<Item, Problem>;
+impl Iterator for WalBatchItemIter {
+    type Item = Result<WalBatchItem, WalCorruptionKind>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
@@ -105,30 +105,30 @@ impl Iterator for Items {
     }
 }
 
-fn take_item(from: &mut Bytes) -> Result<Item, Problem> {
-    let short = |_| Problem::ItemCutShort;
+fn take_item(from: &mut Bytes) -> Result<WalBatchItem, WalCorruptionKind> {
+    let short = |_| WalCorruptionKind::ItemTruncated;
     match from.get_u8() {
         ITEM_STATE => {
             let length = from.try_get_u32_le().map_err(short)?;
-            Ok(Item::State(take_bytes(from, length)?))
+            Ok(WalBatchItem::State(take_bytes(from, length)?))
         }
-        ITEM_TRUNCATE => Ok(Item::Truncate(from.try_get_u64_le().map_err(short)?)),
+        ITEM_TRUNCATE => Ok(WalBatchItem::Truncate(from.try_get_u64_le().map_err(short)?)),
         ITEM_RECORD => {
             let index = from.try_get_u64_le().map_err(short)?;
             let length = from.try_get_u32_le().map_err(short)?;
-            Ok(Item::Record {
+            Ok(WalBatchItem::Record {
                 index,
                 body: take_bytes(from, length)?,
             })
         }
-        kind => Err(Problem::ItemKind(kind)),
+        kind => Err(WalCorruptionKind::ItemKind(kind)),
     }
 }
 
-fn take_bytes(from: &mut Bytes, length: u32) -> Result<Bytes, Problem> {
+fn take_bytes(from: &mut Bytes, length: u32) -> Result<Bytes, WalCorruptionKind> {
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if from.len() < length {
-        return Err(Problem::ItemCutShort);
+        return Err(WalCorruptionKind::ItemTruncated);
     }
     Ok(from.split_to(length))
 }
@@ -144,9 +144,9 @@ mod tests {
         put_truncate(9, &mut bytes);
         assert_eq!(put_record(9, &mut bytes, |out| out.extend_from_slice(b"body")), 4);
         let expected = vec![
-            Item::State(Bytes::from_static(b"state")),
-            Item::Truncate(9),
-            Item::Record {
+            WalBatchItem::State(Bytes::from_static(b"state")),
+            WalBatchItem::Truncate(9),
+            WalBatchItem::Record {
                 index: 9,
                 body: Bytes::from_static(b"body"),
             },

@@ -44,8 +44,8 @@ impl SegmentHeader {
 
     /// Magic bytes and version are checked before the CRC, because another version may store its CRC elsewhere.
     pub(crate) fn decode(mut from: &[u8]) -> DecodedSegmentHeader {
-        const COVERED: usize = 40;
-        let covered = from.get(..COVERED).unwrap_or_default();
+        const CRC_COVERED_BYTES: usize = 40;
+        let covered = from.get(..CRC_COVERED_BYTES).unwrap_or_default();
         let Some(mut fields) = covered.strip_prefix(&MAGIC) else {
             return DecodedSegmentHeader::Bad;
         };
@@ -59,7 +59,7 @@ impl SegmentHeader {
             sequence: fields.get_u64_le(),
             capacity: fields.get_u64_le(),
         };
-        from.advance(COVERED);
+        from.advance(CRC_COVERED_BYTES);
         if from.try_get_u32_le() != Ok(crc32fast::hash(covered)) {
             return DecodedSegmentHeader::Bad;
         }

@@ -5,9 +5,9 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::parts::{Content, Part};
-use crate::disk::{FileName, Op};
-use crate::wal::format::{Link, SegmentId};
+use super::parts::{SegmentPart, SegmentPartKind};
+use crate::disk::{DataFileName, DiskIoOp};
+use crate::wal::format::{BatchChainLink, SegmentId};
 use crate::wal::options::BATCH_BYTES_MAX;
 
 /// The first bytes of the file.
@@ -24,15 +24,15 @@ const ROOT_BYTES: usize = MAGIC.len() + 8 + 8 * PAGES + CRC_BYTES;
 
 /// Identifies the content of a sealed segment. Every CRC of its map covers this, so no other map passes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seal {
+pub(crate) struct SealedSegmentId {
     pub(crate) segment_id: SegmentId,
     /// The last batch of the segment.
-    pub(crate) link: Link,
+    pub(crate) link: BatchChainLink,
 }
 
 /// A block of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Block {
+pub(crate) enum SegmentMapBlock {
     Root,
     Page {
         /// Its first record.
@@ -44,7 +44,7 @@ pub(crate) enum Block {
 
 /// The first block, which leads to the pages.
 #[derive(Debug)]
-pub(super) struct Root {
+pub(super) struct SegmentMapRoot {
     parts: usize,
     /// The first record of each page.
     firsts: Vec<u64>,
@@ -54,14 +54,14 @@ fn parts_per_page(parts: usize) -> usize {
     parts.div_ceil(PAGES).max(PAGE_PARTS_MIN)
 }
 
-impl Seal {
+impl SealedSegmentId {
     /// The operation that writes the file. After a crash it may be incomplete, which its CRCs show.
-    pub(super) fn store(self, parts: &[Part]) -> Op {
+    pub(super) fn store(self, parts: &[SegmentPart]) -> DiskIoOp {
         let pages = parts.chunks(parts_per_page(parts.len()));
         let mut out = Vec::with_capacity(ROOT_BYTES + parts.len() * PART_BYTES + PAGES * CRC_BYTES);
         out.put_slice(&MAGIC);
         out.put_u64_le(parts.len() as u64);
-        for part in pages.clone().filter_map(<[Part]>::first) {
+        for part in pages.clone().filter_map(<[SegmentPart]>::first) {
             out.put_u64_le(part.first);
         }
         out.resize(ROOT_BYTES - CRC_BYTES, 0);
@@ -74,12 +74,12 @@ impl Seal {
                 for field in [part.records, part.body_bytes, part.length, part.crc] {
                     out.put_u32_le(field);
                 }
-                out.put_u8(u8::from(part.content == Content::Items));
+                out.put_u8(u8::from(part.content == SegmentPartKind::Items));
             }
             self.end_block(offset, &mut out);
         }
-        Op::Create {
-            file: FileName::map(self.segment_id.sequence),
+        DiskIoOp::Create {
+            file: DataFileName::map(self.segment_id.sequence),
             length: out.len() as u64,
             head: Bytes::from(out),
         }
@@ -102,32 +102,35 @@ impl Seal {
     }
 
     /// The content of a block; `None` if it does not match its CRC.
-    fn checked(self, block: Block, data: &[u8]) -> Option<&[u8]> {
+    fn checked(self, block: SegmentMapBlock, data: &[u8]) -> Option<&[u8]> {
         let (offset, length) = block.extent();
         let (content, crc) = data.split_last_chunk()?;
         (data.len() == length && self.crc(offset, content) == u32::from_le_bytes(*crc)).then_some(content)
     }
 
-    pub(super) fn root(self, data: &[u8]) -> Option<Root> {
-        let mut from = self.checked(Block::Root, data)?.strip_prefix(&MAGIC)?;
+    pub(super) fn root(self, data: &[u8]) -> Option<SegmentMapRoot> {
+        let mut from = self.checked(SegmentMapBlock::Root, data)?.strip_prefix(&MAGIC)?;
         let parts = usize::try_from(from.try_get_u64_le().ok()?).ok();
         let parts = parts.filter(|&parts| parts <= PARTS_MAX)?;
         let firsts = (0..parts.div_ceil(parts_per_page(parts))).map(|_| from.try_get_u64_le().ok());
         let firsts = firsts.collect::<Option<_>>()?;
-        Some(Root { parts, firsts })
+        Some(SegmentMapRoot { parts, firsts })
     }
 
-    pub(super) fn page(self, block: Block, data: &[u8]) -> Option<Vec<Part>> {
+    pub(super) fn page(self, block: SegmentMapBlock, data: &[u8]) -> Option<Vec<SegmentPart>> {
         let encoded = self.checked(block, data)?.chunks(PART_BYTES);
-        let parts: Vec<Part> = encoded.map(decode_part).collect::<Option<_>>()?;
-        let is_first = |part: &Part| matches!(block, Block::Page { first, .. } if first == part.first);
-        let ascends = |one: &Part, other: &Part| one.next_index() <= other.first && one.end() <= other.offset;
+        let parts: Vec<SegmentPart> = encoded.map(decode_part).collect::<Option<_>>()?;
+        let is_first =
+            |part: &SegmentPart| matches!(block, SegmentMapBlock::Page { first, .. } if first == part.first);
+        let ascends = |one: &SegmentPart, other: &SegmentPart| {
+            one.next_index() <= other.first && one.end() <= other.offset
+        };
         (parts.first().is_some_and(is_first) && parts.is_sorted_by(ascends)).then_some(parts)
     }
 }
 
-fn decode_part(mut from: &[u8]) -> Option<Part> {
-    let part = Part {
+fn decode_part(mut from: &[u8]) -> Option<SegmentPart> {
+    let part = SegmentPart {
         first: from.try_get_u64_le().ok()?,
         offset: from.try_get_u64_le().ok()?,
         records: from.try_get_u32_le().ok()?,
@@ -135,14 +138,14 @@ fn decode_part(mut from: &[u8]) -> Option<Part> {
         length: from.try_get_u32_le().ok()?,
         crc: from.try_get_u32_le().ok()?,
         content: match from.try_get_u8().ok()? {
-            0 => Content::Batches,
-            _ => Content::Items,
+            0 => SegmentPartKind::Batches,
+            _ => SegmentPartKind::Items,
         },
     };
     (part.records > 0 && u64::from(part.length) <= BATCH_BYTES_MAX as u64).then_some(part)
 }
 
-impl Block {
+impl SegmentMapBlock {
     /// Its offset and length.
     fn extent(self) -> (usize, usize) {
         match self {
@@ -152,26 +155,26 @@ impl Block {
     }
 
     /// The operation that reads it from the map of this segment.
-    pub(crate) fn read(self, segment: u64) -> Op {
+    pub(crate) fn read(self, segment: u64) -> DiskIoOp {
         let (offset, length) = self.extent();
-        Op::Read {
-            file: FileName::map(segment),
+        DiskIoOp::Read {
+            file: DataFileName::map(segment),
             offset: offset as u64,
             length,
         }
     }
 }
 
-impl Root {
+impl SegmentMapRoot {
     /// The page that may have this record, and its first record.
-    pub(super) fn page_of(&self, index: u64) -> Option<(u64, Block)> {
+    pub(super) fn page_of(&self, index: u64) -> Option<(u64, SegmentMapBlock)> {
         let number = self
             .firsts
             .partition_point(|&first| first <= index)
             .checked_sub(1)?;
         let first = *self.firsts.get(number)?;
         let per_page = parts_per_page(self.parts);
-        let block = Block::Page {
+        let block = SegmentMapBlock::Page {
             first,
             offset: ROOT_BYTES + number * (per_page * PART_BYTES + CRC_BYTES),
             parts: per_page.min(self.parts - number * per_page),

@@ -10,14 +10,14 @@ mod parts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::format::{Link, SegmentId};
-use super::{DiskSpace, OpId, Purpose, Wal};
-use crate::disk::{FileName, Op, SECTOR_BYTES};
-use crate::record::Record;
-use cache::Cache;
-pub(crate) use file::Block;
-use file::{Root, Seal};
-pub(crate) use parts::{Content, Excerpt, LONG_BATCH_BYTES, Part, SegmentMap};
+use super::format::{BatchChainLink, SegmentId};
+use super::{DiskOpId, DiskSpaceState, Wal, WalOpPurpose};
+use crate::disk::{DataFileName, DiskIoOp, SECTOR_BYTES};
+use crate::record::WalRecord;
+use cache::SegmentMapCache;
+pub(crate) use file::SegmentMapBlock;
+use file::{SealedSegmentId, SegmentMapRoot};
+pub(crate) use parts::{LONG_BATCH_BYTES, SegmentExcerpt, SegmentMap, SegmentPart, SegmentPartKind};
 
 /// The memory for roots, which is enough for about 100 GiB of the log.
 const ROOTS_BYTES_MAX: usize = 1 << 20;
@@ -31,17 +31,17 @@ const UNSTORED_MAX: usize = 4;
 
 /// The map of the segment with the last batch.
 #[derive(Debug, Default)]
-pub(crate) struct CurrentMap {
+pub(crate) struct CurrentSegmentMap {
     /// 0 before the first segment.
     pub(crate) segment: u64,
     /// The offset of its first batch, and the batch before that, if earlier batches of the segment are not in it.
-    pub(crate) begins: Option<(u64, Link)>,
+    pub(crate) begins: Option<(u64, BatchChainLink)>,
     pub(crate) map: SegmentMap,
 }
 
-impl CurrentMap {
+impl CurrentSegmentMap {
     /// An empty map, whose first batch will be at this offset and follow `link`.
-    pub(crate) fn at(segment: u64, offset: u64, link: Link) -> Self {
+    pub(crate) fn at(segment: u64, offset: u64, link: BatchChainLink) -> Self {
         Self {
             segment,
             begins: (offset > SECTOR_BYTES).then_some((offset, link)),
@@ -52,19 +52,19 @@ impl CurrentMap {
 
 /// The result of looking for a record in the maps.
 #[derive(Debug)]
-pub(crate) enum Located<'a> {
+pub(crate) enum SegmentMapLookup<'a> {
     /// The record is in one of these parts, unless it is not mapped.
-    Among(&'a [Part]),
+    Among(&'a [SegmentPart]),
     /// This block has to be read first.
-    Needs(Block),
+    Needs(SegmentMapBlock),
 }
 
 /// The maps of all segments. A sealed segment has a file unless it is in `unstored`, `missing` or `postponed`.
 #[derive(Debug)]
-pub(crate) struct Maps {
+pub(crate) struct SegmentMapStore {
     /// The first segment of the log.
     first: u64,
-    current: CurrentMap,
+    current: CurrentSegmentMap,
     unstored: BTreeMap<u64, SegmentMap>,
     /// Segments whose map has to be built or completed.
     missing: BTreeSet<u64>,
@@ -75,14 +75,14 @@ pub(crate) struct Maps {
     removals: VecDeque<u64>,
     /// A file is being written or removed. Only one is at a time, so that a removal follows the write.
     is_changing: bool,
-    roots: Cache<Root>,
+    roots: SegmentMapCache<SegmentMapRoot>,
     /// Pages of the files. For a segment without a file: the parts of long batches that were read.
-    pages: Cache<Vec<Part>>,
+    pages: SegmentMapCache<Vec<SegmentPart>>,
 }
 
-impl Maps {
+impl SegmentMapStore {
     /// For a log that begins with the segment `first`, in a directory with files for the segments `stored`.
-    pub(crate) fn new(first: u64, current: CurrentMap, stored: &BTreeSet<u64>) -> Self {
+    pub(crate) fn new(first: u64, current: CurrentSegmentMap, stored: &BTreeSet<u64>) -> Self {
         let sealed = (first..current.segment).filter(|segment| !stored.contains(segment));
         Self {
             first,
@@ -92,19 +92,19 @@ impl Maps {
             postponed: BTreeSet::new(),
             removals: stored.range(..first).copied().collect(),
             is_changing: false,
-            roots: Cache::new(ROOTS_BYTES_MAX),
-            pages: Cache::new(PAGES_BYTES_MAX),
+            roots: SegmentMapCache::new(ROOTS_BYTES_MAX),
+            pages: SegmentMapCache::new(PAGES_BYTES_MAX),
         }
     }
 
-    pub(crate) fn current(&self) -> &CurrentMap {
+    pub(crate) fn current(&self) -> &CurrentSegmentMap {
         &self.current
     }
 
     /// The map for a new batch in this segment.
     pub(crate) fn writing_to(&mut self, segment: u64) -> &mut SegmentMap {
         if segment != self.current.segment {
-            let next = CurrentMap::at(segment, SECTOR_BYTES, Link::default());
+            let next = CurrentSegmentMap::at(segment, SECTOR_BYTES, BatchChainLink::default());
             let sealed = std::mem::replace(&mut self.current, next);
             if sealed.segment >= self.first && sealed.begins.is_none() {
                 self.store(sealed.segment, sealed.map);
@@ -156,53 +156,55 @@ impl Maps {
     }
 
     /// Looks for a record whose last version is in this segment.
-    pub(crate) fn locate(&self, segment: u64, index: u64) -> Located<'_> {
+    pub(crate) fn locate(&self, segment: u64, index: u64) -> SegmentMapLookup<'_> {
         if segment == self.current.segment {
-            return Located::Among(self.current.map.parts());
+            return SegmentMapLookup::Among(self.current.map.parts());
         }
         if let Some(map) = self.unstored.get(&segment) {
-            return Located::Among(map.parts());
+            return SegmentMapLookup::Among(map.parts());
         }
         let page = self.pages.find(segment, index);
         let parts = page.map_or(&[][..], |(_, parts)| parts.as_slice());
         if parts::parts_from(parts, index).is_some() || !self.has_file(segment) {
-            return Located::Among(parts);
+            return SegmentMapLookup::Among(parts);
         }
         let Some((_, root)) = self.roots.find(segment, 0) else {
-            return Located::Needs(Block::Root);
+            return SegmentMapLookup::Needs(SegmentMapBlock::Root);
         };
         match root.page_of(index) {
-            Some((first, block)) if page.is_none_or(|(cached, _)| cached != first) => Located::Needs(block),
-            _ => Located::Among(&[]),
+            Some((first, block)) if page.is_none_or(|(cached, _)| cached != first) => {
+                SegmentMapLookup::Needs(block)
+            }
+            _ => SegmentMapLookup::Among(&[]),
         }
     }
 
     /// Whether it is worth caching the parts of a single batch in this segment: the segment is sealed, and has no map. Its records can then
     /// only be replaced in later segments.
-    pub(crate) fn takes_batches_of(&self, segment: u64) -> bool {
+    pub(crate) fn caches_batches_of(&self, segment: u64) -> bool {
         segment < self.current.segment && !self.has_file(segment) && !self.unstored.contains_key(&segment)
     }
 
     /// Caches consecutive parts, whose records are not replaced within their segment.
-    pub(crate) fn cache(&mut self, segment: u64, mut parts: Vec<Part>) {
+    pub(crate) fn cache(&mut self, segment: u64, mut parts: Vec<SegmentPart>) {
         parts.shrink_to_fit();
-        if let Some(&Part { first, .. }) = parts.first() {
+        if let Some(&SegmentPart { first, .. }) = parts.first() {
             let bytes = PAGE_BYTES + size_of_val(parts.as_slice());
             self.pages.add(segment, first, parts, bytes);
         }
     }
 
     /// Takes the bytes of a block. If they are not valid, the map is missing.
-    fn block_read(&mut self, seal: Seal, block: Block, data: &[u8]) {
+    fn block_read(&mut self, seal: SealedSegmentId, block: SegmentMapBlock, data: &[u8]) {
         let segment = seal.segment_id.sequence;
         if !self.has_file(segment) {
             return;
         }
         let cached = match block {
-            Block::Root => seal
+            SegmentMapBlock::Root => seal
                 .root(data)
                 .map(|root| self.roots.add(segment, 0, root, ROOT_BYTES)),
-            Block::Page { .. } => seal.page(block, data).map(|parts| self.cache(segment, parts)),
+            SegmentMapBlock::Page { .. } => seal.page(block, data).map(|parts| self.cache(segment, parts)),
         };
         if cached.is_none() {
             self.forget_cached(|cached| cached == segment);
@@ -243,11 +245,11 @@ impl Maps {
     }
 }
 
-impl<R: Record> Wal<R> {
+impl<R: WalRecord> Wal<R> {
     /// `None` for a segment that is not sealed.
-    fn seal(&self, sequence: u64) -> Option<Seal> {
+    fn sealed_segment_id(&self, sequence: u64) -> Option<SealedSegmentId> {
         let next = self.compaction.summaries.by_segment.get(&(sequence + 1))?;
-        Some(Seal {
+        Some(SealedSegmentId {
             segment_id: SegmentId {
                 owner: self.owner,
                 sequence,
@@ -256,29 +258,29 @@ impl<R: Record> Wal<R> {
         })
     }
 
-    pub(super) fn next_map_change(&mut self) -> Option<(OpId, Op)> {
+    pub(super) fn next_map_change(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if self.maps.is_changing {
             return None;
         }
         if let Some(segment) = self.maps.removals.pop_front() {
             self.maps.is_changing = true;
-            let file = FileName::map(segment);
-            return Some(self.start_op(Purpose::RemoveMap, Op::Remove { file }));
+            let file = DataFileName::map(segment);
+            return Some(self.start_op(WalOpPurpose::RemoveMap, DiskIoOp::Remove { file }));
         }
         // On a full disk, the log needs all space that becomes free.
-        if self.maps.unstored.is_empty() || self.disk_space != DiskSpace::Available {
+        if self.maps.unstored.is_empty() || self.disk_space != DiskSpaceState::Available {
             return None;
         }
         let (&segment, map) = self.maps.unstored.first_key_value()?;
-        let op = self.seal(segment)?.store(map.parts());
+        let op = self.sealed_segment_id(segment)?.store(map.parts());
         self.maps.is_changing = true;
-        Some(self.start_op(Purpose::StoreMap(segment), op))
+        Some(self.start_op(WalOpPurpose::StoreMap(segment), op))
     }
 
     /// Takes the bytes of a block that a read needs; none if the file cannot be read.
-    pub(super) fn map_read(&mut self, read: u64, segment: u64, block: Block, data: &[u8]) {
+    pub(super) fn map_read(&mut self, read: u64, segment: u64, block: SegmentMapBlock, data: &[u8]) {
         self.reads.resume(read);
-        if let Some(seal) = self.seal(segment) {
+        if let Some(seal) = self.sealed_segment_id(segment) {
             self.maps.block_read(seal, block, data);
         }
     }

@@ -13,7 +13,7 @@ const EXCERPT_BYTES: u64 = 1 << 20;
 
 /// How the bytes of a part are checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Content {
+pub(crate) enum SegmentPartKind {
     /// Whole batches, which have their own CRCs. The CRC of the part is that of the first batch.
     Batches,
     /// Whole items of one batch. The CRC of the part covers their bytes on disk.
@@ -22,7 +22,7 @@ pub(crate) enum Content {
 
 /// A range of a segment with consecutive records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct SegmentPart {
     pub(crate) first: u64,
     /// At least 1. The range may contain further records, which were replaced.
     pub(crate) records: u32,
@@ -31,10 +31,10 @@ pub(crate) struct Part {
     pub(crate) offset: u64,
     pub(crate) length: u32,
     pub(crate) crc: u32,
-    pub(crate) content: Content,
+    pub(crate) content: SegmentPartKind,
 }
 
-impl Part {
+impl SegmentPart {
     /// The index after its last record.
     pub(crate) fn next_index(&self) -> u64 {
         self.first.saturating_add(self.records.into())
@@ -65,15 +65,15 @@ fn within_batch(bytes: impl TryInto<u32>) -> u32 {
 /// The parts of consecutive batches in a segment. They ascend both by index and by offset, and have the last version of each record.
 #[derive(Debug, Default)]
 pub(crate) struct SegmentMap {
-    parts: Vec<Part>,
+    parts: Vec<SegmentPart>,
 }
 
 impl SegmentMap {
-    pub(crate) fn parts(&self) -> &[Part] {
+    pub(crate) fn parts(&self) -> &[SegmentPart] {
         &self.parts
     }
 
-    pub(crate) fn into_parts(self) -> Vec<Part> {
+    pub(crate) fn into_parts(self) -> Vec<SegmentPart> {
         self.parts
     }
 
@@ -85,14 +85,14 @@ impl SegmentMap {
         batch: &[u8],
         records: impl Iterator<Item = RecordSpan> + Clone,
     ) {
-        let mut whole = Part {
+        let mut whole = SegmentPart {
             first: 0,
             records: 0,
             body_bytes: 0,
             offset,
             length: within_batch(batch.len()),
             crc,
-            content: Content::Batches,
+            content: SegmentPartKind::Batches,
         };
         if batch.len() >= LONG_BATCH_BYTES {
             return self.add_items(offset, batch, records);
@@ -125,14 +125,14 @@ impl SegmentMap {
                 body_bytes += next.body_bytes();
             }
             let range = range_of(first.start, last.end);
-            self.push(Part {
+            self.push(SegmentPart {
                 first: first.index,
                 records: within_batch(last.index - first.index + 1),
                 body_bytes: within_batch(body_bytes),
                 offset: offset + range.start as u64,
                 length: within_batch(range.len()),
                 crc: crc32fast::hash(batch.get(range).expect("a record is in its batch")),
-                content: Content::Items,
+                content: SegmentPartKind::Items,
             });
         }
     }
@@ -145,7 +145,7 @@ impl SegmentMap {
     }
 
     /// Adds a part. Its first record replaces all earlier records from that index on.
-    fn push(&mut self, part: Part) {
+    fn push(&mut self, part: SegmentPart) {
         while self.parts.pop_if(|last| last.first >= part.first).is_some() {}
         if let Some(last) = self.parts.last_mut()
             && last.next_index() > part.first
@@ -159,34 +159,39 @@ impl SegmentMap {
 }
 
 /// The part with this record, and all later parts.
-pub(crate) fn parts_from(parts: &[Part], index: u64) -> Option<&[Part]> {
+pub(crate) fn parts_from(parts: &[SegmentPart], index: u64) -> Option<&[SegmentPart]> {
     let from = parts.get(parts.partition_point(|part| part.next_index() <= index)..)?;
     (from.first()?.first <= index).then_some(from)
 }
 
 /// Consecutive parts that are read by a single disk operation.
 #[derive(Debug)]
-pub(crate) struct Excerpt {
+pub(crate) struct SegmentExcerpt {
     pub(crate) segment: u64,
     /// The offsets in the segment.
     pub(crate) range: Range<u64>,
-    pub(crate) parts: Vec<Part>,
+    pub(crate) parts: Vec<SegmentPart>,
     /// Records from this index on must not be taken from it.
     pub(crate) bound: u64,
     /// The record after it does not fit into the read.
-    pub(crate) fills: bool,
+    pub(crate) reaches_byte_limit: bool,
 }
 
-impl Excerpt {
+impl SegmentExcerpt {
     /// The parts with the first of these records, and with the others as far as they may fit into `max_bytes`.
-    pub(crate) fn of(segment: u64, parts: &[Part], records: Range<u64>, max_bytes: usize) -> Option<Self> {
+    pub(crate) fn of(
+        segment: u64,
+        parts: &[SegmentPart],
+        records: Range<u64>,
+        max_bytes: usize,
+    ) -> Option<Self> {
         let (first, later) = parts_from(parts, records.start)?.split_first()?;
         let mut excerpt = Self {
             segment,
             range: first.offset..first.end(),
             parts: vec![*first],
             bound: records.end,
-            fills: false,
+            reaches_byte_limit: false,
         };
         // A lower bound of the bytes that the read will take. The first part only counts if all its records are wanted.
         let mut bytes = if first.first == records.start {
@@ -204,7 +209,7 @@ impl Excerpt {
             }
             bytes += u64::from(part.body_bytes);
             if bytes > max_bytes as u64 && part.records == 1 {
-                excerpt.fills = true;
+                excerpt.reaches_byte_limit = true;
                 break;
             }
             next_index = part.next_index();
@@ -220,7 +225,7 @@ impl Excerpt {
     }
 
     /// The bytes of a part among those that were read; fewer if the file is too short.
-    pub(crate) fn bytes_of<'a>(&self, part: &Part, data: &'a [u8]) -> &'a [u8] {
+    pub(crate) fn bytes_of<'a>(&self, part: &SegmentPart, data: &'a [u8]) -> &'a [u8] {
         let within = |offset: u64| {
             usize::try_from(offset - self.range.start).map_or(data.len(), |at| at.min(data.len()))
         };

@@ -4,54 +4,55 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::segment_files::{FoundFiles, SegmentFiles};
+use super::segment_files::{SegmentFiles, WalFileListing};
 use crate::disk::SECTOR_BYTES;
-use crate::error::{OpenError, Problem, Refusal};
-use crate::record::{Record, decode_stored};
-use crate::wal::api::{Recovery, Visit};
-use crate::wal::checkpoint::{Checkpoint, Checkpoints, SealedSegment};
+use crate::error::{StorageOpenError, WalContentRejection, WalCorruptionKind};
+use crate::record::{WalRecord, decode_stored};
+use crate::wal::api::{WalRecoveryReport, WalReplayItem};
+use crate::wal::checkpoint::{SealedSegment, WalCheckpoint, WalCheckpointScheduler};
 use crate::wal::format::{
-    self, BatchHeader, DecodedBatch, DecodedHeader, FsyncedLengths, Item, Link, SegmentHeader,
+    self, BatchChainLink, BatchHeader, DecodedBatch, DecodedHeader, FsyncedLengths, SegmentHeader,
+    WalBatchItem,
 };
 use crate::wal::log_start::LogStart;
-use crate::wal::maps::CurrentMap;
-use crate::wal::segment_allocator::Segment;
+use crate::wal::maps::CurrentSegmentMap;
+use crate::wal::segment_allocator::WalSegment;
 use crate::wal::segment_summaries::SegmentSummaries;
-use crate::wal::sparse_index::{Position, SparseIndex};
+use crate::wal::sparse_index::{SparseIndex, WalBatchPosition};
 
 /// The state after the batches that were read so far.
-pub(super) struct LogReader<'a, R: Record> {
-    pub(super) link: Link,
-    pub(super) segments: BTreeMap<u64, Segment>,
+pub(super) struct WalRecoveryReader<'a, R: WalRecord> {
+    pub(super) link: BatchChainLink,
+    pub(super) segments: BTreeMap<u64, WalSegment>,
     pub(super) sparse_index: SparseIndex,
     pub(super) summaries: SegmentSummaries,
-    pub(super) checkpoints: Option<Checkpoints>,
+    pub(super) checkpoints: Option<WalCheckpointScheduler>,
     /// The map of the last segment that was mapped. Only the last two files are mapped, because the current segment is almost always one of
     /// them.
-    pub(super) current_map: CurrentMap,
-    pub(super) recovery: Recovery,
+    pub(super) current_map: CurrentSegmentMap,
+    pub(super) recovery: WalRecoveryReport,
     /// The position and size of the last batch.
-    pub(super) last: Option<(Position, usize)>,
+    pub(super) last: Option<(WalBatchPosition, usize)>,
     /// The sequence of the first batch in the last segment.
     pub(super) first: u64,
     /// The lengths that were durable when the last batch was written.
     pub(super) fsynced: FsyncedLengths,
-    visit: &'a mut dyn FnMut(Visit<R>) -> Result<(), Refusal>,
+    visit: &'a mut dyn FnMut(WalReplayItem<R>) -> Result<(), WalContentRejection>,
 }
 
-impl<'a, R: Record> LogReader<'a, R> {
+impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
     pub(super) fn new(
         index_stride_bytes: u64,
         log_start: &LogStart,
-        checkpoints: Option<Checkpoints>,
-        visit: &'a mut dyn FnMut(Visit<R>) -> Result<(), Refusal>,
+        checkpoints: Option<WalCheckpointScheduler>,
+        visit: &'a mut dyn FnMut(WalReplayItem<R>) -> Result<(), WalContentRejection>,
     ) -> Self {
-        let recovery = Recovery {
+        let recovery = WalRecoveryReport {
             compacted_through: log_start.through,
             skipped_through: log_start.through,
             last_index: log_start.through,
             state: log_start.state.clone(),
-            ..Recovery::default()
+            ..WalRecoveryReport::default()
         };
         Self {
             link: log_start.link,
@@ -59,7 +60,7 @@ impl<'a, R: Record> LogReader<'a, R> {
             sparse_index: SparseIndex::new(index_stride_bytes),
             summaries: SegmentSummaries::new(log_start),
             checkpoints,
-            current_map: CurrentMap::default(),
+            current_map: CurrentSegmentMap::default(),
             recovery,
             last: None,
             first: 0,
@@ -72,11 +73,11 @@ impl<'a, R: Record> LogReader<'a, R> {
     pub(super) fn skip(
         &mut self,
         files: &SegmentFiles<'_>,
-        found: &FoundFiles,
+        found: &WalFileListing,
         log_start: &LogStart,
-        checkpoint: Checkpoint,
-    ) -> Result<BTreeMap<u64, u64>, OpenError> {
-        let resumption = checkpoint.resumption;
+        checkpoint: WalCheckpoint,
+    ) -> Result<BTreeMap<u64, u64>, StorageOpenError> {
+        let resumption = checkpoint.resume_point;
         let mut skipped = BTreeMap::from([(resumption.segment, resumption.offset)]);
         for (sequence, SealedSegment { used, summary }) in (log_start.segment..).zip(checkpoint.segments) {
             self.first = summary.link.sequence + 1;
@@ -98,7 +99,7 @@ impl<'a, R: Record> LogReader<'a, R> {
             let filled = bytes / SECTOR_BYTES * SECTOR_BYTES;
             self.segments.insert(
                 sequence,
-                Segment {
+                WalSegment {
                     used,
                     filled,
                     capacity: filled,
@@ -117,9 +118,9 @@ impl<'a, R: Record> LogReader<'a, R> {
     }
 
     /// Passes on the last state from before the first batch that is read.
-    pub(super) fn visit_first_state(&mut self) -> Result<(), Refusal> {
+    pub(super) fn visit_first_state(&mut self) -> Result<(), WalContentRejection> {
         let state = self.recovery.state.clone();
-        state.map_or(Ok(()), |state| (self.visit)(Visit::State(state)))
+        state.map_or(Ok(()), |state| (self.visit)(WalReplayItem::State(state)))
     }
 
     /// Returns an error if the log ends before the batch `fsynced`, which was durable `when` something happened. Reading has begun at
@@ -131,11 +132,11 @@ impl<'a, R: Record> LogReader<'a, R> {
         offset: u64,
         fsynced: u64,
         when: impl FnOnce() -> String,
-    ) -> Result<(), OpenError> {
+    ) -> Result<(), StorageOpenError> {
         if self.link.sequence >= fsynced {
             return Ok(());
         }
-        let end = |(at, bytes): (Position, usize)| (at.segment, at.offset + bytes as u64);
+        let end = |(at, bytes): (WalBatchPosition, usize)| (at.segment, at.offset + bytes as u64);
         let (segment, offset) = self.last.map_or((segment, offset), end);
         let problem = format!(
             "batch {} is corrupt or missing, but batch {fsynced} was on disk when {}",
@@ -149,10 +150,10 @@ impl<'a, R: Record> LogReader<'a, R> {
     pub(super) fn continues_in(
         &self,
         files: &mut SegmentFiles<'_>,
-        found: &FoundFiles,
+        found: &WalFileListing,
         segment: u64,
         offset: u64,
-    ) -> Result<bool, OpenError> {
+    ) -> Result<bool, StorageOpenError> {
         match files.batch_header(segment, offset)? {
             DecodedHeader::Good(head) if files.follows(&head, self.link) => {
                 files.check_fsynced_lengths(found, segment, &head)?;
@@ -170,19 +171,19 @@ impl<'a, R: Record> LogReader<'a, R> {
     pub(super) fn read_segment(
         &mut self,
         files: &mut SegmentFiles<'_>,
-        found: &FoundFiles,
+        found: &WalFileListing,
         sequence: u64,
         offset: u64,
         head: SegmentHeader,
-    ) -> Result<(), OpenError> {
-        let mut at = Position {
+    ) -> Result<(), StorageOpenError> {
+        let mut at = WalBatchPosition {
             segment: sequence,
             offset,
             sequence: 0,
         };
         let is_mapped = !found.segments.contains_key(&(sequence + 2));
         if is_mapped {
-            self.current_map = CurrentMap::at(sequence, offset, self.link);
+            self.current_map = CurrentSegmentMap::at(sequence, offset, self.link);
         }
         while let DecodedHeader::Good(head) = files.batch_header(sequence, at.offset)? {
             if !files.follows(&head, self.link) {
@@ -212,7 +213,7 @@ impl<'a, R: Record> LogReader<'a, R> {
         let filled = filled.max(at.offset).min(capacity);
         self.segments.insert(
             sequence,
-            Segment {
+            WalSegment {
                 used: at.offset,
                 filled,
                 capacity,
@@ -221,7 +222,12 @@ impl<'a, R: Record> LogReader<'a, R> {
         Ok(())
     }
 
-    fn read_batch(&mut self, at: Position, head: &BatchHeader, payload: Bytes) -> Result<(), Problem> {
+    fn read_batch(
+        &mut self,
+        at: WalBatchPosition,
+        head: &BatchHeader,
+        payload: Bytes,
+    ) -> Result<(), WalCorruptionKind> {
         self.summaries.batch(at.segment, self.link);
         if let Some(checkpoints) = &mut self.checkpoints {
             checkpoints.batch(at, head.encoded_bytes(), self.link, &self.summaries);
@@ -236,18 +242,18 @@ impl<'a, R: Record> LogReader<'a, R> {
         Ok(())
     }
 
-    fn read_item(&mut self, at: Position, item: Item) -> Result<(), Problem> {
+    fn read_item(&mut self, at: WalBatchPosition, item: WalBatchItem) -> Result<(), WalCorruptionKind> {
         let recovery = &mut self.recovery;
         let visit = match item {
-            Item::State(state) => {
+            WalBatchItem::State(state) => {
                 recovery.state = Some(state.clone());
                 self.summaries.state(&state);
-                Visit::State(state)
+                WalReplayItem::State(state)
             }
-            Item::Truncate(from) => {
+            WalBatchItem::Truncate(from) => {
                 if from > recovery.last_index {
                     let last = recovery.last_index;
-                    return Err(Problem::TruncatedAfterEnd { last, from });
+                    return Err(WalCorruptionKind::TruncatedAfterEnd { last, from });
                 }
                 // Records that were skipped are compacted, or known in their final form.
                 let from = from.max(recovery.skipped_through + 1);
@@ -259,9 +265,9 @@ impl<'a, R: Record> LogReader<'a, R> {
                     recovery.first_index = 0;
                 }
                 self.sparse_index.truncate(from);
-                Visit::Truncate(from.into())
+                WalReplayItem::Truncate(from.into())
             }
-            Item::Record { index, body } => {
+            WalBatchItem::Record { index, body } => {
                 self.summaries.record(index);
                 if index <= recovery.skipped_through && index > 0 {
                     return Ok(());
@@ -270,16 +276,16 @@ impl<'a, R: Record> LogReader<'a, R> {
                 let begins = first && recovery.compacted_through == 0;
                 if !begins && Some(index) != recovery.last_index.checked_add(1) || index == 0 {
                     let last = recovery.last_index;
-                    return Err(Problem::RecordOutOfOrder { index, last });
+                    return Err(WalCorruptionKind::RecordOutOfOrder { index, last });
                 }
                 if first {
                     recovery.first_index = index;
                 }
                 recovery.last_index = index;
                 self.sparse_index.record(index, at);
-                Visit::Record(decode_stored(index, body)?)
+                WalReplayItem::Record(decode_stored(index, body)?)
             }
         };
-        (self.visit)(visit).map_err(Problem::Refused)
+        (self.visit)(visit).map_err(WalCorruptionKind::Rejected)
     }
 }

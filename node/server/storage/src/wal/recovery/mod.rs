@@ -10,31 +10,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raftlog_planted::plant;
 
-use super::api::{Recovery, Visit};
-use super::checkpoint::{self, Checkpoint, Checkpoints};
-use super::compaction::Compaction;
-use super::format::Link;
+use super::api::{WalRecoveryReport, WalReplayItem};
+use super::checkpoint::{self, WalCheckpoint, WalCheckpointScheduler};
+use super::compaction::WalCompaction;
+use super::format::BatchChainLink;
 use super::log_start::{self, LogStart};
-use super::maps::{CurrentMap, Maps};
+use super::maps::{CurrentSegmentMap, SegmentMapStore};
 use super::options::WalOptions;
-use super::segment_allocator::Segment;
+use super::segment_allocator::WalSegment;
 use super::sparse_index::SparseIndex;
-use super::verification::Verification;
-use crate::disk::{Disk, FileName, Op, SECTOR_BYTES};
-use crate::error::{OpenError, Refusal};
-use crate::record::Record;
-use log_reader::LogReader;
-use segment_files::{FoundFiles, SegmentFiles};
-use tail::LogEnd;
+use super::verification::WalVerification;
+use crate::disk::{DataFileName, DiskBackend, DiskIoOp, SECTOR_BYTES};
+use crate::error::{StorageOpenError, WalContentRejection};
+use crate::record::WalRecord;
+use log_reader::WalRecoveryReader;
+use segment_files::{SegmentFiles, WalFileListing};
+use tail::WalEndPosition;
 
-/// This file exists if a final batch was dropped that had been written; see [`Recovery::suspect_tail`].
-pub(super) const SUSPECT_TAIL_FILE: FileName = FileName::named("suspect-tail");
+/// This file exists if a final batch was dropped that had been written; see [`WalRecoveryReport::suspect_tail`].
+pub(super) const SUSPECT_TAIL_FILE: DataFileName = DataFileName::named("suspect-tail");
 
 /// The state of an opened log.
 #[derive(Debug)]
-pub(crate) struct Recovered {
-    pub(crate) link: Link,
-    pub(crate) segments: BTreeMap<u64, Segment>,
+pub(crate) struct RecoveredWalState {
+    pub(crate) link: BatchChainLink,
+    pub(crate) segments: BTreeMap<u64, WalSegment>,
     /// Dropped segments to reuse, with their sizes.
     pub(crate) spares: BTreeMap<u64, u64>,
     /// Segments whose files must not be reused.
@@ -44,20 +44,20 @@ pub(crate) struct Recovered {
     /// The segment of the last batch; 0 if there is none. At most one segment follows it.
     pub(crate) current: u64,
     pub(crate) sparse_index: SparseIndex,
-    pub(crate) compaction: Compaction,
-    pub(crate) checkpoints: Option<Checkpoints>,
-    pub(crate) maps: Maps,
-    pub(crate) verification: Verification,
-    pub(crate) recovery: Recovery,
+    pub(crate) compaction: WalCompaction,
+    pub(crate) checkpoints: Option<WalCheckpointScheduler>,
+    pub(crate) maps: SegmentMapStore,
+    pub(crate) verification: WalVerification,
+    pub(crate) recovery: WalRecoveryReport,
 }
 
 /// Reads the log from its first to its last batch, makes the last batch durable, and removes everything after it.
-pub(crate) fn recover<R: Record>(
-    disk: &mut dyn Disk,
+pub(crate) fn recover<R: WalRecord>(
+    disk: &mut dyn DiskBackend,
     options: WalOptions,
     segment_bytes: u64,
-    visit: &mut dyn FnMut(Visit<R>) -> Result<(), Refusal>,
-) -> Result<Recovered, OpenError> {
+    visit: &mut dyn FnMut(WalReplayItem<R>) -> Result<(), WalContentRejection>,
+) -> Result<RecoveredWalState, StorageOpenError> {
     let directory = disk.directory();
     let mut files = SegmentFiles {
         disk,
@@ -68,10 +68,12 @@ pub(crate) fn recover<R: Record>(
         at: None,
     };
     let log_start = LogStart::load(files.disk, options.owner)?;
-    let checkpoints = options.skip_through.map(|_| Checkpoints::new(segment_bytes));
-    let mut reader = LogReader::new(options.index_stride_bytes, &log_start, checkpoints, visit);
+    let checkpoints = options
+        .skip_through
+        .map(|_| WalCheckpointScheduler::new(segment_bytes));
+    let mut reader = WalRecoveryReader::new(options.index_stride_bytes, &log_start, checkpoints, visit);
     let (found, skipped) = read(&mut files, &mut reader, &log_start, options.skip_through)?;
-    let LogReader {
+    let WalRecoveryReader {
         link,
         mut segments,
         sparse_index,
@@ -84,7 +86,7 @@ pub(crate) fn recover<R: Record>(
         fsynced,
         ..
     } = reader;
-    let end = LogEnd {
+    let end = WalEndPosition {
         link,
         current: segments.last_key_value().map_or(0, |(sequence, _)| *sequence),
         first,
@@ -92,7 +94,7 @@ pub(crate) fn recover<R: Record>(
     };
     let offset = segments.get(&end.current).map_or(0, |segment| segment.used);
     if current_map.segment != end.current {
-        current_map = CurrentMap::at(end.current, offset, link);
+        current_map = CurrentSegmentMap::at(end.current, offset, link);
     }
     let tail = end.check(&mut files, offset, &found)?;
     recovery.suspect_tail = found.suspect || tail.suspect.is_some();
@@ -105,8 +107,8 @@ pub(crate) fn recover<R: Record>(
     // next start would report these segments as missing.
     for (&sequence, &(from, to)) in &tail.stale {
         if sequence <= end.current.max(fsynced.last_segment) {
-            files.execute(&Op::Fill {
-                file: FileName::segment(sequence),
+            files.execute(&DiskIoOp::Fill {
+                file: DataFileName::segment(sequence),
                 from,
                 to,
             })?;
@@ -119,8 +121,8 @@ pub(crate) fn recover<R: Record>(
         .rev()
         .filter(|&&sequence| sequence > end.current.max(fsynced.last_segment))
     {
-        files.execute(&Op::Remove {
-            file: FileName::segment(sequence),
+        files.execute(&DiskIoOp::Remove {
+            file: DataFileName::segment(sequence),
         })?;
     }
     if log_start != LogStart::default() {
@@ -148,7 +150,7 @@ pub(crate) fn recover<R: Record>(
             files.make_durable(fsynced.last_segment, bytes, segment_bytes)?,
         );
     }
-    Ok(Recovered {
+    Ok(RecoveredWalState {
         link,
         not_reusable: files.not_overwritten_in_place(segments.keys().copied()),
         segments,
@@ -156,42 +158,51 @@ pub(crate) fn recover<R: Record>(
         reserve_bytes: found.reserve_bytes,
         current: end.current,
         sparse_index,
-        maps: Maps::new(log_start.segment, current_map, &found.maps),
-        compaction: Compaction::new(log_start, summaries),
+        maps: SegmentMapStore::new(log_start.segment, current_map, &found.maps),
+        compaction: WalCompaction::new(log_start, summaries),
         checkpoints,
-        verification: Verification::open(files.disk, &options, skipped, found.has_bookmark)?,
+        verification: WalVerification::open(files.disk, &options, skipped, found.has_bookmark)?,
         recovery,
     })
 }
 
 /// Reads the batches, from a checkpoint on if there is one that skips no record beyond `skip_through`. Returns the files, and the
 /// skipped bytes of each segment.
-fn read<R: Record>(
+fn read<R: WalRecord>(
     files: &mut SegmentFiles<'_>,
-    reader: &mut LogReader<'_, R>,
+    reader: &mut WalRecoveryReader<'_, R>,
     log_start: &LogStart,
     skip_through: Option<u64>,
-) -> Result<(FoundFiles, BTreeMap<u64, u64>), OpenError> {
+) -> Result<(WalFileListing, BTreeMap<u64, u64>), StorageOpenError> {
     let checkpoint = match skip_through {
-        Some(through) => Checkpoint::load(files.disk, files.owner, log_start)?
+        Some(through) => WalCheckpoint::load(files.disk, files.owner, log_start)?
             .filter(|checkpoint| checkpoint.through <= through),
         None => None,
     };
     let (first, mut offset, fsynced, source) = match &checkpoint {
-        Some(Checkpoint {
-            resumption, fsynced, ..
-        }) => (resumption.segment, resumption.offset, *fsynced, checkpoint::FILE),
+        Some(WalCheckpoint {
+            resume_point,
+            fsynced,
+            ..
+        }) => (
+            resume_point.segment,
+            resume_point.offset,
+            *fsynced,
+            checkpoint::FILE,
+        ),
         None => (log_start.segment, SECTOR_BYTES, 0, log_start::FILE),
     };
     let found = files.list(log_start.segment, first)?;
     let skipped = checkpoint
         .map(|checkpoint| reader.skip(files, &found, log_start, checkpoint))
         .transpose()?;
-    reader.visit_first_state().map_err(|problem| OpenError::Corrupt {
-        file: format!("{}/{source}", files.directory),
-        offset: 0,
-        problem: format!("{problem:#}"),
-    })?;
+    reader
+        .visit_first_state()
+        .map_err(|problem| StorageOpenError::Corrupt {
+            file: format!("{}/{source}", files.directory),
+            offset: 0,
+            problem: format!("{problem:#}"),
+        })?;
 
     let begin = offset;
     for (&sequence, &(_, head)) in found.segments.range(first..) {
@@ -207,7 +218,7 @@ fn read<R: Record>(
     let dropped = || {
         format!(
             "the segments before {} were dropped",
-            FileName::segment(log_start.segment)
+            DataFileName::segment(log_start.segment)
         )
     };
     reader.check_end(files, first, begin, log_start.fsynced, dropped)?;

@@ -7,14 +7,16 @@ use bytes::Bytes;
 use raftlog_planted::{Planted, plant};
 
 use super::SUSPECT_TAIL_FILE;
-use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome, SECTOR, SECTOR_BYTES};
-use crate::error::OpenError;
-use crate::wal::format::{
-    self, BatchHeader, DecodedBatch, DecodedHeader, DecodedSegmentHeader, FORMAT_VERSION, FsyncedLengths,
-    Link, SegmentHeader, SegmentId,
+use crate::disk::{
+    DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, SECTOR, SECTOR_BYTES,
 };
-use crate::wal::segment_allocator::{SPARES_MAX, Segment};
-use crate::wal::sparse_index::Position;
+use crate::error::StorageOpenError;
+use crate::wal::format::{
+    self, BatchChainLink, BatchHeader, DecodedBatch, DecodedHeader, DecodedSegmentHeader, FORMAT_VERSION,
+    FsyncedLengths, SegmentHeader, SegmentId,
+};
+use crate::wal::segment_allocator::{SPARES_MAX, WalSegment};
+use crate::wal::sparse_index::WalBatchPosition;
 use crate::wal::verification::bookmark;
 
 /// The number of bytes to read from a file at a time, unless a batch is longer.
@@ -22,7 +24,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The existing segments with their lengths and headers, and whether the directory contains the marker of a suspect tail.
 #[derive(Debug)]
-pub(super) struct FoundFiles {
+pub(super) struct WalFileListing {
     pub(super) segments: BTreeMap<u64, (u64, Option<SegmentHeader>)>,
     /// Dropped segments that still exist, with their lengths.
     pub(super) dropped: BTreeMap<u64, u64>,
@@ -37,7 +39,7 @@ pub(super) struct FoundFiles {
 
 /// Reads the files of the log through a buffer.
 pub(super) struct SegmentFiles<'a> {
-    pub(super) disk: &'a mut dyn Disk,
+    pub(super) disk: &'a mut dyn DiskBackend,
     pub(super) directory: String,
     pub(super) owner: u64,
     pub(super) planted: Planted,
@@ -47,13 +49,13 @@ pub(super) struct SegmentFiles<'a> {
 }
 
 impl SegmentFiles<'_> {
-    pub(super) fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+    pub(super) fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         self.disk.execute(op)
     }
 
-    pub(super) fn corrupt(&self, segment: u64, offset: u64, problem: impl Into<String>) -> OpenError {
-        let file = format!("{}/{}", self.directory, FileName::segment(segment));
-        OpenError::Corrupt {
+    pub(super) fn corrupt(&self, segment: u64, offset: u64, problem: impl Into<String>) -> StorageOpenError {
+        let file = format!("{}/{}", self.directory, DataFileName::segment(segment));
+        StorageOpenError::Corrupt {
             file,
             offset,
             problem: problem.into(),
@@ -61,24 +63,24 @@ impl SegmentFiles<'_> {
     }
 
     /// Lists the files of a log whose first segment is `first`. Headers are read from the segment `first_read` on.
-    pub(super) fn list(&mut self, first: u64, first_read: u64) -> Result<FoundFiles, OpenError> {
-        let files = match self.execute(&Op::List)? {
-            Outcome::Files(files) => files,
+    pub(super) fn list(&mut self, first: u64, first_read: u64) -> Result<WalFileListing, StorageOpenError> {
+        let files = match self.execute(&DiskIoOp::List)? {
+            DiskOpOutcome::Files(files) => files,
             other => unreachable!("expected files, not {other:?}"),
         };
-        let length_of = |wanted: FileName| {
+        let length_of = |wanted: DataFileName| {
             let name = wanted.to_string();
             files.iter().find(|file| file.name == name).map(|file| file.bytes)
         };
         let mut dropped: BTreeMap<u64, u64> = files
             .iter()
-            .filter_map(|file| Some((FileName::parse_segment(&file.name)?, file.bytes)))
+            .filter_map(|file| Some((DataFileName::parse_segment(&file.name)?, file.bytes)))
             .collect();
         let lengths = dropped.split_off(&first);
         let mut segments = BTreeMap::new();
         for (expected, (sequence, bytes)) in (first..).zip(lengths) {
             if sequence != expected {
-                let problem = format!("it is missing, but {} is there", FileName::segment(sequence));
+                let problem = format!("it is missing, but {} is there", DataFileName::segment(sequence));
                 return Err(self.corrupt(expected, 0, problem));
             }
             let head = if sequence < first_read {
@@ -88,7 +90,7 @@ impl SegmentFiles<'_> {
             };
             segments.insert(sequence, (bytes, head));
         }
-        Ok(FoundFiles {
+        Ok(WalFileListing {
             segments,
             dropped,
             suspect: length_of(SUSPECT_TAIL_FILE).is_some(),
@@ -96,24 +98,24 @@ impl SegmentFiles<'_> {
             maps: files
                 .iter()
                 .filter_map(|file| {
-                    FileName::parse_map(&file.name).filter(|&map| file.bytes > 0 || map < first)
+                    DataFileName::parse_map(&file.name).filter(|&map| file.bytes > 0 || map < first)
                 })
                 .collect(),
             has_bookmark: length_of(bookmark::FILE).is_some(),
-            reserve_bytes: length_of(FileName::RESERVE_SEGMENT),
+            reserve_bytes: length_of(DataFileName::RESERVE_SEGMENT),
         })
     }
 
     /// Keeps a few of the dropped segments for reuse, and removes the others.
-    pub(super) fn spares(&mut self, found: &FoundFiles) -> Result<BTreeMap<u64, u64>, OpenError> {
+    pub(super) fn spares(&mut self, found: &WalFileListing) -> Result<BTreeMap<u64, u64>, StorageOpenError> {
         let mut spares = BTreeMap::new();
         for (&sequence, &bytes) in found.dropped.iter().rev() {
             let bytes = bytes / SECTOR_BYTES * SECTOR_BYTES;
-            let file = FileName::segment(sequence);
+            let file = DataFileName::segment(sequence);
             if spares.len() < SPARES_MAX && bytes > 0 && self.disk.is_overwritten_in_place(file) {
                 spares.insert(sequence, bytes);
             } else {
-                self.execute(&Op::Remove { file })?;
+                self.execute(&DiskIoOp::Remove { file })?;
             }
         }
         Ok(spares)
@@ -121,9 +123,12 @@ impl SegmentFiles<'_> {
 
     /// Ensures that the preallocated space of these segments can be used on a full disk. Earlier versions created files
     /// without that.
-    pub(super) fn overwrite_in_place(&mut self, segments: RangeInclusive<u64>) -> Result<(), OpenError> {
+    pub(super) fn overwrite_in_place(
+        &mut self,
+        segments: RangeInclusive<u64>,
+    ) -> Result<(), StorageOpenError> {
         for segment in segments.filter(|&segment| segment > 0) {
-            match self.disk.overwrite_in_place(FileName::segment(segment)) {
+            match self.disk.overwrite_in_place(DataFileName::segment(segment)) {
                 // The log can be used until the disk is full.
                 Err(error) if error.kind == DiskErrorKind::Full => {}
                 done => done?,
@@ -135,13 +140,13 @@ impl SegmentFiles<'_> {
     /// Selects the segments that need space when they are overwritten.
     pub(super) fn not_overwritten_in_place(&mut self, segments: impl Iterator<Item = u64>) -> BTreeSet<u64> {
         segments
-            .filter(|&segment| !self.disk.is_overwritten_in_place(FileName::segment(segment)))
+            .filter(|&segment| !self.disk.is_overwritten_in_place(DataFileName::segment(segment)))
             .collect()
     }
 
     /// Creates the marker of a suspect tail.
-    pub(super) fn mark_suspect(&mut self, problem: &str) -> Result<(), OpenError> {
-        let marker = |text: &str| Op::Replace {
+    pub(super) fn mark_suspect(&mut self, problem: &str) -> Result<(), StorageOpenError> {
+        let marker = |text: &str| DiskIoOp::Replace {
             file: SUSPECT_TAIL_FILE,
             data: Bytes::copy_from_slice(text.as_bytes()),
         };
@@ -154,17 +159,17 @@ impl SegmentFiles<'_> {
     }
 
     /// The header of a segment; `None` if it was not completely written, or is corrupt.
-    fn segment_header(&mut self, sequence: u64) -> Result<Option<SegmentHeader>, OpenError> {
+    fn segment_header(&mut self, sequence: u64) -> Result<Option<SegmentHeader>, StorageOpenError> {
         let sector = self.read(sequence, 0, SECTOR)?;
-        let file = || format!("{}/{}", self.directory, FileName::segment(sequence));
+        let file = || format!("{}/{}", self.directory, DataFileName::segment(sequence));
         match SegmentHeader::decode(&sector) {
-            DecodedSegmentHeader::Good(head) if head.owner != self.owner => Err(OpenError::Foreign {
+            DecodedSegmentHeader::Good(head) if head.owner != self.owner => Err(StorageOpenError::Foreign {
                 file: file(),
                 found: head.owner,
                 expected: self.owner,
             }),
             DecodedSegmentHeader::Good(head) => Ok(Some(head).filter(|head| head.sequence == sequence)),
-            DecodedSegmentHeader::Version(found) => Err(OpenError::Version {
+            DecodedSegmentHeader::Version(found) => Err(StorageOpenError::Version {
                 file: file(),
                 found,
                 expected: FORMAT_VERSION,
@@ -173,13 +178,13 @@ impl SegmentFiles<'_> {
         }
     }
 
-    fn read(&mut self, segment: u64, offset: u64, length: usize) -> Result<Bytes, OpenError> {
-        match self.execute(&Op::Read {
-            file: FileName::segment(segment),
+    fn read(&mut self, segment: u64, offset: u64, length: usize) -> Result<Bytes, StorageOpenError> {
+        match self.execute(&DiskIoOp::Read {
+            file: DataFileName::segment(segment),
             offset,
             length,
         }) {
-            Ok(Outcome::Data(data)) => Ok(data),
+            Ok(DiskOpOutcome::Data(data)) => Ok(data),
             Ok(other) => unreachable!("expected data, not {other:?}"),
             Err(error) if error.kind == DiskErrorKind::Missing => Ok(Bytes::new()),
             Err(error) => Err(error.into()),
@@ -187,7 +192,12 @@ impl SegmentFiles<'_> {
     }
 
     /// Reads a part of a segment; less at the end of the file.
-    pub(super) fn window(&mut self, segment: u64, offset: u64, length: usize) -> Result<Bytes, OpenError> {
+    pub(super) fn window(
+        &mut self,
+        segment: u64,
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes, StorageOpenError> {
         if let Some((_, start)) = self.at.filter(|&(at, start)| at == segment && start <= offset) {
             let skip = usize::try_from(offset - start).unwrap_or(usize::MAX);
             if let Some(end) = skip.checked_add(length).filter(|&end| end <= self.buffer.len()) {
@@ -199,7 +209,11 @@ impl SegmentFiles<'_> {
         Ok(self.buffer.slice(..length.min(self.buffer.len())))
     }
 
-    pub(super) fn batch_header(&mut self, segment: u64, offset: u64) -> Result<DecodedHeader, OpenError> {
+    pub(super) fn batch_header(
+        &mut self,
+        segment: u64,
+        offset: u64,
+    ) -> Result<DecodedHeader, StorageOpenError> {
         let sector = self.window(segment, offset, SECTOR)?;
         Ok(format::decode_header(self.segment_id(segment, &sector), &sector))
     }
@@ -209,7 +223,7 @@ impl SegmentFiles<'_> {
         segment: u64,
         offset: u64,
         head: &BatchHeader,
-    ) -> Result<DecodedBatch, OpenError> {
+    ) -> Result<DecodedBatch, StorageOpenError> {
         let encoded = self.window(segment, offset, head.encoded_bytes())?;
         let read = format::decode_batch(self.segment_id(segment, &encoded), head, &encoded);
         plant!(
@@ -233,7 +247,7 @@ impl SegmentFiles<'_> {
     }
 
     /// Whether this batch continues the chain.
-    pub(super) fn follows(&self, head: &BatchHeader, link: Link) -> bool {
+    pub(super) fn follows(&self, head: &BatchHeader, link: BatchChainLink) -> bool {
         plant!(self.planted, RecycledPastTrusted, return true);
         head.follows(link)
     }
@@ -245,7 +259,7 @@ impl SegmentFiles<'_> {
         sequence: u64,
         bytes: u64,
         segment_bytes: u64,
-    ) -> Result<Segment, OpenError> {
+    ) -> Result<WalSegment, StorageOpenError> {
         let filled = bytes / SECTOR_BYTES * SECTOR_BYTES;
         let capacity = segment_bytes.max(filled);
         let head = SegmentHeader {
@@ -253,12 +267,12 @@ impl SegmentFiles<'_> {
             sequence,
             capacity,
         };
-        self.execute(&Op::Write {
-            file: FileName::segment(sequence),
+        self.execute(&DiskIoOp::Write {
+            file: DataFileName::segment(sequence),
             offset: 0,
             data: vec![head.encode()],
         })?;
-        Ok(Segment {
+        Ok(WalSegment {
             used: SECTOR_BYTES,
             filled,
             capacity,
@@ -268,10 +282,10 @@ impl SegmentFiles<'_> {
     /// Returns an error if the files are shorter than they were when this batch was written.
     pub(super) fn check_fsynced_lengths(
         &self,
-        found: &FoundFiles,
+        found: &WalFileListing,
         segment: u64,
         head: &BatchHeader,
-    ) -> Result<(), OpenError> {
+    ) -> Result<(), StorageOpenError> {
         let FsyncedLengths {
             segment_bytes,
             last_segment,
@@ -297,10 +311,10 @@ impl SegmentFiles<'_> {
     }
 
     /// Overwrites the last batch with its own content and fsyncs it, because it may never have been fsynced.
-    pub(super) fn rewrite(&mut self, at: Position, bytes: usize) -> Result<(), OpenError> {
+    pub(super) fn rewrite(&mut self, at: WalBatchPosition, bytes: usize) -> Result<(), StorageOpenError> {
         let data = self.read(at.segment, at.offset, bytes)?;
-        let file = FileName::segment(at.segment);
-        self.execute(&Op::Write {
+        let file = DataFileName::segment(at.segment);
+        self.execute(&DiskIoOp::Write {
             file,
             offset: at.offset,
             data: vec![data],

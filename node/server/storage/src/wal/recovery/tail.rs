@@ -5,16 +5,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::segment_files::{FoundFiles, SegmentFiles};
-use crate::disk::{FileName, SECTOR, SECTOR_BYTES};
-use crate::error::OpenError;
-use crate::wal::format::{self, DecodedBatch, DecodedHeader, Link};
-use crate::wal::sparse_index::Position;
+use super::segment_files::{SegmentFiles, WalFileListing};
+use crate::disk::{DataFileName, SECTOR, SECTOR_BYTES};
+use crate::error::StorageOpenError;
+use crate::wal::format::{self, BatchChainLink, DecodedBatch, DecodedHeader};
+use crate::wal::sparse_index::WalBatchPosition;
 
 /// The position where the log ends.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LogEnd {
-    pub(super) link: Link,
+pub(super) struct WalEndPosition {
+    pub(super) link: BatchChainLink,
     /// The segment of the last batch; 0 if there is none.
     pub(super) current: u64,
     /// The sequence of the first batch in that segment.
@@ -25,7 +25,7 @@ pub(super) struct LogEnd {
 
 /// The content after the end of the log.
 #[derive(Debug, Default)]
-pub(super) struct Tail {
+pub(super) struct WalTail {
     /// A corrupt final batch that may have been fsynced, with its position and the problem. Recovery drops it and opens the log, but
     /// reports a suspect tail until the lost entries are repaired.
     pub(super) suspect: Option<String>,
@@ -34,15 +34,15 @@ pub(super) struct Tail {
     pub(super) stale: BTreeMap<u64, (u64, u64)>,
 }
 
-impl LogEnd {
+impl WalEndPosition {
     /// Checks everything after the end of the log, which is at `offset` in the current segment.
     pub(super) fn check(
         &self,
         files: &mut SegmentFiles<'_>,
         offset: u64,
-        found: &FoundFiles,
-    ) -> Result<Tail, OpenError> {
-        let mut tail = Tail::default();
+        found: &WalFileListing,
+    ) -> Result<WalTail, StorageOpenError> {
+        let mut tail = WalTail::default();
         for (&segment, &(bytes, _)) in found.segments.range(self.current.max(1)..) {
             let mut start = if segment == self.current {
                 offset
@@ -85,7 +85,7 @@ impl LogEnd {
         files: &mut SegmentFiles<'_>,
         segment: u64,
         offset: u64,
-    ) -> Result<Option<(String, u64)>, OpenError> {
+    ) -> Result<Option<(String, u64)>, StorageOpenError> {
         let next = self.link.sequence + 1;
         let first = self.first_of(segment);
         let sector = files.window(segment, offset, SECTOR)?;
@@ -113,7 +113,7 @@ impl LogEnd {
             DecodedHeader::Bad { sequence } if sequence >= next => ("its head does not match its CRC", 0),
             _ => ("its first sector is corrupt", 0),
         };
-        let file = FileName::segment(segment);
+        let file = DataFileName::segment(segment);
         // The text ends with a newline because it is written to the file that marks the tail as suspect.
         let what = format!("batch {next} at offset {offset} of {file} was written, but {problem}\n");
         Ok(Some((what, bytes)))
@@ -130,7 +130,7 @@ impl LogEnd {
         range: Range<u64>,
         end: u64,
         stale_in_current: bool,
-    ) -> Result<Option<(u64, u64)>, OpenError> {
+    ) -> Result<Option<(u64, u64)>, StorageOpenError> {
         let mut stale: Option<(u64, u64)> = None;
         let mut at = range.start;
         while at + SECTOR_BYTES <= range.end {
@@ -139,7 +139,7 @@ impl LogEnd {
                 if let Some((_, sequence)) = format::stamp(&sector) {
                     let whole = matches!(files.batch_header(segment, at)?, DecodedHeader::Good(_));
                     if sequence == self.link.sequence + 2 || whole {
-                        let found = Position {
+                        let found = WalBatchPosition {
                             segment,
                             offset: at,
                             sequence,
@@ -159,10 +159,10 @@ impl LogEnd {
     fn check_later(
         &self,
         files: &SegmentFiles<'_>,
-        at: Position,
+        at: WalBatchPosition,
         end: u64,
         stale_in_current: bool,
-    ) -> Result<(), OpenError> {
+    ) -> Result<(), StorageOpenError> {
         let next = self.link.sequence + 1;
         let sequence = at.sequence;
         if sequence <= next {
@@ -179,7 +179,7 @@ impl LogEnd {
         let problem = format!(
             "batch {next} is corrupt or missing, but batch {sequence} follows at offset {} of {}",
             at.offset,
-            FileName::segment(at.segment)
+            DataFileName::segment(at.segment)
         );
         Err(files.corrupt(segment, offset, problem))
     }

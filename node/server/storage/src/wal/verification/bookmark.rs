@@ -2,9 +2,9 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
+use crate::disk::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 
-pub(crate) const FILE: FileName = FileName::named("verified");
+pub(crate) const FILE: DataFileName = DataFileName::named("verified");
 /// Its first bytes.
 const MAGIC: [u8; 8] = *b"raftlogv";
 const FILE_BYTES: usize = 28;
@@ -19,13 +19,13 @@ fn encode(owner: u64, segment: u64) -> Bytes {
 }
 
 /// The segment with which the verification continues; `None` if the file is missing, corrupt or of another log.
-pub(super) fn load(disk: &mut dyn Disk, owner: u64) -> Result<Option<u64>, DiskError> {
-    let data = match disk.execute(&Op::Read {
+pub(super) fn load(disk: &mut dyn DiskBackend, owner: u64) -> Result<Option<u64>, DiskError> {
+    let data = match disk.execute(&DiskIoOp::Read {
         file: FILE,
         offset: 0,
         length: FILE_BYTES,
     }) {
-        Ok(Outcome::Data(data)) => data,
+        Ok(DiskOpOutcome::Data(data)) => data,
         Ok(other) => unreachable!("expected data, not {other:?}"),
         Err(error) if error.kind == DiskErrorKind::Missing => return Ok(None),
         Err(error) => return Err(error),
@@ -36,8 +36,8 @@ pub(super) fn load(disk: &mut dyn Disk, owner: u64) -> Result<Option<u64>, DiskE
 }
 
 /// The operation that writes the file. Unlike a replacement, it never takes the space that is reserved for `log-start`.
-pub(super) fn store(owner: u64, segment: u64) -> Op {
-    Op::Create {
+pub(super) fn store(owner: u64, segment: u64) -> DiskIoOp {
+    DiskIoOp::Create {
         file: FILE,
         head: encode(owner, segment),
         length: FILE_BYTES as u64,

@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 use super::format::SegmentId;
 use super::maps::SegmentMap;
 use super::options::WalOptions;
-use super::{DiskSpace, OpId, Purpose, Wal};
-use crate::disk::{Disk, DiskError, Op, Outcome, SECTOR_BYTES};
-use crate::error::Fatal;
-use crate::record::Record;
-use scan::Scan;
+use super::{DiskOpId, DiskSpaceState, Wal, WalOpPurpose};
+use crate::disk::{DiskBackend, DiskError, DiskIoOp, DiskOpOutcome, SECTOR_BYTES};
+use crate::error::FatalStorageError;
+use crate::record::WalRecord;
+use scan::SegmentScan;
 
 /// The bookmark is moved this often while [`WalOptions::short_log_bytes`] are checked.
 const BOOKMARKS_PER_SHORT_LOG: u64 = 4;
 
 #[derive(Debug, Default)]
-pub(crate) struct Verification {
+pub(crate) struct WalVerification {
     /// The caller has called [`Wal::verify_in_background`].
     has_begun: bool,
     /// The segments that were skipped and are not checked yet, with their skipped bytes.
@@ -27,7 +27,7 @@ pub(crate) struct Verification {
     /// The sum of these bytes.
     unverified_bytes: u64,
     /// The scan in progress. If it is `None` although its read is in flight, its segment was dropped and the result is ignored.
-    scan: Option<Scan>,
+    scan: Option<SegmentScan>,
     /// An operation is in flight, for the scan or for the bookmark.
     is_busy: bool,
     /// The bookmark is moved after this many bytes. `None` for a short log, which has none.
@@ -37,10 +37,10 @@ pub(crate) struct Verification {
     has_bookmark: bool,
 }
 
-impl Verification {
+impl WalVerification {
     /// For a log of which these bytes of these segments were skipped.
     pub(crate) fn open(
-        disk: &mut dyn Disk,
+        disk: &mut dyn DiskBackend,
         options: &WalOptions,
         mut skipped: BTreeMap<u64, u64>,
         has_bookmark: bool,
@@ -82,9 +82,10 @@ impl Verification {
     }
 
     /// The change of the bookmark that is due. Without a bookmark, the next start begins with the first segment.
-    fn next_bookmark(&mut self, owner: u64, may_write: bool) -> Option<Op> {
+    fn next_bookmark(&mut self, owner: u64, may_write: bool) -> Option<DiskIoOp> {
         let Some((&segment, _)) = self.unverified.first_key_value() else {
-            return std::mem::take(&mut self.has_bookmark).then_some(Op::Remove { file: bookmark::FILE });
+            return std::mem::take(&mut self.has_bookmark)
+                .then_some(DiskIoOp::Remove { file: bookmark::FILE });
         };
         if !may_write || self.bytes_since_bookmark <= self.bookmark_interval? {
             return None;
@@ -95,9 +96,9 @@ impl Verification {
     }
 }
 
-impl<R: Record> Wal<R> {
-    /// Lets [`Wal::next_op`] return [`Op::Scan`]s from now on. They check what was skipped when the log was opened, and build the maps
-    /// that reads lack. Corruption is [`Fatal`].
+impl<R: WalRecord> Wal<R> {
+    /// Lets [`Wal::next_op`] return [`DiskIoOp::Scan`]s from now on. They check what was skipped when the log was opened, and build the maps
+    /// that reads lack. Corruption is [`FatalStorageError`].
     pub fn verify_in_background(&mut self) {
         self.verification.has_begun = true;
     }
@@ -112,25 +113,25 @@ impl<R: Record> Wal<R> {
         verification.unverified_bytes - checked.unwrap_or(0)
     }
 
-    pub(super) fn next_verification(&mut self) -> Option<(OpId, Op)> {
+    pub(super) fn next_verification(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if !self.verification.has_begun || self.verification.is_busy {
             return None;
         }
-        let may_write = self.disk_space == DiskSpace::Available;
+        let may_write = self.disk_space == DiskSpaceState::Available;
         if let Some(op) = self.verification.next_bookmark(self.owner, may_write) {
             self.verification.is_busy = true;
-            return Some(self.start_op(Purpose::ChangeBookmark, op));
+            return Some(self.start_op(WalOpPurpose::ChangeBookmark, op));
         }
         if self.verification.scan.is_none() {
             self.verification.scan = Some(self.next_scan()?);
         }
         let op = self.verification.scan.as_ref()?.next_op();
         self.verification.is_busy = true;
-        Some(self.start_op(Purpose::Verify, op))
+        Some(self.start_op(WalOpPurpose::Verify, op))
     }
 
     /// The next segment to scan. Segments with missing maps come first, because reads are slow without them.
-    fn next_scan(&self) -> Option<Scan> {
+    fn next_scan(&self) -> Option<SegmentScan> {
         let unverified = || self.verification.unverified.keys().next().copied();
         let sequence = self.maps.last_missing().or_else(unverified)?;
         let summaries = &self.compaction.summaries.by_segment;
@@ -145,17 +146,20 @@ impl<R: Record> Wal<R> {
         };
         let owner = self.owner;
         let map = self.maps.is_missing(sequence).then(SegmentMap::default);
-        Some(Scan::new(SegmentId { owner, sequence }, link, end, map))
+        Some(SegmentScan::new(SegmentId { owner, sequence }, link, end, map))
     }
 
     /// Takes the result of a scan's operation.
-    pub(super) fn verify(&mut self, result: Result<Outcome, DiskError>) -> Result<(), Fatal> {
+    pub(super) fn verify(
+        &mut self,
+        result: Result<DiskOpOutcome, DiskError>,
+    ) -> Result<(), FatalStorageError> {
         self.verification.is_busy = false;
         let Some(mut scan) = self.verification.scan.take() else {
             return Ok(());
         };
         let data = match result? {
-            Outcome::Data(data) => data,
+            DiskOpOutcome::Data(data) => data,
             other => unreachable!("expected data, not {other:?}"),
         };
         if !scan.check(&data).map_err(|corruption| self.corrupt(corruption))? {

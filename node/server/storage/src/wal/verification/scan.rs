@@ -1,42 +1,47 @@
 //! Checks the batches of one segment, piece by piece.
 
-use crate::disk::{FileName, Op, SECTOR, SECTOR_BYTES};
-use crate::error::Problem;
+use crate::disk::{DataFileName, DiskIoOp, SECTOR, SECTOR_BYTES};
+use crate::error::WalCorruptionKind;
 use crate::wal::format::{
-    self, DecodedBatch, DecodedHeader, DecodedSegmentHeader, Link, SegmentHeader, SegmentId,
+    self, BatchChainLink, DecodedBatch, DecodedHeader, DecodedSegmentHeader, SegmentHeader, SegmentId,
 };
 use crate::wal::maps::SegmentMap;
-use crate::wal::reads::Corruption;
+use crate::wal::reads::WalCorruption;
 
 /// The number of bytes to read at a time, unless the rest of a batch is longer.
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
-pub(super) struct Scan {
+pub(super) struct SegmentScan {
     pub(super) segment_id: SegmentId,
     /// The offset of the next bytes to check.
     pub(super) offset: u64,
     /// The last batch that was checked.
-    link: Link,
+    link: BatchChainLink,
     /// Where the scan ends, and the batch before that.
-    pub(super) end: (u64, Link),
+    pub(super) end: (u64, BatchChainLink),
     /// The bytes from `offset` on that were read: the beginning of a batch.
-    begun: Vec<u8>,
+    partial_batch: Vec<u8>,
     /// The size of that batch.
     needed: usize,
     /// The map of the batches that were checked, if it is wanted.
     pub(super) map: Option<SegmentMap>,
 }
 
-impl Scan {
+impl SegmentScan {
     /// For a segment whose first batch follows `link`.
-    pub(super) fn new(segment_id: SegmentId, link: Link, end: (u64, Link), map: Option<SegmentMap>) -> Self {
+    pub(super) fn new(
+        segment_id: SegmentId,
+        link: BatchChainLink,
+        end: (u64, BatchChainLink),
+        map: Option<SegmentMap>,
+    ) -> Self {
         Self {
             segment_id,
             offset: 0,
             link,
             end,
-            begun: Vec::new(),
+            partial_batch: Vec::new(),
             needed: 0,
             map,
         }
@@ -48,34 +53,34 @@ impl Scan {
     }
 
     fn next_length(&self) -> usize {
-        let begun = self.begun.len();
+        let begun = self.partial_batch.len();
         (begun + READ_BYTES).max(self.needed).min(self.left()) - begun
     }
 
-    pub(super) fn next_op(&self) -> Op {
-        Op::Scan {
-            file: FileName::segment(self.segment_id.sequence),
-            offset: self.offset + self.begun.len() as u64,
+    pub(super) fn next_op(&self) -> DiskIoOp {
+        DiskIoOp::Scan {
+            file: DataFileName::segment(self.segment_id.sequence),
+            offset: self.offset + self.partial_batch.len() as u64,
             length: self.next_length(),
         }
     }
 
-    /// Takes the data of [`Scan::next_op`]. Returns whether everything is checked.
-    pub(super) fn check(&mut self, data: &[u8]) -> Result<bool, Corruption> {
-        self.check_piece(data).map_err(|problem| Corruption {
-            file: FileName::segment(self.segment_id.sequence),
+    /// Takes the data of [`SegmentScan::next_op`]. Returns whether everything is checked.
+    pub(super) fn check(&mut self, data: &[u8]) -> Result<bool, WalCorruption> {
+        self.check_piece(data).map_err(|problem| WalCorruption {
+            file: DataFileName::segment(self.segment_id.sequence),
             offset: self.offset,
             problem,
         })
     }
 
     /// The error is the problem at the current offset.
-    fn check_piece(&mut self, piece: &[u8]) -> Result<bool, Problem> {
+    fn check_piece(&mut self, piece: &[u8]) -> Result<bool, WalCorruptionKind> {
         if piece.len() != self.next_length() {
-            self.offset += (self.begun.len() + piece.len()) as u64;
-            return Err(Problem::FileShortened);
+            self.offset += (self.partial_batch.len() + piece.len()) as u64;
+            return Err(WalCorruptionKind::FileShortened);
         }
-        let mut read = std::mem::take(&mut self.begun);
+        let mut read = std::mem::take(&mut self.partial_batch);
         read.extend_from_slice(piece);
         self.needed = 0;
         let mut data = read.as_slice();
@@ -85,18 +90,20 @@ impl Scan {
             data = data.get(bytes..).unwrap_or_default();
             self.offset += bytes as u64;
         }
-        self.begun = data.to_vec();
+        self.partial_batch = data.to_vec();
         if self.left() > 0 {
             return Ok(false);
         }
         if self.link != self.end.1 {
-            return Err(Problem::BatchUnlinked(self.end.1.sequence.saturating_add(1)));
+            return Err(WalCorruptionKind::BatchUnlinked(
+                self.end.1.sequence.saturating_add(1),
+            ));
         }
         Ok(true)
     }
 
     /// Checks the header of the segment, or a batch. Returns its size; `None` if it is not complete in `data`.
-    fn check_next(&mut self, data: &[u8]) -> Result<Option<usize>, Problem> {
+    fn check_next(&mut self, data: &[u8]) -> Result<Option<usize>, WalCorruptionKind> {
         let segment_id = self.segment_id;
         if self.offset < SECTOR_BYTES {
             return match SegmentHeader::decode(data) {
@@ -105,10 +112,10 @@ impl Scan {
                 {
                     Ok(Some(SECTOR))
                 }
-                _ => Err(Problem::SegmentHeader),
+                _ => Err(WalCorruptionKind::SegmentHeader),
             };
         }
-        let corrupt = Problem::BatchLost(self.link.sequence + 1);
+        let corrupt = WalCorruptionKind::BatchLost(self.link.sequence + 1);
         let head = match format::decode_header(segment_id, data) {
             DecodedHeader::Good(head) if head.follows(self.link) && head.encoded_bytes() <= self.left() => {
                 head

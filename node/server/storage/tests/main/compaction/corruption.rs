@@ -1,11 +1,11 @@
 //! Corruption in compacted logs, whose segments are reused.
 
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, FileName, Op};
+use raftlog_storage::{DataFileName, DiskBackend, DiskIoOp};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{LOG_START, Opened, append, four_segments, open};
+use super::{LOG_START, OpenedTestWal, append, four_segments, open};
 use crate::log::{VOLUME_BYTES, drive};
 
 #[test_support::test]
@@ -15,42 +15,45 @@ fn log_start_that_does_not_match_the_log_is_refused() {
     let before = disk.clone();
     wal.compact(last - 1);
     drive(&mut wal, &mut disk);
-    let assert_refused = |disk: &MemoryDisk, because: &str| {
-        let refused = open(&mut disk.clone()).err().expect("it is refused");
-        assert!(refused.contains(because) && !refused.contains('\n'), "{refused}");
+    let assert_rejected = |disk: &MemoryDisk, because: &str| {
+        let rejected = open(&mut disk.clone()).err().expect("it is refused");
+        assert!(
+            rejected.contains(because) && !rejected.contains('\n'),
+            "{rejected}"
+        );
     };
     // The file `log-start` is corrupt or missing.
     let mut corrupt = disk.clone();
-    assert!(corrupt.rot(LOG_START, 20));
-    assert_refused(
+    assert!(corrupt.corrupt_byte(LOG_START, 20));
+    assert_rejected(
         &corrupt,
         "log-start is corrupt at offset 0: it does not match its CRC",
     );
     let mut gone = disk.clone();
-    gone.execute(&Op::Remove { file: LOG_START }).unwrap();
-    assert_refused(&gone, "it is missing");
+    gone.execute(&DiskIoOp::Remove { file: LOG_START }).unwrap();
+    assert_rejected(&gone, "it is missing");
     // The last batch to which `log-start` refers is corrupt, or all segments are missing.
     let newest = disk.names().into_iter().rfind(|name| {
         let content = disk.content(*name).unwrap();
         *name != LOG_START && content[512..].iter().any(|&byte| byte != 0)
     });
     let mut corrupt = disk.clone();
-    assert!(corrupt.rot(newest.unwrap(), 1000));
-    assert_refused(&corrupt, "was on disk when the segments before");
+    assert!(corrupt.corrupt_byte(newest.unwrap(), 1000));
+    assert_rejected(&corrupt, "was on disk when the segments before");
     let mut gone = disk.clone();
     for name in disk.names().into_iter().filter(|name| *name != LOG_START) {
-        gone.execute(&Op::Remove { file: name }).unwrap();
+        gone.execute(&DiskIoOp::Remove { file: name }).unwrap();
     }
-    assert_refused(&gone, "was on disk when the segments before");
+    assert_rejected(&gone, "was on disk when the segments before");
     // The segments were reset to a state before the start of the log.
     let mut old = disk.clone();
     for name in disk.names().into_iter().filter(|name| *name != LOG_START) {
-        old.execute(&Op::Remove { file: name }).unwrap();
+        old.execute(&DiskIoOp::Remove { file: name }).unwrap();
     }
     for name in before.names().into_iter().take(1) {
         old.overwrite(name, 0, before.content(name).unwrap());
     }
-    assert_refused(&old, "was on disk when the segments before");
+    assert_rejected(&old, "was on disk when the segments before");
 }
 
 /// Wherever a log in reused segments is corrupt, the old content of the segments is never read as new data.
@@ -63,7 +66,7 @@ fn corruption_in_reused_segments_is_never_read_as_data() {
         append(&mut wal, 20_000);
         wal.compact(index - index % 200);
         while let Some((id, op)) = wal.next_op() {
-            renamed += usize::from(matches!(op, Op::Rename { .. }));
+            renamed += usize::from(matches!(op, DiskIoOp::Rename { .. }));
             wal.complete(id, disk.execute(&op)).unwrap();
         }
     }
@@ -71,10 +74,10 @@ fn corruption_in_reused_segments_is_never_read_as_data() {
     let whole = open(&mut disk.clone()).unwrap();
     assert!(whole.recovery.dropped_tail || whole.recovery.last_index == 700);
     let mut random = ChaCha8Rng::seed_from_u64(9);
-    let mut refused = 0;
+    let mut rejected = 0;
     for _ in 0..40 {
         let mut corrupt = disk.clone();
-        let names: Vec<FileName> = corrupt
+        let names: Vec<DataFileName> = corrupt
             .names()
             .into_iter()
             .filter(|name| *name != LOG_START)
@@ -82,7 +85,7 @@ fn corruption_in_reused_segments_is_never_read_as_data() {
         let name = names[random.random_range(0..names.len())];
         let offset = random.random_range(0..corrupt.content(name).unwrap().len());
         if random.random_bool(0.5) {
-            assert!(corrupt.rot(name, offset));
+            assert!(corrupt.corrupt_byte(name, offset));
         } else {
             corrupt.overwrite(name, offset / 4096 * 4096, &[0; 4096]);
         }
@@ -104,7 +107,7 @@ fn corruption_in_reused_segments_is_never_read_as_data() {
                 );
             }
             Err(line) => {
-                refused += 1;
+                rejected += 1;
                 assert!(
                     line.contains("is corrupt at offset") && !line.contains('\n'),
                     "{line}"
@@ -112,7 +115,7 @@ fn corruption_in_reused_segments_is_never_read_as_data() {
             }
         }
     }
-    assert!(refused > 5, "{refused}");
+    assert!(rejected > 5, "{rejected}");
 }
 
 /// Regression: see `corrupt_stamp_makes_the_last_batch_suspect`. Here a corrupt stamp may look like a stamp from before
@@ -131,8 +134,8 @@ fn corrupt_stamp_in_a_reused_segment_makes_the_last_batch_suspect() {
         let mut written = None;
         while let Some((id, op)) = wal.next_op() {
             match &op {
-                Op::Rename { to, .. } => renamed.push(*to),
-                Op::Write { file, offset, data } if *offset > 512 && data.concat().len() == 5 * 512 => {
+                DiskIoOp::Rename { to, .. } => renamed.push(*to),
+                DiskIoOp::Write { file, offset, data } if *offset > 512 && data.concat().len() == 5 * 512 => {
                     written = Some((*file, usize::try_from(*offset).unwrap()));
                 }
                 _ => {}
@@ -158,7 +161,7 @@ fn corrupt_stamp_in_a_reused_segment_makes_the_last_batch_suspect() {
         let flipped = corrupt.content(file).unwrap()[offset + bit / 8] ^ 1 << (bit % 8);
         corrupt.overwrite(file, offset + bit / 8, &[flipped]);
         let seems = stamp(&corrupt, offset);
-        let Opened {
+        let OpenedTestWal {
             mut wal, recovery, ..
         } = open(&mut corrupt).unwrap();
         assert_eq!(recovery.batches, sequence - 1);

@@ -8,18 +8,20 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Op, OpId, Ticket, Visit, Wal, WalEvent};
+use raftlog_storage::{
+    DiskBackend, DiskIoOp, DiskOpId, Wal, WalAppend, WalAppendTicket, WalEvent, WalReplayItem,
+};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Content, Opened, append, four_segments, numbered, open};
-use crate::dying_disk::{Crash, DyingDisk};
+use super::{OpenedTestWal, ReplayedWalContent, append, four_segments, numbered, open};
+use crate::dying_disk::{CrashKind, CrashingDisk};
 use crate::log::{VOLUME_BYTES, drive};
-use crate::numbered::Numbered;
-use crate::seeds::{Replay, seeds};
+use crate::numbered::NumberedTestRecord;
+use crate::seeds::{FailedSeedReporter, seeds};
 
 fn die_while_opening(disk: &mut MemoryDisk, random: &mut ChaCha8Rng) {
-    let mut dying = DyingDisk {
+    let mut dying = CrashingDisk {
         disk,
         changes_left: random.random_range(0..5),
         died_at: None,
@@ -36,7 +38,7 @@ fn die_while_opening(disk: &mut MemoryDisk, random: &mut ChaCha8Rng) {
 
 /// A call of `compact`.
 #[derive(Debug, Clone, Copy)]
-struct Call {
+struct CompactCall {
     through: u64,
     /// The number of visits that were appended before the call.
     visits: usize,
@@ -44,26 +46,26 @@ struct Call {
     gap: bool,
 }
 
-struct Run {
+struct CompactionCrashTest {
     random: ChaCha8Rng,
     disk: MemoryDisk,
-    wal: Wal<Numbered>,
+    wal: Wal<NumberedTestRecord>,
     /// All appended visits, and whether each was the last of its append.
-    history: Vec<(Visit<Numbered>, bool)>,
-    tickets: BTreeMap<Ticket, usize>,
+    history: Vec<(WalReplayItem<NumberedTestRecord>, bool)>,
+    tickets: BTreeMap<WalAppendTicket, usize>,
     /// The number of visits that must survive.
     persisted: usize,
-    calls: Vec<Call>,
+    calls: Vec<CompactCall>,
     /// The minimum index at which the log starts on disk.
     durable_through: u64,
-    in_flight: Vec<(OpId, Op)>,
+    in_flight: Vec<(DiskOpId, DiskIoOp)>,
     reads: BTreeMap<u64, (u64, u64)>,
     read_ids: u64,
     full: bool,
     reused: usize,
 }
 
-impl Run {
+impl CompactionCrashTest {
     fn new(seed: u64) -> Self {
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let wal = open(&mut disk).expect("it opens").wal;
@@ -93,13 +95,13 @@ impl Run {
                 self.complete_an_operation();
             }
             980..985 => self.fill_up(),
-            985..992 => self.restart(Crash::Kill),
-            _ => self.restart(Crash::PowerFailure),
+            985..992 => self.restart(CrashKind::Kill),
+            _ => self.restart(CrashKind::PowerFailure),
         }
     }
 
-    fn content_after(&self, visits: usize) -> Content {
-        let mut content = Content::default();
+    fn content_after(&self, visits: usize) -> ReplayedWalContent {
+        let mut content = ReplayedWalContent::default();
         for (visit, _) in self.history.iter().take(visits) {
             content.add(visit.clone());
         }
@@ -118,7 +120,7 @@ impl Run {
         });
         let next = truncate_from.unwrap_or(last + 1);
         let count = self.random.random_range(0..4);
-        let append = Append {
+        let append = WalAppend {
             truncate_from,
             records: (next..next + count).map(|index| self.record(index)).collect(),
             state: self
@@ -126,9 +128,9 @@ impl Run {
                 .random_bool(0.2)
                 .then(|| Bytes::from(self.random.next_u64().to_string())),
         };
-        let visits = append.truncate_from.map(Visit::Truncate).into_iter();
-        let visits = visits.chain(append.records.iter().cloned().map(Visit::Record));
-        let visits = visits.chain(append.state.clone().map(Visit::State));
+        let visits = append.truncate_from.map(WalReplayItem::Truncate).into_iter();
+        let visits = visits.chain(append.records.iter().cloned().map(WalReplayItem::Record));
+        let visits = visits.chain(append.state.clone().map(WalReplayItem::State));
         self.history.extend(visits.map(|visit| (visit, false)));
         if let Some((_, last)) = self.history.last_mut() {
             *last = true;
@@ -137,7 +139,7 @@ impl Run {
         self.tickets.insert(ticket, self.history.len());
     }
 
-    fn record(&mut self, index: u64) -> Numbered {
+    fn record(&mut self, index: u64) -> NumberedTestRecord {
         let longest = if self.random.random_bool(0.3) {
             200_000
         } else {
@@ -146,7 +148,7 @@ impl Run {
         let mut data = vec![0; self.random.random_range(0..longest)];
         let random = data.len().min(16);
         self.random.fill_bytes(&mut data[..random]);
-        Numbered {
+        NumberedTestRecord {
             index,
             data: data.into(),
         }
@@ -160,7 +162,7 @@ impl Run {
             _ => self.random.random_range(0..=last),
         };
         if through > 0 && through >= self.wal.compacted_through() {
-            self.calls.push(Call {
+            self.calls.push(CompactCall {
                 through,
                 visits: self.history.len(),
                 gap: through > last,
@@ -200,7 +202,7 @@ impl Run {
         }
     }
 
-    fn check_read(&self, read: &[Numbered], first: u64) {
+    fn check_read(&self, read: &[NumberedTestRecord], first: u64) {
         let records = self.content_after(self.history.len()).records;
         for (index, record) in (first..).zip(read) {
             assert_eq!(Some(record), records.get(&index), "record {index}");
@@ -210,7 +212,7 @@ impl Run {
     /// Starts all operations and completes a random operation. Returns whether there was any.
     fn complete_an_operation(&mut self) -> bool {
         while let Some((id, op)) = self.wal.next_op() {
-            self.reused += usize::from(matches!(op, Op::Rename { .. }));
+            self.reused += usize::from(matches!(op, DiskIoOp::Rename { .. }));
             self.in_flight.push((id, op));
         }
         if self.in_flight.is_empty() {
@@ -226,7 +228,7 @@ impl Run {
         true
     }
 
-    fn handle(&mut self, event: WalEvent<Numbered>) {
+    fn handle(&mut self, event: WalEvent<NumberedTestRecord>) {
         match event {
             WalEvent::Persisted(ticket) => {
                 self.persisted = self
@@ -287,13 +289,13 @@ impl Run {
             .sum()
     }
 
-    fn restart(&mut self, crash: Crash) {
-        let mut in_flight: Vec<Op> = self.in_flight.drain(..).map(|(_, op)| op).collect();
+    fn restart(&mut self, crash: CrashKind) {
+        let mut in_flight: Vec<DiskIoOp> = self.in_flight.drain(..).map(|(_, op)| op).collect();
         if !in_flight.is_empty() {
             let first = self.random.random_range(0..in_flight.len());
             in_flight.swap(0, first);
         }
-        if crash == Crash::PowerFailure {
+        if crash == CrashKind::PowerFailure {
             self.disk.power_failure(&in_flight, &mut self.random);
         } else {
             self.disk.kill(&in_flight, &mut self.random);
@@ -309,7 +311,7 @@ impl Run {
         self.full = false;
     }
 
-    fn check(&mut self, opened: &Opened) {
+    fn check(&mut self, opened: &OpenedTestWal) {
         let through = opened.recovery.compacted_through;
         assert!(!opened.recovery.suspect_tail, "a crash is not corruption");
         let called = through == self.durable_through || self.calls.iter().any(|call| call.through == through);
@@ -328,7 +330,7 @@ impl Run {
         for call in self.calls.iter().filter(|call| call.gap && call.visits < kept) {
             let empty = self.history[call.visits..kept]
                 .iter()
-                .all(|(visit, _)| matches!(visit, Visit::State(_)));
+                .all(|(visit, _)| matches!(visit, WalReplayItem::State(_)));
             assert!(
                 empty || through >= call.through,
                 "later records are on disk without {call:?}"
@@ -345,13 +347,13 @@ impl Run {
 fn remaining_records_survive_crashes() {
     let mut reused = 0;
     for seed in seeds(60) {
-        let _replay = Replay(seed);
-        let mut run = Run::new(seed);
+        let _replay = FailedSeedReporter(seed);
+        let mut run = CompactionCrashTest::new(seed);
         for _ in 0..600 {
             run.step();
         }
         run.settle();
-        run.restart(Crash::PowerFailure);
+        run.restart(CrashKind::PowerFailure);
         reused += run.reused;
     }
     assert!(reused > 0 || seeds(60).count() < 60, "segments are reused");
@@ -371,7 +373,7 @@ fn log_survives_a_crash_at_each_operation_of_a_compaction() {
                 let Some((id, op)) = wal.next_op() else { break };
                 wal.complete(id, disk.execute(&op)).unwrap();
             }
-            let in_flight: Vec<Op> = wal.next_op().map(|(_, op)| op).into_iter().collect();
+            let in_flight: Vec<DiskIoOp> = wal.next_op().map(|(_, op)| op).into_iter().collect();
             if round % 2 == 0 {
                 disk.power_failure(&in_flight, &mut random);
             } else {

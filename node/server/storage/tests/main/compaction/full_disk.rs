@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, DiskError, DiskErrorKind, Op, Outcome, Wal, WalEvent};
+use raftlog_storage::{
+    DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, Wal, WalAppend, WalEvent,
+};
 
 use super::{append, four_segments, open};
 use crate::log::{VOLUME_BYTES, drive, options};
-use crate::numbered::Numbered;
+use crate::numbered::NumberedTestRecord;
 
 #[test_support::test]
 fn disk_use_is_limited_during_continuous_appends() {
@@ -22,9 +24,10 @@ fn disk_use_is_limited_during_continuous_appends() {
             wal.compact(round.saturating_sub(100));
         }
         while let Some((id, op)) = wal.next_op() {
-            renamed += usize::from(matches!(op, Op::Rename { .. }));
-            created +=
-                usize::from(matches!(op, Op::Create { file, .. } if file.to_string().starts_with("log-")));
+            renamed += usize::from(matches!(op, DiskIoOp::Rename { .. }));
+            created += usize::from(
+                matches!(op, DiskIoOp::Create { file, .. } if file.to_string().starts_with("log-")),
+            );
             wal.complete(id, disk.execute(&op)).unwrap();
         }
         highest = highest.max(disk.used_bytes());
@@ -47,23 +50,23 @@ fn record_size_includes_the_overhead_of_batches() {
         append(&mut wal, 8);
         drive(&mut wal, &mut disk);
     }
-    let besides = wal.bytes_besides();
+    let besides = wal.overhead_bytes();
     assert!((400 * 100..512 * 100).contains(&besides), "{besides}");
     append(&mut wal, 50_000);
     drive(&mut wal, &mut disk);
     assert!(
-        wal.bytes_besides() - besides < 2_000,
+        wal.overhead_bytes() - besides < 2_000,
         "the record itself is not counted"
     );
-    let (wal, _) = Wal::<Numbered>::open(&mut disk, options(), &mut |_| Ok(())).unwrap();
-    assert_eq!(wal.bytes_besides(), 0, "counts since the log was opened");
+    let (wal, _) = Wal::<NumberedTestRecord>::open(&mut disk, options(), &mut |_| Ok(())).unwrap();
+    assert_eq!(wal.overhead_bytes(), 0, "counts since the log was opened");
     assert_eq!(wal.bytes_per_record_from(1), (100 * 512 + 51_200) / 101);
     let last = wal.bytes_per_record_from(wal.last_index());
     assert!((512..=51_200).contains(&last), "{last}");
 }
 
 /// Regression: the write that needed space was completed by another call of `compact` before the next retry. Then there
-/// was nothing to retry, and the disk counted as full forever: a leader with a full disk refuses submissions, and so
+/// was nothing to retry, and the disk counted as full forever: a leader with a full disk rejects submissions, and so
 /// wrote nothing that would have ended this state (seed 3010 of the simulator).
 #[test_support::test]
 fn disk_is_not_full_once_nothing_waits_for_space() {
@@ -82,11 +85,11 @@ fn disk_is_not_full_once_nothing_waits_for_space() {
 }
 
 /// A disk without any space: only existing files can be overwritten.
-struct Full<'a>(&'a mut MemoryDisk);
+struct MockFullDisk<'a>(&'a mut MemoryDisk);
 
-impl Disk for Full<'_> {
-    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
-        if matches!(op, Op::Create { .. } | Op::Replace { .. }) {
+impl DiskBackend for MockFullDisk<'_> {
+    fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
+        if matches!(op, DiskIoOp::Create { .. } | DiskIoOp::Replace { .. }) {
             return Err(DiskError {
                 kind: DiskErrorKind::Full,
                 message: format!("no space for {op:?}"),
@@ -103,11 +106,11 @@ fn compacted_log_can_be_opened_and_written_to_on_a_full_disk() {
     let last = wal.last_index();
     wal.compact(last - 1);
     drive(&mut wal, &mut disk);
-    let mut full = Full(&mut disk);
+    let mut full = MockFullDisk(&mut disk);
     let mut wal = open(&mut full).unwrap().wal;
-    let ticket = wal.append(Append {
+    let ticket = wal.append(WalAppend {
         state: Some(Bytes::from_static(b"a vote")),
-        ..Append::default()
+        ..WalAppend::default()
     });
     let mut events = Vec::new();
     while let Some((id, op)) = wal.next_op() {

@@ -9,28 +9,28 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, FileName, Recovery, Visit, Wal};
+use raftlog_storage::{DataFileName, DiskBackend, Wal, WalAppend, WalRecoveryReport, WalReplayItem};
 
 use crate::log::{VOLUME_BYTES, drive, options};
-use crate::numbered::Numbered;
+use crate::numbered::NumberedTestRecord;
 
-const LOG_START: FileName = FileName::named("log-start");
+const LOG_START: DataFileName = DataFileName::named("log-start");
 
 /// The result of all visits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Content {
-    records: BTreeMap<u64, Numbered>,
+struct ReplayedWalContent {
+    records: BTreeMap<u64, NumberedTestRecord>,
     state: Option<Bytes>,
 }
 
-impl Content {
-    fn add(&mut self, visit: Visit<Numbered>) {
+impl ReplayedWalContent {
+    fn add(&mut self, visit: WalReplayItem<NumberedTestRecord>) {
         match visit {
-            Visit::State(state) => self.state = Some(state),
-            Visit::Truncate(from) => {
+            WalReplayItem::State(state) => self.state = Some(state),
+            WalReplayItem::Truncate(from) => {
                 self.records.split_off(&from);
             }
-            Visit::Record(record) => {
+            WalReplayItem::Record(record) => {
                 self.records.insert(record.index, record);
             }
         }
@@ -42,14 +42,14 @@ impl Content {
     }
 }
 
-struct Opened {
-    wal: Wal<Numbered>,
-    recovery: Recovery,
-    content: Content,
+struct OpenedTestWal {
+    wal: Wal<NumberedTestRecord>,
+    recovery: WalRecoveryReport,
+    content: ReplayedWalContent,
 }
 
-fn open(disk: &mut dyn Disk) -> Result<Opened, String> {
-    let mut content = Content::default();
+fn open(disk: &mut dyn DiskBackend) -> Result<OpenedTestWal, String> {
+    let mut content = ReplayedWalContent::default();
     let (wal, recovery) = Wal::open(disk, options(), &mut |visit| {
         content.add(visit);
         Ok(())
@@ -67,36 +67,36 @@ fn open(disk: &mut dyn Disk) -> Result<Opened, String> {
         (wal.first_index(), wal.last_index(), wal.compacted_through()),
         (first, recovery.last_index, recovery.compacted_through)
     );
-    Ok(Opened {
+    Ok(OpenedTestWal {
         wal,
         recovery,
         content,
     })
 }
 
-fn numbered(index: u64, bytes: usize) -> Numbered {
+fn numbered(index: u64, bytes: usize) -> NumberedTestRecord {
     let mut data = vec![0; bytes];
     data[..8].copy_from_slice(&index.to_le_bytes());
-    Numbered {
+    NumberedTestRecord {
         index,
         data: data.into(),
     }
 }
 
-fn append(wal: &mut Wal<Numbered>, bytes: usize) {
-    wal.append(Append {
+fn append(wal: &mut Wal<NumberedTestRecord>, bytes: usize) {
+    wal.append(WalAppend {
         records: vec![numbered(wal.last_index() + 1, bytes)],
-        ..Append::default()
+        ..WalAppend::default()
     });
 }
 
 /// Four segments with records of 50 kB. The only state is in the first segment.
-fn four_segments() -> (MemoryDisk, Wal<Numbered>) {
+fn four_segments() -> (MemoryDisk, Wal<NumberedTestRecord>) {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut wal = open(&mut disk).expect("it opens").wal;
-    wal.append(Append {
+    wal.append(WalAppend {
         state: Some(Bytes::from_static(b"term 7")),
-        ..Append::default()
+        ..WalAppend::default()
     });
     while wal.segments() < 4 {
         append(&mut wal, 50_000);

@@ -1,7 +1,7 @@
 //! The records that remain after a compaction.
 
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Op, WalEvent};
+use raftlog_storage::{DiskBackend, DiskIoOp, WalAppend, WalEvent};
 
 use super::{append, four_segments, numbered, open};
 use crate::log::{VOLUME_BYTES, drive};
@@ -44,7 +44,7 @@ fn read_in_progress_ends_before_dropped_records() {
     let mut reads = Vec::new();
     let mut events = Vec::new();
     while let Some((id, op)) = wal.next_op() {
-        if matches!(op, Op::Read { .. }) {
+        if matches!(op, DiskIoOp::Read { .. }) {
             reads.push((id, op));
         } else {
             events.extend(wal.complete(id, disk.execute(&op)).unwrap());
@@ -72,9 +72,9 @@ fn truncation_of_compacted_records_panics() {
     let panic = std::panic::catch_unwind(|| {
         let (_, mut wal) = four_segments();
         wal.compact(10);
-        wal.append(Append {
+        wal.append(WalAppend {
             truncate_from: Some(10),
-            ..Append::default()
+            ..WalAppend::default()
         });
     });
     let message = panic.unwrap_err().downcast::<String>().unwrap();

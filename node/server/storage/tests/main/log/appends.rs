@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, DiskErrorKind, Visit, Wal, WalEvent, WalOptions};
+use raftlog_storage::{DiskBackend, DiskErrorKind, Wal, WalAppend, WalEvent, WalOptions, WalReplayItem};
 
 use super::{
     VOLUME_BYTES, append_all, append_large, drive, log_with_a_prepared_segment, open, options, segments,
     small,
 };
-use crate::numbered::Numbered;
+use crate::numbered::NumberedTestRecord;
 
 /// Regression: the state came first, and its commit index covered records that the same append was to replace.
 #[test_support::test]
@@ -17,13 +17,17 @@ fn state_follows_the_records_of_its_append() {
     let (mut wal, ..) = open(&mut disk);
     append_all(&mut wal, None, 1..=2);
     let state = Bytes::from_static(b"record 2 is committed");
-    wal.append(Append {
+    wal.append(WalAppend {
         truncate_from: Some(2),
         records: vec![small(2)],
         state: Some(state.clone()),
     });
     drive(&mut wal, &mut disk);
-    let again = [Visit::Truncate(2), Visit::Record(small(2)), Visit::State(state)];
+    let again = [
+        WalReplayItem::Truncate(2),
+        WalReplayItem::Record(small(2)),
+        WalReplayItem::State(state),
+    ];
     assert!(open(&mut disk).2.ends_with(&again));
 }
 
@@ -32,19 +36,19 @@ fn appends_during_a_write_share_a_batch() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
     drive(&mut wal, &mut disk);
-    let record = |index| Numbered {
+    let record = |index| NumberedTestRecord {
         index,
         data: Bytes::from_static(b"x"),
     };
-    wal.append(Append {
+    wal.append(WalAppend {
         records: vec![record(1)],
-        ..Append::default()
+        ..WalAppend::default()
     });
     let (id, op) = wal.next_op().unwrap();
     for index in 2..=65 {
-        wal.append(Append {
+        wal.append(WalAppend {
             records: vec![record(index)],
-            ..Append::default()
+            ..WalAppend::default()
         });
         assert_eq!(wal.next_op(), None);
     }
@@ -66,7 +70,7 @@ fn prepared_segment_is_kept_by_a_start() {
         segment_bytes: Some(16 << 20),
         ..options()
     };
-    let (mut wal, recovery) = Wal::<Numbered>::open(&mut disk, larger, &mut |_| Ok(())).unwrap();
+    let (mut wal, recovery) = Wal::<NumberedTestRecord>::open(&mut disk, larger, &mut |_| Ok(())).unwrap();
     assert_eq!(
         (segments(&disk), recovery.segments),
         (names.clone(), names.len() - 1)
@@ -83,9 +87,9 @@ fn failed_write_is_fatal_and_names_the_file() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
     drive(&mut wal, &mut disk);
-    wal.append(Append {
+    wal.append(WalAppend {
         state: Some(Bytes::from_static(b"s")),
-        ..Append::default()
+        ..WalAppend::default()
     });
     let (id, op) = wal.next_op().unwrap();
     disk.fail_next(DiskErrorKind::Failed);
@@ -105,13 +109,13 @@ fn full_disk_is_reported_before_the_preallocated_space_is_used_up() {
     let mut persisted_while_full = 0;
     let mut full = false;
     for index in 1..=200 {
-        let record = Numbered {
+        let record = NumberedTestRecord {
             index,
             data: Bytes::from(vec![2; 400]),
         };
-        let ticket = wal.append(Append {
+        let ticket = wal.append(WalAppend {
             records: vec![record],
-            ..Append::default()
+            ..WalAppend::default()
         });
         let events = drive(&mut wal, &mut disk);
         full |= events.contains(&WalEvent::Full(true));
@@ -136,9 +140,9 @@ fn write_that_fails_on_a_full_disk_is_repeated_at_the_same_offset() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
     drive(&mut wal, &mut disk);
-    wal.append(Append {
+    wal.append(WalAppend {
         state: Some(Bytes::from_static(b"s")),
-        ..Append::default()
+        ..WalAppend::default()
     });
     let (id, first) = wal.next_op().unwrap();
     disk.fail_next(DiskErrorKind::Full);

@@ -2,22 +2,32 @@
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, FileName, Op, Recovery, Visit, Wal, WalEvent, WalOptions};
+use raftlog_storage::{
+    DataFileName, DiskBackend, DiskIoOp, Wal, WalAppend, WalEvent, WalOptions, WalRecoveryReport,
+    WalReplayItem,
+};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{VOLUME_BYTES, append_large, drive, open, options, segments};
-use crate::numbered::Numbered;
-use crate::seeds::{Replay, seeds};
+use crate::numbered::NumberedTestRecord;
+use crate::seeds::{FailedSeedReporter, seeds};
 
-const CHECKPOINT: FileName = FileName::named("checkpoint");
+const CHECKPOINT: DataFileName = DataFileName::named("checkpoint");
 const SHORT_LOG_BYTES: u64 = 8 << 20;
 
 /// Opens the log from its checkpoint, and returns the records that were passed on.
 pub(super) fn resume(
     disk: &mut MemoryDisk,
     skip_through: u64,
-) -> Result<(Wal<Numbered>, Recovery, Vec<Numbered>), String> {
+) -> Result<
+    (
+        Wal<NumberedTestRecord>,
+        WalRecoveryReport,
+        Vec<NumberedTestRecord>,
+    ),
+    String,
+> {
     let options = WalOptions {
         skip_through: Some(skip_through),
         short_log_bytes: SHORT_LOG_BYTES,
@@ -32,19 +42,19 @@ pub(super) fn resume(
     Ok((wal, recovery, records_of(visits)))
 }
 
-fn records_of(visits: Vec<Visit<Numbered>>) -> Vec<Numbered> {
-    let mut records: Vec<Numbered> = Vec::new();
+fn records_of(visits: Vec<WalReplayItem<NumberedTestRecord>>) -> Vec<NumberedTestRecord> {
+    let mut records: Vec<NumberedTestRecord> = Vec::new();
     for visit in visits {
         match visit {
-            Visit::Record(record) => records.push(record),
-            Visit::Truncate(from) => records.retain(|record| record.index < from),
-            Visit::State(_) => {}
+            WalReplayItem::Record(record) => records.push(record),
+            WalReplayItem::Truncate(from) => records.retain(|record| record.index < from),
+            WalReplayItem::State(_) => {}
         }
     }
     records
 }
 
-pub(super) fn verify(wal: &mut Wal<Numbered>, disk: &mut MemoryDisk) -> Result<(), String> {
+pub(super) fn verify(wal: &mut Wal<NumberedTestRecord>, disk: &mut MemoryDisk) -> Result<(), String> {
     wal.verify_in_background();
     while let Some((id, op)) = wal.next_op() {
         wal.complete(id, disk.execute(&op))
@@ -69,7 +79,7 @@ fn log_with_checkpoint(records: u64) -> MemoryDisk {
 #[test_support::test]
 fn checkpoint_leads_to_the_same_log_as_reading_everything() {
     for seed in seeds(8) {
-        let _replay = Replay(seed);
+        let _replay = FailedSeedReporter(seed);
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let (mut wal, ..) = resume(&mut disk, u64::MAX).unwrap();
@@ -88,25 +98,26 @@ fn checkpoint_leads_to_the_same_log_as_reading_everything() {
                         .random_ratio(1, 5)
                         .then(|| random.random_range(committed + 1..=next));
                     let first = from.unwrap_or(next);
-                    let records = (first..first + random.random_range(0..4)).map(|index| Numbered {
-                        index,
-                        data: vec![random.random(); random.random_range(1..30_000)].into(),
-                    });
-                    wal.append(Append {
+                    let records =
+                        (first..first + random.random_range(0..4)).map(|index| NumberedTestRecord {
+                            index,
+                            data: vec![random.random(); random.random_range(1..30_000)].into(),
+                        });
+                    wal.append(WalAppend {
                         truncate_from: from,
                         records: records.collect(),
                         state: random.random_ratio(1, 9).then(|| Bytes::from(next.to_string())),
                     });
                 }
             }
-            let in_flight: Vec<Op> = std::iter::from_fn(|| wal.next_op()).map(|(_, op)| op).collect();
+            let in_flight: Vec<DiskIoOp> = std::iter::from_fn(|| wal.next_op()).map(|(_, op)| op).collect();
             disk.power_failure(&in_flight, random);
             let (resumed, recovery, visited) = resume(&mut disk, u64::MAX).unwrap();
             let (_, whole, visits) = open(&mut disk);
             let records = records_of(visits);
             wal = resumed;
             skipped = recovery.skipped_through;
-            let expected = Recovery {
+            let expected = WalRecoveryReport {
                 skipped_through: skipped,
                 dropped_tail: recovery.dropped_tail,
                 ..whole
@@ -143,7 +154,7 @@ fn whole_log_is_read_if_the_checkpoint_does_not_fit() {
     let mut disk = log_with_checkpoint(100);
     assert!(skipped(&mut disk, u64::MAX) > 90);
     assert_eq!(skipped(&mut disk, 90), 0, "the caller needs earlier records");
-    assert!(disk.rot(CHECKPOINT, 70));
+    assert!(disk.corrupt_byte(CHECKPOINT, 70));
     assert_eq!(skipped(&mut disk, u64::MAX), 0);
 
     let mut disk = log_with_checkpoint(100);
@@ -162,8 +173,11 @@ fn verify_a_part(disk: &mut MemoryDisk, bytes_max: u64) -> (u64, u64, u64) {
     while bytes < bytes_max
         && let Some((id, op)) = wal.next_op()
     {
-        assert!(!matches!(op, Op::Read { .. }), "a write would wait for {op:?}");
-        if let Op::Scan { length, .. } = op {
+        assert!(
+            !matches!(op, DiskIoOp::Read { .. }),
+            "a write would wait for {op:?}"
+        );
+        if let DiskIoOp::Scan { length, .. } = op {
             bytes += length as u64;
         }
         wal.complete(id, disk.execute(&op)).unwrap();
@@ -183,7 +197,7 @@ fn verification_of_a_long_log_continues_after_a_restart() {
     );
     assert_eq!((none, read), (0, resumed));
     assert_eq!(verify_a_part(&mut disk, 0).0, all, "the next round begins");
-    assert!(corrupt.rot(FileName::named("verified"), 16));
+    assert!(corrupt.corrupt_byte(DataFileName::named("verified"), 16));
     assert_eq!(verify_a_part(&mut corrupt, 0).0, all);
 }
 
@@ -205,15 +219,15 @@ fn corruption_of_skipped_batches_is_found() {
         (files[1], 1 << 20),
         (files[2], 2000),
     ] {
-        assert!(disk.rot(file, offset));
+        assert!(disk.corrupt_byte(file, offset));
         let (mut wal, ..) = resume(&mut disk, u64::MAX).unwrap();
         let why = verify(&mut wal, &mut disk).unwrap_err();
         assert!(why.contains(&format!("{file} is corrupt at offset")), "{why}");
         assert!(why.contains("to replace this member"), "{why}");
         // This restores the byte.
-        assert!(disk.rot(file, offset));
+        assert!(disk.corrupt_byte(file, offset));
     }
-    disk.cut(files[1], 1 << 20);
+    disk.truncate(files[1], 1 << 20);
     let why = resume(&mut disk, u64::MAX).unwrap_err();
     assert!(
         why.contains(&format!("{} is corrupt at offset 1048576", files[1])),

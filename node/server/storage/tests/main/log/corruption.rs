@@ -2,21 +2,21 @@
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Op, Record, Visit, Wal, WalOptions};
+use raftlog_storage::{DiskBackend, DiskIoOp, Wal, WalAppend, WalOptions, WalRecord, WalReplayItem};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    VOLUME_BYTES, append_all, append_large, assert_refused, drive, long_log, open, options, segments, small,
+    VOLUME_BYTES, append_all, append_large, assert_rejected, drive, long_log, open, options, segments, small,
     used_bytes_of,
 };
-use crate::numbered::Numbered;
-use crate::seeds::{Replay, seeds};
+use crate::numbered::NumberedTestRecord;
+use crate::seeds::{FailedSeedReporter, seeds};
 
 #[test_support::test]
 fn corruption_is_never_read_as_data() {
     for seed in seeds(30) {
-        let _replay = Replay(seed);
+        let _replay = FailedSeedReporter(seed);
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let (mut disk, visits) = long_log(&mut random);
         let (_, whole, _) = open(&mut disk);
@@ -24,9 +24,9 @@ fn corruption_is_never_read_as_data() {
         let name = names[random.random_range(0..names.len())];
         let length = disk.content(name).unwrap().len();
         let offset = random.random_range(0..length);
-        assert!(disk.rot(name, offset));
+        assert!(disk.corrupt_byte(name, offset));
         let mut found = Vec::new();
-        let opened = Wal::<Numbered>::open(&mut disk, options(), &mut |visit| {
+        let opened = Wal::<NumberedTestRecord>::open(&mut disk, options(), &mut |visit| {
             found.push(visit);
             Ok(())
         });
@@ -56,13 +56,13 @@ fn batch_with_another_predecessor_is_not_read_as_data() {
     let (mut other_wal, ..) = open(&mut other);
     append_all(&mut wal, None, 2..=2);
     drive(&mut wal, &mut disk);
-    let different = Numbered {
+    let different = NumberedTestRecord {
         index: 2,
         data: Bytes::from_static(b"?"),
     };
-    other_wal.append(Append {
+    other_wal.append(WalAppend {
         records: vec![different],
-        ..Append::default()
+        ..WalAppend::default()
     });
     drive(&mut other_wal, &mut other);
     append_all(&mut other_wal, None, 3..=3);
@@ -71,7 +71,10 @@ fn batch_with_another_predecessor_is_not_read_as_data() {
     let third = other.content(name).unwrap()[3 * 512..4 * 512].to_vec();
     disk.overwrite(name, 3 * 512, &third);
     let (_, recovery, visits) = open(&mut disk);
-    assert_eq!(visits, [Visit::Record(small(1)), Visit::Record(small(2))]);
+    assert_eq!(
+        visits,
+        [WalReplayItem::Record(small(1)), WalReplayItem::Record(small(2))]
+    );
     assert!(recovery.suspect_tail);
 }
 
@@ -84,7 +87,7 @@ fn content_of_another_segment_is_not_read_as_data() {
     let old = disk.content(names[0]).unwrap().to_vec();
     let last = *names.last().unwrap();
     let used = usize::try_from(
-        Wal::<Numbered>::open(&mut disk, options(), &mut |_| Ok(()))
+        Wal::<NumberedTestRecord>::open(&mut disk, options(), &mut |_| Ok(()))
             .unwrap()
             .1
             .bytes,
@@ -117,7 +120,7 @@ fn lost_page_in_the_last_two_batches_is_refused() {
     // Each batch takes 5 sectors, and the first follows the segment's header. This overwrites the last sector of the
     // second batch and the first sector of the third.
     disk.overwrite(disk.names()[0], 10 * 512, &[0; 1024]);
-    assert_refused(
+    assert_rejected(
         &mut disk,
         "offset 3072: batch 2 is corrupt or missing, but batch 3 follows at offset 6144",
     );
@@ -133,19 +136,19 @@ fn corruption_before_later_batches_is_refused() {
     let middle = disk.content(first).unwrap().len() / 2 / 4096 * 4096;
     let mut lost = disk.clone();
     lost.overwrite(first, middle, &[0; 4096]);
-    assert_refused(&mut lost, "is corrupt or missing, but batch");
+    assert_rejected(&mut lost, "is corrupt or missing, but batch");
     let mut headless = disk.clone();
     headless.overwrite(names[1], 0, &[0; 512]);
-    assert_refused(&mut headless, "the segment's header is corrupt");
-    disk.execute(&Op::Remove { file: first }).unwrap();
-    assert_refused(&mut disk, "it is missing");
+    assert_rejected(&mut headless, "the segment's header is corrupt");
+    disk.execute(&DiskIoOp::Remove { file: first }).unwrap();
+    assert_rejected(&mut disk, "it is missing");
 }
 
 /// A record that is stored under the index before its own.
 #[derive(Debug, Clone)]
-struct Misplaced(Numbered);
+struct WrongIndexRecord(NumberedTestRecord);
 
-impl Record for Misplaced {
+impl WalRecord for WrongIndexRecord {
     type Index = u64;
     type Error = &'static str;
 
@@ -158,9 +161,9 @@ impl Record for Misplaced {
     }
 
     fn decode(from: Bytes) -> Result<Self, Self::Error> {
-        let stored = Numbered::decode(from)?;
+        let stored = NumberedTestRecord::decode(from)?;
         let index = stored.index + 1;
-        Ok(Self(Numbered { index, ..stored }))
+        Ok(Self(NumberedTestRecord { index, ..stored }))
     }
 }
 
@@ -169,9 +172,9 @@ impl Record for Misplaced {
 fn record_under_another_index_is_refused_by_a_start_and_by_a_read() {
     let mut misplaced = MemoryDisk::new(VOLUME_BYTES);
     let (mut writer, _) = Wal::open(&mut misplaced, options(), &mut |_| Ok(())).unwrap();
-    writer.append(Append {
-        records: vec![Misplaced(small(2))],
-        ..Append::default()
+    writer.append(WalAppend {
+        records: vec![WrongIndexRecord(small(2))],
+        ..WalAppend::default()
     });
     drive(&mut writer, &mut misplaced);
     let problem = "is corrupt at offset 512: record 1 contains index 2";
@@ -185,7 +188,7 @@ fn record_under_another_index_is_refused_by_a_start_and_by_a_read() {
         .to_string();
     assert!(fatal.contains(problem), "{fatal}");
 
-    assert_refused(&mut misplaced, problem);
+    assert_rejected(&mut misplaced, problem);
 }
 
 #[test_support::test]
@@ -196,11 +199,11 @@ fn log_of_another_owner_is_refused() {
         owner: 1,
         ..options()
     };
-    let refused = Wal::<Numbered>::open(&mut disk, other, &mut |_| Ok(()))
+    let rejected = Wal::<NumberedTestRecord>::open(&mut disk, other, &mut |_| Ok(()))
         .unwrap_err()
         .to_string();
     assert!(
-        refused.contains("belongs to member 000000000000abcd, not to 0000000000000001"),
-        "{refused}"
+        rejected.contains("belongs to member 000000000000abcd, not to 0000000000000001"),
+        "{rejected}"
     );
 }

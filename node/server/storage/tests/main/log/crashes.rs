@@ -7,19 +7,22 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, BATCH_BYTES_MAX, Disk, Op, OpId, Recovery, Ticket, Visit, Wal, WalEvent};
+use raftlog_storage::{
+    BATCH_BYTES_MAX, DiskBackend, DiskIoOp, DiskOpId, Wal, WalAppend, WalAppendTicket, WalEvent,
+    WalRecoveryReport, WalReplayItem,
+};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{VOLUME_BYTES, die_while_opening, log_with_a_prepared_segment, open, segments, used_bytes_of};
-use crate::dying_disk::Crash;
-use crate::numbered::Numbered;
-use crate::seeds::{Replay, seeds};
+use crate::dying_disk::CrashKind;
+use crate::numbered::NumberedTestRecord;
+use crate::seeds::{FailedSeedReporter, seeds};
 
 /// An item of the history, and the append that contains it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Step {
-    visit: Visit<Numbered>,
+struct WalModelStep {
+    visit: WalReplayItem<NumberedTestRecord>,
     /// It is the last item of its append.
     last: bool,
     /// Its append is too long for a single batch.
@@ -28,24 +31,24 @@ struct Step {
 
 /// The expected content of the log.
 #[derive(Debug, Default)]
-struct Model {
-    history: Vec<Step>,
+struct WalModel {
+    history: Vec<WalModelStep>,
     /// By ticket that is not persisted yet, the number of steps up to its append.
-    tickets: BTreeMap<Ticket, usize>,
+    tickets: BTreeMap<WalAppendTicket, usize>,
     /// The number of steps that must survive.
     persisted: usize,
 }
 
-impl Model {
-    fn records(&self) -> BTreeMap<u64, &Numbered> {
+impl WalModel {
+    fn records(&self) -> BTreeMap<u64, &NumberedTestRecord> {
         let mut records = BTreeMap::new();
         for step in &self.history {
             match &step.visit {
-                Visit::State(_) => {}
-                Visit::Truncate(from) => {
+                WalReplayItem::State(_) => {}
+                WalReplayItem::Truncate(from) => {
                     records.split_off(from);
                 }
-                Visit::Record(record) => {
+                WalReplayItem::Record(record) => {
                     records.insert(record.index, record);
                 }
             }
@@ -53,14 +56,14 @@ impl Model {
         records
     }
 
-    fn append(&mut self, append: &Append<Numbered>) {
-        let state = append.state.clone().map(Visit::State);
-        let truncate = append.truncate_from.map(Visit::Truncate);
-        let records = append.records.iter().cloned().map(Visit::Record);
+    fn append(&mut self, append: &WalAppend<NumberedTestRecord>) {
+        let state = append.state.clone().map(WalReplayItem::State);
+        let truncate = append.truncate_from.map(WalReplayItem::Truncate);
+        let records = append.records.iter().cloned().map(WalReplayItem::Record);
         let bytes: usize = append.records.iter().map(|record| record.data.len() + 32).sum();
         let long = bytes > BATCH_BYTES_MAX / 4;
         let visits = truncate.into_iter().chain(records).chain(state);
-        self.history.extend(visits.map(|visit| Step {
+        self.history.extend(visits.map(|visit| WalModelStep {
             visit,
             last: false,
             long,
@@ -71,28 +74,28 @@ impl Model {
     }
 }
 
-struct Run {
+struct WalCrashTest {
     random: ChaCha8Rng,
     disk: MemoryDisk,
-    wal: Wal<Numbered>,
-    model: Model,
-    in_flight: Vec<(OpId, Op)>,
-    /// The first and last index of unanswered reads, and the lowest truncation since they started.
+    wal: Wal<NumberedTestRecord>,
+    model: WalModel,
+    in_flight: Vec<(DiskOpId, DiskIoOp)>,
+    /// The first and last index of pending reads, and the lowest truncation since they started.
     reads: BTreeMap<u64, (u64, u64, u64)>,
     read_ids: u64,
     full: bool,
 }
 
-impl Run {
+impl WalCrashTest {
     fn new(seed: u64) -> Self {
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let (wal, recovery, _) = open(&mut disk);
-        assert_eq!(recovery, Recovery::default());
+        assert_eq!(recovery, WalRecoveryReport::default());
         Self {
             random: ChaCha8Rng::seed_from_u64(seed),
             disk,
             wal,
-            model: Model::default(),
+            model: WalModel::default(),
             in_flight: Vec::new(),
             reads: BTreeMap::new(),
             read_ids: 0,
@@ -106,8 +109,8 @@ impl Run {
             300..400 => self.read(),
             400..980 => self.complete_an_operation(),
             980..985 => self.fill_up(),
-            985..992 => self.restart(Crash::Kill),
-            _ => self.restart(Crash::PowerFailure),
+            985..992 => self.restart(CrashKind::Kill),
+            _ => self.restart(CrashKind::PowerFailure),
         }
     }
 
@@ -125,13 +128,13 @@ impl Run {
         } else {
             self.random.random_range(0..4)
         };
-        let records: Vec<Numbered> = (next..next + count)
-            .map(|index| Numbered {
+        let records: Vec<NumberedTestRecord> = (next..next + count)
+            .map(|index| NumberedTestRecord {
                 index,
                 data: self.data(),
             })
             .collect();
-        let append = Append {
+        let append = WalAppend {
             state,
             truncate_from,
             records,
@@ -183,7 +186,7 @@ impl Run {
         }
     }
 
-    fn check_read(&self, read: &[Numbered], first: u64, last: u64, truncated: u64) {
+    fn check_read(&self, read: &[NumberedTestRecord], first: u64, last: u64, truncated: u64) {
         let records = self.model.records();
         assert!(
             !read.is_empty() || truncated <= first,
@@ -203,7 +206,7 @@ impl Run {
         let writes = self
             .in_flight
             .iter()
-            .filter(|(_, op)| matches!(op, Op::Write { .. }))
+            .filter(|(_, op)| matches!(op, DiskIoOp::Write { .. }))
             .count();
         assert!(writes <= 1, "only one batch is written at a time");
         if self.in_flight.is_empty() {
@@ -218,7 +221,7 @@ impl Run {
         }
     }
 
-    fn handle(&mut self, event: WalEvent<Numbered>) {
+    fn handle(&mut self, event: WalEvent<NumberedTestRecord>) {
         match event {
             WalEvent::Persisted(ticket) => {
                 let steps = self
@@ -281,13 +284,13 @@ impl Run {
         assert_eq!(self.wal.pending_bytes(), 0);
     }
 
-    fn restart(&mut self, crash: Crash) {
-        let mut in_flight: Vec<Op> = self.in_flight.drain(..).map(|(_, op)| op).collect();
+    fn restart(&mut self, crash: CrashKind) {
+        let mut in_flight: Vec<DiskIoOp> = self.in_flight.drain(..).map(|(_, op)| op).collect();
         if !in_flight.is_empty() {
             let first = self.random.random_range(0..in_flight.len());
             in_flight.swap(0, first);
         }
-        if crash == Crash::PowerFailure {
+        if crash == CrashKind::PowerFailure {
             self.disk.power_failure(&in_flight, &mut self.random);
         } else {
             self.disk.kill(&in_flight, &mut self.random);
@@ -305,11 +308,15 @@ impl Run {
         self.full = false;
         // The next start must find the same content, even if nothing was written in between.
         if self.random.random_bool(0.3) {
-            self.restart(Crash::PowerFailure);
+            self.restart(CrashKind::PowerFailure);
         }
     }
 
-    fn check_recovered(&mut self, recovery: &Recovery, visits: &[Visit<Numbered>]) {
+    fn check_recovered(
+        &mut self,
+        recovery: &WalRecoveryReport,
+        visits: &[WalReplayItem<NumberedTestRecord>],
+    ) {
         let kept = visits.len();
         assert!(
             kept >= self.model.persisted,
@@ -330,9 +337,9 @@ impl Run {
         self.model.persisted = kept;
         let records = self.model.records();
         let last = self.model.history.iter().fold(0, |last, step| match &step.visit {
-            Visit::State(_) => last,
-            Visit::Truncate(from) => from - 1,
-            Visit::Record(record) => record.index,
+            WalReplayItem::State(_) => last,
+            WalReplayItem::Truncate(from) => from - 1,
+            WalReplayItem::Record(record) => record.index,
         });
         let first = records.first_key_value().map_or(0, |(index, _)| *index);
         assert_eq!((recovery.first_index, recovery.last_index), (first, last));
@@ -342,13 +349,13 @@ impl Run {
 #[test_support::test]
 fn persisted_records_survive_crashes() {
     for seed in seeds(90) {
-        let _replay = Replay(seed);
-        let mut run = Run::new(seed);
+        let _replay = FailedSeedReporter(seed);
+        let mut run = WalCrashTest::new(seed);
         for _ in 0..600 {
             run.step();
         }
         run.settle();
-        run.restart(Crash::PowerFailure);
+        run.restart(CrashKind::PowerFailure);
     }
 }
 

@@ -1,41 +1,41 @@
 //! The maps of segments, by which reads cost little.
 
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, DiskErrorKind, FileName, Op, Wal, WalOptions};
+use raftlog_storage::{DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, Wal, WalAppend, WalOptions};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::checkpoints::{resume, verify};
 use super::single_reads::{read, read_at_most};
 use super::{VOLUME_BYTES, drive, open, options};
-use crate::numbered::Numbered;
-use crate::seeds::{Replay, seeds};
+use crate::numbered::NumberedTestRecord;
+use crate::seeds::{FailedSeedReporter, seeds};
 
 /// Maximum number of bytes that are read from the disk for a small record.
 const READ_BYTES_MAX: usize = 48 << 10;
 const RECORDS: u64 = 24_000;
 
-fn record(index: u64) -> Numbered {
+fn record(index: u64) -> NumberedTestRecord {
     let data = vec![index.to_le_bytes()[0]; 256].into();
-    Numbered { index, data }
+    NumberedTestRecord { index, data }
 }
 
 /// Appends records up to `last`, this many in a batch.
-fn fill(wal: &mut Wal<Numbered>, disk: &mut MemoryDisk, last: u64, per_batch: u64) {
+fn fill(wal: &mut Wal<NumberedTestRecord>, disk: &mut MemoryDisk, last: u64, per_batch: u64) {
     while wal.last_index() < last {
         let first = wal.last_index() + 1;
         wal.checkpoint(first - 1);
-        wal.append(Append {
+        wal.append(WalAppend {
             records: (first..=last.min(first + per_batch - 1)).map(record).collect(),
             state: Some("state".into()),
-            ..Append::default()
+            ..WalAppend::default()
         });
         drive(wal, disk);
     }
 }
 
 /// A log of several segments, whose sparse index is as coarse as that of a very long log.
-fn log(per_batch: u64) -> (Wal<Numbered>, MemoryDisk) {
+fn log(per_batch: u64) -> (Wal<NumberedTestRecord>, MemoryDisk) {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let options = WalOptions {
         index_stride_bytes: 1 << 30,
@@ -47,7 +47,7 @@ fn log(per_batch: u64) -> (Wal<Numbered>, MemoryDisk) {
     (wal, disk)
 }
 
-fn maps(disk: &MemoryDisk) -> Vec<FileName> {
+fn maps(disk: &MemoryDisk) -> Vec<DataFileName> {
     let names = disk.names().into_iter();
     names
         .filter(|name| name.to_string().starts_with("map-"))
@@ -55,7 +55,7 @@ fn maps(disk: &MemoryDisk) -> Vec<FileName> {
 }
 
 /// The most bytes that one of some single records costs.
-fn highest_cost(wal: &mut Wal<Numbered>, disk: &mut MemoryDisk) -> usize {
+fn highest_cost(wal: &mut Wal<NumberedTestRecord>, disk: &mut MemoryDisk) -> usize {
     let indexes = (wal.first_index()..=wal.last_index()).rev().step_by(331);
     let costs = indexes.map(|index| {
         let (found, bytes) = read(wal, disk, index..=index).unwrap();
@@ -88,13 +88,13 @@ fn a_record_costs_little_however_it_was_written_and_after_a_restart() {
 fn a_small_record_is_read_without_its_large_neighbours() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
-    let large = |index| Numbered {
+    let large = |index| NumberedTestRecord {
         index,
         data: vec![1; 500_000].into(),
     };
-    wal.append(Append {
+    wal.append(WalAppend {
         records: vec![large(1), record(2), large(3)],
-        ..Append::default()
+        ..WalAppend::default()
     });
     drive(&mut wal, &mut disk);
     for last in [2, 3] {
@@ -135,8 +135,8 @@ fn maps_that_are_missing_corrupt_or_of_other_data_are_built_again() {
     disk.remove(files[0]);
     disk.remove(files[1]);
     disk.overwrite(files[1], 0, other.content(files[1]).unwrap());
-    assert!(disk.rot(files[2], 20) && disk.rot(files[3], 2_000));
-    disk.cut(files[4], 3_000);
+    assert!(disk.corrupt_byte(files[2], 20) && disk.corrupt_byte(files[3], 2_000));
+    disk.truncate(files[4], 3_000);
     let (mut wal, ..) = open(&mut disk);
     assert!(highest_cost(&mut wal, &mut disk) > READ_BYTES_MAX);
     verify(&mut wal, &mut disk).unwrap();
@@ -154,12 +154,12 @@ fn map_for_which_there_was_no_space_is_written_later() {
     let (mut wal, ..) = open(&mut disk);
     while wal.last_index() < 9_000 {
         let first = wal.last_index() + 1;
-        wal.append(Append {
+        wal.append(WalAppend {
             records: (first..first + 1_000).map(record).collect(),
-            ..Append::default()
+            ..WalAppend::default()
         });
         while let Some((id, op)) = wal.next_op() {
-            if matches!(op, Op::Create { file, .. } if file.to_string().starts_with("map-")) {
+            if matches!(op, DiskIoOp::Create { file, .. } if file.to_string().starts_with("map-")) {
                 disk.fail_next(DiskErrorKind::Full);
             }
             wal.complete(id, disk.execute(&op)).unwrap();
@@ -187,11 +187,11 @@ fn maps_are_removed_with_their_segments_even_if_another_version_dropped_these() 
 #[test_support::test]
 fn reads_return_the_last_version_of_each_record() {
     for seed in seeds(8) {
-        let _replay = Replay(seed);
+        let _replay = FailedSeedReporter(seed);
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let (mut wal, ..) = resume(&mut disk, u64::MAX).unwrap();
-        let mut records: Vec<Numbered> = Vec::new();
+        let mut records: Vec<NumberedTestRecord> = Vec::new();
         for _ in 0..200 {
             for _ in 0..random.random_range(1..3) {
                 if random.random_ratio(1, 4) {
@@ -203,9 +203,9 @@ fn reads_return_the_last_version_of_each_record() {
                 for _ in 0..random.random_range(0..20) {
                     let data = vec![random.random(); random.random_range(0..bytes_max)].into();
                     let index = records.len() as u64 + 1;
-                    records.push(Numbered { index, data });
+                    records.push(NumberedTestRecord { index, data });
                 }
-                wal.append(Append {
+                wal.append(WalAppend {
                     truncate_from: Some(kept as u64 + 1),
                     records: records[kept..].to_vec(),
                     state: random.random_ratio(1, 3).then(|| "state".into()),

@@ -13,12 +13,15 @@ mod truncated_files;
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, FileName, Record, Recovery, Ticket, Visit, Wal, WalEvent, WalOptions};
+use raftlog_storage::{
+    DataFileName, DiskBackend, Wal, WalAppend, WalAppendTicket, WalEvent, WalOptions, WalRecord,
+    WalRecoveryReport, WalReplayItem,
+};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 
-use crate::dying_disk::DyingDisk;
-use crate::numbered::Numbered;
+use crate::dying_disk::CrashingDisk;
+use crate::numbered::NumberedTestRecord;
 
 const OWNER: u64 = 0xabcd;
 
@@ -35,12 +38,12 @@ pub(crate) fn options() -> WalOptions {
 
 /// Opens the log, and dies at the given change. Returns whether the process died.
 fn die_while_opening(disk: &mut MemoryDisk, changes: usize, power: bool, random: &mut ChaCha8Rng) -> bool {
-    let mut dying = DyingDisk {
+    let mut dying = CrashingDisk {
         disk,
         changes_left: changes,
         died_at: None,
     };
-    let opened = Wal::<Numbered>::open(&mut dying, options(), &mut |_| Ok(()));
+    let opened = Wal::<NumberedTestRecord>::open(&mut dying, options(), &mut |_| Ok(()));
     let Some(op) = dying.died_at else {
         opened.unwrap_or_else(|error| panic!("it opens: {error}"));
         return false;
@@ -53,7 +56,13 @@ fn die_while_opening(disk: &mut MemoryDisk, changes: usize, power: bool, random:
     true
 }
 
-fn open(disk: &mut MemoryDisk) -> (Wal<Numbered>, Recovery, Vec<Visit<Numbered>>) {
+fn open(
+    disk: &mut MemoryDisk,
+) -> (
+    Wal<NumberedTestRecord>,
+    WalRecoveryReport,
+    Vec<WalReplayItem<NumberedTestRecord>>,
+) {
     let mut visits = Vec::new();
     let (wal, recovery) = Wal::open(disk, options(), &mut |visit| {
         visits.push(visit);
@@ -64,7 +73,7 @@ fn open(disk: &mut MemoryDisk) -> (Wal<Numbered>, Recovery, Vec<Visit<Numbered>>
 }
 
 /// An fsynced log of small records in several segments.
-fn long_log(random: &mut ChaCha8Rng) -> (MemoryDisk, Vec<Visit<Numbered>>) {
+fn long_log(random: &mut ChaCha8Rng) -> (MemoryDisk, Vec<WalReplayItem<NumberedTestRecord>>) {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
     let mut visits = Vec::new();
@@ -72,21 +81,21 @@ fn long_log(random: &mut ChaCha8Rng) -> (MemoryDisk, Vec<Visit<Numbered>>) {
         let index = wal.last_index() + 1;
         let mut data = vec![7; random.random_range(1..100_000)];
         random.fill_bytes(data.get_mut(..1).expect("there is one"));
-        let record = Numbered {
+        let record = NumberedTestRecord {
             index,
             data: data.into(),
         };
-        visits.push(Visit::Record(record.clone()));
-        wal.append(Append {
+        visits.push(WalReplayItem::Record(record.clone()));
+        wal.append(WalAppend {
             records: vec![record],
-            ..Append::default()
+            ..WalAppend::default()
         });
         drive(&mut wal, &mut disk);
     }
     (disk, visits)
 }
 
-pub(crate) fn drive<R: Record>(wal: &mut Wal<R>, disk: &mut MemoryDisk) -> Vec<WalEvent<R>> {
+pub(crate) fn drive<R: WalRecord>(wal: &mut Wal<R>, disk: &mut MemoryDisk) -> Vec<WalEvent<R>> {
     let mut events = Vec::new();
     while let Some((id, op)) = wal.next_op() {
         let result = disk.execute(&op);
@@ -95,34 +104,38 @@ pub(crate) fn drive<R: Record>(wal: &mut Wal<R>, disk: &mut MemoryDisk) -> Vec<W
     events
 }
 
-fn small(index: u64) -> Numbered {
-    Numbered {
+fn small(index: u64) -> NumberedTestRecord {
+    NumberedTestRecord {
         index,
         data: Bytes::from(index.to_string()),
     }
 }
 
-fn append_all(wal: &mut Wal<Numbered>, truncate_from: Option<u64>, indexes: std::ops::RangeInclusive<u64>) {
-    wal.append(Append {
+fn append_all(
+    wal: &mut Wal<NumberedTestRecord>,
+    truncate_from: Option<u64>,
+    indexes: std::ops::RangeInclusive<u64>,
+) {
+    wal.append(WalAppend {
         truncate_from,
         records: indexes.map(small).collect(),
-        ..Append::default()
+        ..WalAppend::default()
     });
 }
 
-fn append_large(wal: &mut Wal<Numbered>, bytes: usize, count: u64) -> Ticket {
+fn append_large(wal: &mut Wal<NumberedTestRecord>, bytes: usize, count: u64) -> WalAppendTicket {
     let first = wal.last_index() + 1;
-    let record = |index| Numbered {
+    let record = |index| NumberedTestRecord {
         index,
         data: Bytes::from(vec![1; bytes]),
     };
-    wal.append(Append {
+    wal.append(WalAppend {
         records: (first..first + count).map(record).collect(),
-        ..Append::default()
+        ..WalAppend::default()
     })
 }
 
-fn segments(disk: &MemoryDisk) -> Vec<FileName> {
+fn segments(disk: &MemoryDisk) -> Vec<DataFileName> {
     let names = disk.names().into_iter();
     names
         .filter(|name| name.to_string().starts_with("log-0"))
@@ -130,7 +143,7 @@ fn segments(disk: &MemoryDisk) -> Vec<FileName> {
 }
 
 /// The length of a segment up to its last sector with data.
-fn used_bytes_of(disk: &MemoryDisk, name: FileName) -> usize {
+fn used_bytes_of(disk: &MemoryDisk, name: DataFileName) -> usize {
     let content = disk.content(name).expect("it is there");
     content
         .iter()
@@ -152,9 +165,9 @@ fn log_with_a_prepared_segment() -> MemoryDisk {
     disk
 }
 
-fn assert_refused(disk: &mut MemoryDisk, because: &str) {
-    let refused = Wal::<Numbered>::open(disk, options(), &mut |_| Ok(()))
+fn assert_rejected(disk: &mut MemoryDisk, because: &str) {
+    let rejected = Wal::<NumberedTestRecord>::open(disk, options(), &mut |_| Ok(()))
         .expect_err("corruption")
         .to_string();
-    assert!(refused.contains(because), "{refused}");
+    assert!(rejected.contains(because), "{rejected}");
 }

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, WalEvent};
+use raftlog_storage::{DiskBackend, WalAppend, WalEvent};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::{VOLUME_BYTES, append_all, drive, long_log, open, small};
-use crate::numbered::Numbered;
+use crate::numbered::NumberedTestRecord;
 
 #[test_support::test]
 fn corruption_found_by_a_read_is_fatal() {
@@ -15,7 +15,7 @@ fn corruption_found_by_a_read_is_fatal() {
     let (mut disk, _) = long_log(&mut random);
     let (mut wal, ..) = open(&mut disk);
     let name = disk.names()[0];
-    assert!(disk.rot(name, 600));
+    assert!(disk.corrupt_byte(name, 600));
     assert_eq!(wal.read(1, 1, 1, 1), None);
     let fatal = loop {
         let (id, op) = wal.next_op().expect("the read goes on");
@@ -40,7 +40,7 @@ fn records_after_a_truncation_in_the_same_batch_can_be_read() {
     append_all(&mut wal, Some(5), 5..=8);
     drive(&mut wal, &mut disk);
     assert_eq!(wal.read(1, 2, 8, usize::MAX), None);
-    let read: Vec<Numbered> = (2..=8).map(small).collect();
+    let read: Vec<NumberedTestRecord> = (2..=8).map(small).collect();
     assert_eq!(
         drive(&mut wal, &mut disk),
         vec![WalEvent::Read { id: 1, records: read }]
@@ -55,14 +55,14 @@ fn records_replaced_by_a_queued_truncation_are_not_read() {
     let (mut wal, ..) = open(&mut disk);
     append_all(&mut wal, None, 1..=6);
     drive(&mut wal, &mut disk);
-    let replaced = Numbered {
+    let replaced = NumberedTestRecord {
         index: 4,
         data: Bytes::from_static(b"new"),
     };
-    wal.append(Append {
+    wal.append(WalAppend {
         truncate_from: Some(4),
         records: vec![replaced.clone()],
-        ..Append::default()
+        ..WalAppend::default()
     });
     assert_eq!(wal.read(1, 2, 6, usize::MAX), None);
     let events = drive(&mut wal, &mut disk);

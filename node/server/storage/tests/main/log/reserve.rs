@@ -1,16 +1,16 @@
 //! The reserve for a full disk.
 
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, DiskErrorKind, Op, Wal, WalEvent, WalOptions};
+use raftlog_storage::{DiskBackend, DiskErrorKind, DiskIoOp, Wal, WalAppend, WalEvent, WalOptions};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::{VOLUME_BYTES, append_large, drive, options};
-use crate::numbered::Numbered;
+use crate::numbered::NumberedTestRecord;
 
 const RESERVED_BYTES: usize = 2 << 20;
 
-fn open(disk: &mut MemoryDisk) -> Wal<Numbered> {
+fn open(disk: &mut MemoryDisk) -> Wal<NumberedTestRecord> {
     let options = WalOptions {
         reserved_bytes_max: RESERVED_BYTES as u64,
         ..options()
@@ -21,7 +21,7 @@ fn open(disk: &mut MemoryDisk) -> Wal<Numbered> {
 }
 
 /// A log with this many records of 20,000 bytes, on a disk that has just become full.
-fn log_without_free_space(records: u64) -> (Wal<Numbered>, MemoryDisk) {
+fn log_without_free_space(records: u64) -> (Wal<NumberedTestRecord>, MemoryDisk) {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut wal = open(&mut disk);
     for _ in 0..records {
@@ -48,9 +48,9 @@ fn reserve_takes_the_accepted_records_and_many_elections() {
             if write % 250 == 0 {
                 wal = open(&mut disk);
             }
-            wal.append(Append {
+            wal.append(WalAppend {
                 state: Some("vote".into()),
-                ..Append::default()
+                ..WalAppend::default()
             });
             drive(&mut wal, &mut disk);
             assert!(wal.is_full_disk());
@@ -91,7 +91,7 @@ fn reserve_that_cannot_be_renamed_is_used_after_a_retry() {
     let (mut wal, mut disk) = log_without_free_space(1);
     append_large(&mut wal, 1 << 20, 1);
     while let Some((id, op)) = wal.next_op() {
-        if matches!(op, Op::Rename { .. }) {
+        if matches!(op, DiskIoOp::Rename { .. }) {
             disk.fail_next(DiskErrorKind::Full);
         }
         wal.complete(id, disk.execute(&op)).expect("nothing failed");

@@ -3,21 +3,21 @@
 use std::ops::RangeInclusive;
 
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Fatal, Op, Wal, WalEvent};
+use raftlog_storage::{DiskBackend, DiskIoOp, FatalStorageError, Wal, WalAppend, WalEvent};
 
 use super::{VOLUME_BYTES, drive, open};
-use crate::numbered::Numbered;
+use crate::numbered::NumberedTestRecord;
 
-fn records(indexes: RangeInclusive<u64>, version: u8) -> Vec<Numbered> {
-    let record = |index| Numbered {
+fn records(indexes: RangeInclusive<u64>, version: u8) -> Vec<NumberedTestRecord> {
+    let record = |index| NumberedTestRecord {
         index,
         data: vec![version; usize::try_from(index % 200).unwrap()].into(),
     };
     indexes.map(record).collect()
 }
 
-fn append(wal: &mut Wal<Numbered>, truncate_from: Option<u64>, records: Vec<Numbered>) {
-    wal.append(Append {
+fn append(wal: &mut Wal<NumberedTestRecord>, truncate_from: Option<u64>, records: Vec<NumberedTestRecord>) {
+    wal.append(WalAppend {
         truncate_from,
         records,
         state: Some("state".into()),
@@ -26,24 +26,24 @@ fn append(wal: &mut Wal<Numbered>, truncate_from: Option<u64>, records: Vec<Numb
 
 /// Returns the records, and the number of bytes that were read from disk.
 pub(super) fn read(
-    wal: &mut Wal<Numbered>,
+    wal: &mut Wal<NumberedTestRecord>,
     disk: &mut MemoryDisk,
     indexes: RangeInclusive<u64>,
-) -> Result<(Vec<Numbered>, usize), Fatal> {
+) -> Result<(Vec<NumberedTestRecord>, usize), FatalStorageError> {
     read_at_most(wal, disk, indexes, usize::MAX)
 }
 
 pub(super) fn read_at_most(
-    wal: &mut Wal<Numbered>,
+    wal: &mut Wal<NumberedTestRecord>,
     disk: &mut MemoryDisk,
     indexes: RangeInclusive<u64>,
     bytes_max: usize,
-) -> Result<(Vec<Numbered>, usize), Fatal> {
+) -> Result<(Vec<NumberedTestRecord>, usize), FatalStorageError> {
     assert_eq!(wal.read(1, *indexes.start(), *indexes.end(), bytes_max), None);
     let mut bytes = 0;
     loop {
         let (id, op) = wal.next_op().expect("the read goes on");
-        if let Op::Read { length, .. } = op {
+        if let DiskIoOp::Read { length, .. } = op {
             bytes += length;
         }
         if let Some(WalEvent::Read { records, .. }) = wal.complete(id, disk.execute(&op))?.pop() {
@@ -76,7 +76,7 @@ fn a_record_is_read_and_checked_without_the_rest_of_its_batch() {
         .names()
         .into_iter()
         .find(|name| name.to_string().starts_with("log-0"));
-    assert!(disk.rot(name.unwrap(), 700));
+    assert!(disk.corrupt_byte(name.unwrap(), 700));
     let fatal = read(&mut wal, &mut disk, 1..=1).unwrap_err().to_string();
     assert!(fatal.contains("is corrupt at offset 512"), "{fatal}");
 }

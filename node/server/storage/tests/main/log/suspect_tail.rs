@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Op, WalEvent};
+use raftlog_storage::{DiskBackend, DiskIoOp, WalAppend, WalEvent};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::{VOLUME_BYTES, append_all, append_large, die_while_opening, drive, open};
-use crate::numbered::Numbered;
+use crate::numbered::NumberedTestRecord;
 
 #[test_support::test]
 fn suspect_tail_is_remembered_until_it_is_repaired() {
@@ -15,15 +15,15 @@ fn suspect_tail_is_remembered_until_it_is_repaired() {
     let (mut wal, ..) = open(&mut disk);
     for index in 1..=3 {
         let data = Bytes::from(vec![1; 2000]);
-        wal.append(Append {
-            records: vec![Numbered { index, data }],
-            ..Append::default()
+        wal.append(WalAppend {
+            records: vec![NumberedTestRecord { index, data }],
+            ..WalAppend::default()
         });
         drive(&mut wal, &mut disk);
     }
     let name = disk.names()[0];
     // Each batch takes 5 sectors, and the first follows the segment's header.
-    assert!(disk.rot(name, 512 + 10 * 512 + 100));
+    assert!(disk.corrupt_byte(name, 512 + 10 * 512 + 100));
     let corrupt = disk.clone();
     for start in 1..=2 {
         let (_, recovery, _) = open(&mut disk);
@@ -75,7 +75,7 @@ fn corrupt_stamp_makes_the_last_batch_suspect() {
     }
 }
 
-fn flip_stamp(disk: &mut MemoryDisk, file: raftlog_storage::FileName, sector: usize, bit: usize) {
+fn flip_stamp(disk: &mut MemoryDisk, file: raftlog_storage::DataFileName, sector: usize, bit: usize) {
     let offset = sector * 512 + bit / 8;
     let flipped = disk.content(file).expect("it is there")[offset] ^ 1 << (bit % 8);
     disk.overwrite(file, offset, &[flipped]);
@@ -87,17 +87,17 @@ fn suspect_tail_in_its_own_segment_is_repaired() {
     let (mut wal, ..) = open(&mut disk);
     // Appends until a batch is the first in the second segment.
     let second = loop {
-        let record = Numbered {
+        let record = NumberedTestRecord {
             index: wal.last_index() + 1,
             data: Bytes::from(vec![1; 100_000]),
         };
-        wal.append(Append {
+        wal.append(WalAppend {
             records: vec![record],
-            ..Append::default()
+            ..WalAppend::default()
         });
         let mut written = None;
         while let Some((id, op)) = wal.next_op() {
-            if let Op::Write {
+            if let DiskIoOp::Write {
                 file, offset: 512, ..
             } = &op
             {
@@ -109,13 +109,13 @@ fn suspect_tail_in_its_own_segment_is_repaired() {
             break file;
         }
     };
-    assert!(disk.rot(second, 1000));
+    assert!(disk.corrupt_byte(second, 1000));
     let (mut wal, recovery, _) = open(&mut disk);
     assert!(recovery.suspect_tail && recovery.segments == 1);
     wal.repaired();
     while let Some((id, op)) = wal.next_op() {
         // Only the marker is removed. No new segment has replaced the corrupt segment yet.
-        if matches!(op, Op::Remove { .. }) {
+        if matches!(op, DiskIoOp::Remove { .. }) {
             assert_eq!(
                 wal.complete(id, disk.execute(&op)).unwrap(),
                 vec![WalEvent::Repaired]
@@ -128,7 +128,7 @@ fn suspect_tail_in_its_own_segment_is_repaired() {
 #[test_support::test]
 fn sectors_of_a_dropped_batch_do_not_complete_a_later_batch() {
     let record = |data: u8| {
-        vec![Numbered {
+        vec![NumberedTestRecord {
             index: 2,
             data: Bytes::from(vec![data; 2000]),
         }]
@@ -138,9 +138,9 @@ fn sectors_of_a_dropped_batch_do_not_complete_a_later_batch() {
     append_all(&mut wal, None, 1..=1);
     drive(&mut wal, &mut disk);
     let name = disk.names()[0];
-    wal.append(Append {
+    wal.append(WalAppend {
         records: record(1),
-        ..Append::default()
+        ..WalAppend::default()
     });
     drive(&mut wal, &mut disk);
     // The first attempt to write batch 2 wrote all sectors except the first; the second attempt wrote all except the
@@ -149,9 +149,9 @@ fn sectors_of_a_dropped_batch_do_not_complete_a_later_batch() {
     let (mut wal, recovery, _) = open(&mut disk);
     assert!(recovery.dropped_tail);
     let before = disk.content(name).unwrap().to_vec();
-    wal.append(Append {
+    wal.append(WalAppend {
         records: record(2),
-        ..Append::default()
+        ..WalAppend::default()
     });
     drive(&mut wal, &mut disk);
     let last = 1024 + 4 * 512;
@@ -169,9 +169,9 @@ fn incomplete_tail_is_dropped_without_suspicion() {
     let (mut wal, ..) = open(&mut disk);
     for index in 1..=2 {
         let data = Bytes::from(vec![1; 2000]);
-        wal.append(Append {
-            records: vec![Numbered { index, data }],
-            ..Append::default()
+        wal.append(WalAppend {
+            records: vec![NumberedTestRecord { index, data }],
+            ..WalAppend::default()
         });
         drive(&mut wal, &mut disk);
     }

@@ -1,9 +1,9 @@
 //! Logs whose files were truncated or removed.
 
-use raftlog_storage::{Disk, Op};
+use raftlog_storage::{DiskBackend, DiskIoOp};
 
 use super::{
-    append_large, assert_refused, drive, log_with_a_prepared_segment, open, segments, used_bytes_of,
+    append_large, assert_rejected, drive, log_with_a_prepared_segment, open, segments, used_bytes_of,
 };
 
 /// The file of the last batch may be truncated anywhere, and any files after the first segment may be removed: the
@@ -26,8 +26,8 @@ fn truncated_log_is_refused() {
         assert_eq!(used_bytes_of(&disk, next), 512, "it is empty");
         for length in [0, 511, 512, 1024, end - 5000, end - 512, end - 1, end, end + 512] {
             let mut cut = disk.clone();
-            cut.cut(current, length);
-            assert_refused(
+            cut.truncate(current, length);
+            assert_rejected(
                 &mut cut,
                 &format!("{current} is corrupt at offset {length}: it ends here"),
             );
@@ -35,16 +35,16 @@ fn truncated_log_is_refused() {
         for removed in 1..names.len() {
             let mut less = disk.clone();
             for &file in &names[removed..] {
-                less.execute(&Op::Remove { file }).unwrap();
+                less.execute(&DiskIoOp::Remove { file }).unwrap();
             }
-            assert_refused(
+            assert_rejected(
                 &mut less,
                 &format!("{} is corrupt at offset 0: it is missing", names[removed]),
             );
         }
         let mut emptied = disk.clone();
-        emptied.cut(next, 0);
-        assert_refused(
+        emptied.truncate(next, 0);
+        assert_rejected(
             &mut emptied,
             &format!("{next} is corrupt at offset 0: it ends here"),
         );

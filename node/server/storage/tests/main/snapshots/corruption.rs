@@ -3,12 +3,13 @@
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, DATA_BYTES_MAX, DataLength, Manifest, Refused, SnapshotEvent, Whole,
+    CHUNK_BYTES, DATA_BYTES_MAX, SnapshotChecksum, SnapshotEvent, SnapshotLengthMode, SnapshotStoreRejection,
+    StoredSnapshotManifest,
 };
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{INCOMING, data_of, drive, made, open, save};
+use super::{INCOMING, data_of, drive, generate_snapshot, open, save};
 use crate::log::VOLUME_BYTES;
 
 #[test_support::test]
@@ -16,8 +17,8 @@ fn corruption_is_reported_with_file_and_offset() {
     let mut random = ChaCha8Rng::seed_from_u64(4);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    let old = made(5, 1_000, DataLength::Unknown, &mut random);
-    let new = made(9, 3 * CHUNK_BYTES, DataLength::Unknown, &mut random);
+    let old = generate_snapshot(5, 1_000, SnapshotLengthMode::Unknown, &mut random);
+    let new = generate_snapshot(9, 3 * CHUNK_BYTES, SnapshotLengthMode::Unknown, &mut random);
     save(&mut snapshots, &mut disk, &old);
     save(&mut snapshots, &mut disk, &new);
     let file = *disk.names().last().unwrap();
@@ -25,7 +26,7 @@ fn corruption_is_reported_with_file_and_offset() {
     let second = start + (256 << 10);
     // Corruption in the middle is found by a read.
     let mut rotten = disk.clone();
-    assert!(rotten.rot(file, second + 1_000));
+    assert!(rotten.corrupt_byte(file, second + 1_000));
     let (mut snapshots, corruptions) = open(&mut rotten).unwrap();
     assert_eq!(corruptions, Vec::new());
     snapshots.read(1, LogIndex(9), 0).unwrap();
@@ -55,7 +56,7 @@ fn corruption_is_reported_with_file_and_offset() {
         (second + (256 << 10) + 50, "the last chunk does not match its CRC"),
     ] {
         let mut rotten = disk.clone();
-        assert!(rotten.rot(file, offset));
+        assert!(rotten.corrupt_byte(file, offset));
         for _ in 0..2 {
             let (snapshots, corruptions) = open(&mut rotten).unwrap();
             assert!(
@@ -69,14 +70,14 @@ fn corruption_is_reported_with_file_and_offset() {
         save(
             &mut snapshots,
             &mut rotten,
-            &made(11, 10, DataLength::Unknown, &mut random),
+            &generate_snapshot(11, 10, SnapshotLengthMode::Unknown, &mut random),
         );
         let (snapshots, corruptions) = open(&mut rotten).unwrap();
         assert_eq!((corruptions, snapshots.manifests().count()), (Vec::new(), 2));
         assert_eq!(rotten.names().len(), 2);
     }
     let mut cut = disk.clone();
-    cut.cut(file, second);
+    cut.truncate(file, second);
     let (_, corruptions) = open(&mut cut).unwrap();
     assert!(
         corruptions[0]
@@ -85,8 +86,8 @@ fn corruption_is_reported_with_file_and_offset() {
     );
     let mut version = disk.clone();
     version.overwrite(file, 8, &9_u32.to_le_bytes());
-    let refused = open(&mut version).expect_err("it is refused");
-    assert!(refused.contains("has format version 9"), "{refused}");
+    let rejected = open(&mut version).expect_err("it is refused");
+    assert!(rejected.contains("has format version 9"), "{rejected}");
 }
 
 #[test_support::test]
@@ -94,10 +95,10 @@ fn length_beyond_the_file_is_corruption() {
     let mut random = ChaCha8Rng::seed_from_u64(10);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    let mut huge = made(9, 1_000, DataLength::Announced, &mut random);
-    huge.manifest.whole.bytes = DATA_BYTES_MAX;
+    let mut huge = generate_snapshot(9, 1_000, SnapshotLengthMode::Announced, &mut random);
+    huge.manifest.checksum.bytes = DATA_BYTES_MAX;
     assert_eq!(
-        snapshots.begin(huge.manifest.clone(), DataLength::Announced),
+        snapshots.begin(huge.manifest.clone(), SnapshotLengthMode::Announced),
         Ok(0)
     );
     drive(&mut snapshots, &mut disk);
@@ -106,22 +107,25 @@ fn length_beyond_the_file_is_corruption() {
     // corrupt.
     let (mut snapshots, _) = open(&mut disk).unwrap();
     assert_eq!(
-        snapshots.begin(huge.manifest.clone(), DataLength::Announced),
+        snapshots.begin(huge.manifest.clone(), SnapshotLengthMode::Announced),
         Ok(0)
     );
-    let over = Manifest {
-        whole: Whole {
+    let over = StoredSnapshotManifest {
+        checksum: SnapshotChecksum {
             bytes: DATA_BYTES_MAX + 1,
             crc: 0,
         },
         ..huge.manifest.clone()
     };
-    assert_eq!(snapshots.begin(over, DataLength::Announced), Err(Refused::Long));
+    assert_eq!(
+        snapshots.begin(over, SnapshotLengthMode::Announced),
+        Err(SnapshotStoreRejection::TooLong)
+    );
     snapshots.abandon();
     save(
         &mut snapshots,
         &mut disk,
-        &made(9, 10, DataLength::Unknown, &mut random),
+        &generate_snapshot(9, 10, SnapshotLengthMode::Unknown, &mut random),
     );
     disk.overwrite(disk.names()[0], 0, &head);
     let (snapshots, corruptions) = open(&mut disk).unwrap();
@@ -137,9 +141,9 @@ fn corrupt_snapshot_can_be_received_again() {
     let mut random = ChaCha8Rng::seed_from_u64(5);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    let made = made(9, 1_000, DataLength::Announced, &mut random);
+    let made = generate_snapshot(9, 1_000, SnapshotLengthMode::Announced, &mut random);
     save(&mut snapshots, &mut disk, &made);
-    assert!(disk.rot(disk.names()[0], 30));
+    assert!(disk.corrupt_byte(disk.names()[0], 30));
     let (mut snapshots, corruptions) = open(&mut disk).unwrap();
     assert_eq!((corruptions.len(), snapshots.newest()), (1, None));
     save(&mut snapshots, &mut disk, &made);

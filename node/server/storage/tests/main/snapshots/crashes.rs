@@ -8,19 +8,20 @@ use std::collections::BTreeMap;
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, DataLength, Manifest, READS_MAX, Refused, SNAPSHOTS_MAX, SnapshotEvent, Snapshots,
+    CHUNK_BYTES, READS_MAX, SNAPSHOTS_MAX, SnapshotEvent, SnapshotLengthMode, SnapshotStore,
+    SnapshotStoreRejection, StoredSnapshotManifest,
 };
-use raftlog_storage::{Disk, Op, OpId};
+use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpId};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Made, data_of, drive, made, open, save};
-use crate::dying_disk::DyingDisk;
+use super::{GeneratedSnapshot, data_of, drive, generate_snapshot, open, save};
+use crate::dying_disk::CrashingDisk;
 use crate::log::VOLUME_BYTES;
-use crate::seeds::{Replay, seeds};
+use crate::seeds::{FailedSeedReporter, seeds};
 
 fn die_while_opening(disk: &mut MemoryDisk, random: &mut ChaCha8Rng) {
-    let mut dying = DyingDisk {
+    let mut dying = CrashingDisk {
         disk,
         changes_left: random.random_range(0..4),
         died_at: None,
@@ -38,25 +39,25 @@ fn die_while_opening(disk: &mut MemoryDisk, random: &mut ChaCha8Rng) {
 
 /// The end of a process.
 #[derive(Clone, Copy)]
-enum End {
+enum ProcessFailureKind {
     Kill,
     Power,
     /// The process stops because the device reported an error.
     Failure,
 }
 
-struct Run {
+struct SnapshotCrashTest {
     random: ChaCha8Rng,
     disk: MemoryDisk,
-    snapshots: Snapshots,
+    snapshots: SnapshotStore,
     /// All snapshots that were begun, by index. Of several with the same index, the last.
-    made: BTreeMap<u64, Made>,
-    incoming: Option<Made>,
+    made: BTreeMap<u64, GeneratedSnapshot>,
+    incoming: Option<GeneratedSnapshot>,
     /// The number of its data bytes on disk.
     fsynced: u64,
     finished: bool,
     newest_saved: u64,
-    in_flight: Vec<(OpId, Op)>,
+    in_flight: Vec<(DiskOpId, DiskIoOp)>,
     reads: BTreeMap<u64, (u64, u64)>,
     read_ids: u64,
     full: bool,
@@ -64,7 +65,7 @@ struct Run {
     saved: usize,
 }
 
-impl Run {
+impl SnapshotCrashTest {
     fn new(seed: u64) -> Self {
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let (snapshots, corruptions) = open(&mut disk).expect("it opens");
@@ -95,9 +96,9 @@ impl Run {
             40..92 => self.work(),
             92 => self.abandon(),
             93..95 => self.fill_up(),
-            95 => self.restart(End::Kill),
-            96 => self.restart(End::Failure),
-            _ => self.restart(End::Power),
+            95 => self.restart(ProcessFailureKind::Kill),
+            96 => self.restart(ProcessFailureKind::Failure),
+            _ => self.restart(ProcessFailureKind::Power),
         }
     }
 
@@ -110,11 +111,11 @@ impl Run {
             _ => self.random.random_range(1..4 * CHUNK_BYTES),
         };
         let length = if self.random.random_bool(0.7) {
-            DataLength::Announced
+            SnapshotLengthMode::Announced
         } else {
-            DataLength::Unknown
+            SnapshotLengthMode::Unknown
         };
-        let made = made(
+        let made = generate_snapshot(
             last + self.random.random_range(1..5),
             bytes,
             length,
@@ -144,10 +145,13 @@ impl Run {
             self.finished = true;
             return;
         }
-        let other = self.random.random_range(0..made.manifest.whole.bytes);
+        let other = self.random.random_range(0..made.manifest.checksum.bytes);
         if other != received {
-            let refused = self.snapshots.receive(other, b"x");
-            assert_eq!(refused, Err(Refused::OutOfOrder { expected: received }));
+            let rejected = self.snapshots.receive(other, b"x");
+            assert_eq!(
+                rejected,
+                Err(SnapshotStoreRejection::OutOfOrder { expected: received })
+            );
         }
         let length = self.random.random_range(1..=made.data.len() - at);
         assert_eq!(
@@ -160,7 +164,7 @@ impl Run {
         let indexes: Vec<(u64, u64)> = self
             .snapshots
             .manifests()
-            .map(|manifest| (manifest.index.0, manifest.whole.bytes))
+            .map(|manifest| (manifest.index.0, manifest.checksum.bytes))
             .collect();
         let Some(&(index, bytes)) = indexes.get(self.random.random_range(0..SNAPSHOTS_MAX)) else {
             return;
@@ -171,7 +175,9 @@ impl Run {
             Ok(()) => {
                 self.reads.insert(self.read_ids, (index, offset));
             }
-            refused => assert!(refused == Err(Refused::Busy) && self.reads.len() == READS_MAX),
+            rejected => {
+                assert!(rejected == Err(SnapshotStoreRejection::Busy) && self.reads.len() == READS_MAX)
+            }
         }
     }
 
@@ -185,7 +191,7 @@ impl Run {
             self.in_flight.push(op);
         }
         let changes = self.in_flight.iter();
-        let changes = changes.filter(|(_, op)| !matches!(op, Op::Read { .. } | Op::List));
+        let changes = changes.filter(|(_, op)| !matches!(op, DiskIoOp::Read { .. } | DiskIoOp::List));
         assert!(changes.count() <= 1, "only one operation changes files at a time");
         if self.in_flight.is_empty() {
             return false;
@@ -264,16 +270,18 @@ impl Run {
         assert!(names <= SNAPSHOTS_MAX + 1, "{:?}", self.disk.names());
     }
 
-    fn restart(&mut self, end: End) {
-        let mut in_flight: Vec<Op> = self.in_flight.drain(..).map(|(_, op)| op).collect();
+    fn restart(&mut self, end: ProcessFailureKind) {
+        let mut in_flight: Vec<DiskIoOp> = self.in_flight.drain(..).map(|(_, op)| op).collect();
         if !in_flight.is_empty() {
             let first = self.random.random_range(0..in_flight.len());
             in_flight.swap(0, first);
         }
         match (end, in_flight.first()) {
-            (End::Power, _) => drop(self.disk.power_failure(&in_flight, &mut self.random)),
-            (End::Failure, Some(op)) => self.disk.fail(op, &mut self.random),
-            (End::Failure | End::Kill, _) => self.disk.kill(&in_flight, &mut self.random),
+            (ProcessFailureKind::Power, _) => drop(self.disk.power_failure(&in_flight, &mut self.random)),
+            (ProcessFailureKind::Failure, Some(op)) => self.disk.fail(op, &mut self.random),
+            (ProcessFailureKind::Failure | ProcessFailureKind::Kill, _) => {
+                self.disk.kill(&in_flight, &mut self.random)
+            }
         }
         while self.random.random_bool(0.4) {
             die_while_opening(&mut self.disk, &mut self.random);
@@ -289,7 +297,7 @@ impl Run {
     }
 
     fn check(&mut self) {
-        let manifests: Vec<Manifest> = self.snapshots.manifests().cloned().collect();
+        let manifests: Vec<StoredSnapshotManifest> = self.snapshots.manifests().cloned().collect();
         assert!(manifests.len() <= SNAPSHOTS_MAX);
         for manifest in &manifests {
             let made = &self.made[&manifest.index.0];
@@ -321,25 +329,25 @@ impl Run {
                 let chunk = CHUNK_BYTES as u64;
                 assert!(received > 0 && received % chunk == 0 && received + chunk >= self.fsynced);
                 assert!(
-                    made.length == DataLength::Announced || self.finished,
+                    made.length == SnapshotLengthMode::Announced || self.finished,
                     "only announced snapshots continue"
                 );
                 self.resumed += 1;
             }
             None => assert!(
-                made.length == DataLength::Unknown || self.fsynced <= CHUNK_BYTES as u64,
+                made.length == SnapshotLengthMode::Unknown || self.fsynced <= CHUNK_BYTES as u64,
                 "{} of {made:?}",
                 self.fsynced
             ),
         }
         // A sender offers the snapshot again.
-        let length = DataLength::Announced;
+        let length = SnapshotLengthMode::Announced;
         let at = self.snapshots.begin(made.manifest.clone(), length);
         let received = incoming.filter(|(index, _)| *index == made.manifest.index);
         assert_eq!(at, Ok(received.map_or(0, |(_, received)| received)));
         self.fsynced = at.unwrap_or(0);
         self.finished = false;
-        self.incoming = Some(Made { length, ..made });
+        self.incoming = Some(GeneratedSnapshot { length, ..made });
     }
 }
 
@@ -350,13 +358,13 @@ fn saved_snapshots_survive_crashes() {
     let seeds = seeds(40);
     let many = seeds.end - seeds.start >= 20;
     for seed in seeds {
-        let _replay = Replay(seed);
-        let mut run = Run::new(seed);
+        let _replay = FailedSeedReporter(seed);
+        let mut run = SnapshotCrashTest::new(seed);
         for _ in 0..400 {
             run.step();
         }
         run.settle();
-        run.restart(End::Power);
+        run.restart(ProcessFailureKind::Power);
         resumed += run.resumed;
         saved += run.saved;
     }
@@ -369,9 +377,9 @@ fn saved_snapshots_survive_crashes() {
 #[test_support::test]
 fn snapshots_survive_a_crash_at_each_operation() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
-    let old = made(5, 1_000, DataLength::Unknown, &mut random);
-    let new = made(9, 3 * CHUNK_BYTES + 7, DataLength::Announced, &mut random);
-    let older = made(2, 10, DataLength::Unknown, &mut random);
+    let old = generate_snapshot(5, 1_000, SnapshotLengthMode::Unknown, &mut random);
+    let new = generate_snapshot(9, 3 * CHUNK_BYTES + 7, SnapshotLengthMode::Announced, &mut random);
+    let older = generate_snapshot(2, 10, SnapshotLengthMode::Unknown, &mut random);
     let mut outcomes = [0, 0];
     for at in 0..8 {
         for round in 0..20 {
@@ -380,7 +388,7 @@ fn snapshots_survive_a_crash_at_each_operation() {
             save(&mut snapshots, &mut disk, &older);
             save(&mut snapshots, &mut disk, &old);
             snapshots
-                .begin(new.manifest.clone(), DataLength::Announced)
+                .begin(new.manifest.clone(), SnapshotLengthMode::Announced)
                 .unwrap();
             snapshots.receive(0, &new.data).unwrap();
             snapshots.finish().unwrap();
@@ -390,7 +398,7 @@ fn snapshots_survive_a_crash_at_each_operation() {
                 };
                 snapshots.complete(id, disk.execute(&op)).unwrap();
             }
-            let in_flight: Vec<Op> = snapshots.next_op().map(|(_, op)| op).into_iter().collect();
+            let in_flight: Vec<DiskIoOp> = snapshots.next_op().map(|(_, op)| op).into_iter().collect();
             if round % 2 == 0 {
                 disk.power_failure(&in_flight, &mut random);
             } else {
@@ -404,7 +412,7 @@ fn snapshots_survive_a_crash_at_each_operation() {
             outcomes[usize::from(is_new)] += 1;
             if !is_new {
                 let start = snapshots
-                    .begin(new.manifest.clone(), DataLength::Announced)
+                    .begin(new.manifest.clone(), SnapshotLengthMode::Announced)
                     .unwrap();
                 // The last chunk, which is short after 5 operations, may not have been fsynced.
                 assert!(start >= (at.clamp(2, 5) - 2) * CHUNK_BYTES as u64);
@@ -425,13 +433,13 @@ fn snapshots_survive_a_crash_at_each_operation() {
 #[test_support::test]
 fn chunk_whose_write_failed_is_written_again() {
     let mut random = ChaCha8Rng::seed_from_u64(13);
-    let new = made(9, 2 * CHUNK_BYTES + 7, DataLength::Announced, &mut random);
+    let new = generate_snapshot(9, 2 * CHUNK_BYTES + 7, SnapshotLengthMode::Announced, &mut random);
     for failing in 0..5 {
         for _ in 0..40 {
             let mut disk = MemoryDisk::new(VOLUME_BYTES);
             let (mut snapshots, _) = open(&mut disk).unwrap();
             snapshots
-                .begin(new.manifest.clone(), DataLength::Announced)
+                .begin(new.manifest.clone(), SnapshotLengthMode::Announced)
                 .unwrap();
             snapshots.receive(0, &new.data).unwrap();
             snapshots.finish().unwrap();
@@ -442,7 +450,7 @@ fn chunk_whose_write_failed_is_written_again() {
             let (_, op) = snapshots.next_op().unwrap();
             disk.fail(&op, &mut random);
             let (mut snapshots, _) = open(&mut disk).unwrap();
-            if let Ok(start) = snapshots.begin(new.manifest.clone(), DataLength::Announced) {
+            if let Ok(start) = snapshots.begin(new.manifest.clone(), SnapshotLengthMode::Announced) {
                 let rest = usize::try_from(start).unwrap();
                 snapshots.receive(start, &new.data[rest..]).unwrap();
                 snapshots.finish().unwrap();

@@ -8,49 +8,55 @@ use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, Corruption, DataLength, Manifest, SnapshotEvent, Snapshots, Whole,
+    CHUNK_BYTES, SnapshotChecksum, SnapshotCorruption, SnapshotEvent, SnapshotLengthMode, SnapshotStore,
+    StoredSnapshotManifest,
 };
-use raftlog_storage::{Disk, FileName};
+use raftlog_storage::{DataFileName, DiskBackend};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 
-const INCOMING: FileName = FileName::named("snapshot-incoming");
+const INCOMING: DataFileName = DataFileName::named("snapshot-incoming");
 
-fn open(disk: &mut dyn Disk) -> Result<(Snapshots, Vec<Corruption>), String> {
-    Snapshots::open(disk).map_err(|error| error.to_string())
+fn open(disk: &mut dyn DiskBackend) -> Result<(SnapshotStore, Vec<SnapshotCorruption>), String> {
+    SnapshotStore::open(disk).map_err(|error| error.to_string())
 }
 
 /// A snapshot that was begun.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Made {
-    manifest: Manifest,
+struct GeneratedSnapshot {
+    manifest: StoredSnapshotManifest,
     data: Bytes,
-    length: DataLength,
+    length: SnapshotLengthMode,
 }
 
-fn made(index: u64, bytes: usize, length: DataLength, random: &mut ChaCha8Rng) -> Made {
+fn generate_snapshot(
+    index: u64,
+    bytes: usize,
+    length: SnapshotLengthMode,
+    random: &mut ChaCha8Rng,
+) -> GeneratedSnapshot {
     let mut data = vec![0; bytes];
     random.fill_bytes(&mut data);
     let mut metadata = vec![0; random.random_range(0..2_000)];
     random.fill_bytes(&mut metadata);
-    let whole = Whole {
+    let checksum = SnapshotChecksum {
         bytes: bytes as u64,
         crc: crc32fast::hash(&data),
     };
-    let manifest = Manifest {
+    let manifest = StoredSnapshotManifest {
         index: LogIndex(index),
         term: Term(index / 3),
         metadata: metadata.into(),
-        whole,
+        checksum,
     };
-    Made {
+    GeneratedSnapshot {
         manifest,
         data: data.into(),
         length,
     }
 }
 
-fn data_of(snapshots: &Snapshots, disk: &mut MemoryDisk, index: u64) -> Bytes {
+fn data_of(snapshots: &SnapshotStore, disk: &mut MemoryDisk, index: u64) -> Bytes {
     let mut data = Vec::new();
     loop {
         let more = snapshots
@@ -64,7 +70,7 @@ fn data_of(snapshots: &Snapshots, disk: &mut MemoryDisk, index: u64) -> Bytes {
     }
 }
 
-fn drive(snapshots: &mut Snapshots, disk: &mut dyn Disk) -> Vec<SnapshotEvent> {
+fn drive(snapshots: &mut SnapshotStore, disk: &mut dyn DiskBackend) -> Vec<SnapshotEvent> {
     let mut events = Vec::new();
     while let Some((id, op)) = snapshots.next_op() {
         let result = disk.execute(&op);
@@ -73,7 +79,7 @@ fn drive(snapshots: &mut Snapshots, disk: &mut dyn Disk) -> Vec<SnapshotEvent> {
     events
 }
 
-fn save(snapshots: &mut Snapshots, disk: &mut MemoryDisk, made: &Made) {
+fn save(snapshots: &mut SnapshotStore, disk: &mut MemoryDisk, made: &GeneratedSnapshot) {
     assert_eq!(snapshots.begin(made.manifest.clone(), made.length), Ok(0));
     for (number, piece) in made.data.chunks(100_000).enumerate() {
         snapshots

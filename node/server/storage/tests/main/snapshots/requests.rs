@@ -3,13 +3,14 @@
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, DataLength, METADATA_BYTES_MAX, Manifest, PENDING_BYTES_MAX, Refused, SnapshotEvent,
+    CHUNK_BYTES, METADATA_BYTES_MAX, PENDING_BYTES_MAX, SnapshotEvent, SnapshotLengthMode,
+    SnapshotStoreRejection, StoredSnapshotManifest,
 };
-use raftlog_storage::{Disk, DiskErrorKind, FileDisk, Op};
+use raftlog_storage::{DiskBackend, DiskErrorKind, DiskIoOp, FileDisk};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{INCOMING, drive, made, open, save};
+use super::{INCOMING, drive, generate_snapshot, open, save};
 use crate::log::VOLUME_BYTES;
 
 #[test_support::test]
@@ -21,20 +22,25 @@ fn old_snapshot_is_removed_after_a_newer_snapshot_is_durable() {
         save(
             &mut snapshots,
             &mut disk,
-            &made(index, 5_000, DataLength::Unknown, &mut random),
+            &generate_snapshot(index, 5_000, SnapshotLengthMode::Unknown, &mut random),
         );
     }
     let kept: Vec<u64> = snapshots.manifests().map(|manifest| manifest.index.0).collect();
     assert_eq!((kept, disk.names().len()), (vec![6, 9], 2));
     for index in [6, 9] {
-        let refused = snapshots.begin(
-            made(index, 10, DataLength::Announced, &mut random).manifest,
-            DataLength::Announced,
+        let rejected = snapshots.begin(
+            generate_snapshot(index, 10, SnapshotLengthMode::Announced, &mut random).manifest,
+            SnapshotLengthMode::Announced,
         );
-        assert_eq!(refused, Err(Refused::Old { newest: LogIndex(9) }));
+        assert_eq!(
+            rejected,
+            Err(SnapshotStoreRejection::Outdated { newest: LogIndex(9) })
+        );
     }
-    let twelve = made(12, 5_000, DataLength::Unknown, &mut random);
-    snapshots.begin(twelve.manifest, DataLength::Unknown).unwrap();
+    let twelve = generate_snapshot(12, 5_000, SnapshotLengthMode::Unknown, &mut random);
+    snapshots
+        .begin(twelve.manifest, SnapshotLengthMode::Unknown)
+        .unwrap();
     snapshots.receive(0, &twelve.data).unwrap();
     snapshots.finish().unwrap();
     let mut ops = Vec::new();
@@ -46,10 +52,10 @@ fn old_snapshot_is_removed_after_a_newer_snapshot_is_durable() {
     let kinds: Vec<&str> = ops
         .iter()
         .map(|op| match op {
-            Op::Create { .. } => "create",
-            Op::Write { .. } => "write",
-            Op::Rename { .. } => "rename",
-            Op::Remove { .. } => "remove",
+            DiskIoOp::Create { .. } => "create",
+            DiskIoOp::Write { .. } => "write",
+            DiskIoOp::Rename { .. } => "rename",
+            DiskIoOp::Remove { .. } => "remove",
             _ => "other",
         })
         .collect();
@@ -61,31 +67,40 @@ fn invalid_requests_are_refused() {
     let mut random = ChaCha8Rng::seed_from_u64(3);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    assert_eq!(snapshots.receive(0, b"x"), Err(Refused::NotBegun));
-    assert_eq!(snapshots.finish(), Err(Refused::NotBegun));
-    assert_eq!(snapshots.read(1, LogIndex(7), 0), Err(Refused::Missing));
-    let made = made(7, 3_000, DataLength::Announced, &mut random);
-    let long = Manifest {
+    assert_eq!(snapshots.receive(0, b"x"), Err(SnapshotStoreRejection::NotBegun));
+    assert_eq!(snapshots.finish(), Err(SnapshotStoreRejection::NotBegun));
+    assert_eq!(
+        snapshots.read(1, LogIndex(7), 0),
+        Err(SnapshotStoreRejection::Missing)
+    );
+    let made = generate_snapshot(7, 3_000, SnapshotLengthMode::Announced, &mut random);
+    let long = StoredSnapshotManifest {
         metadata: vec![0; METADATA_BYTES_MAX + 1].into(),
         ..made.manifest.clone()
     };
-    assert_eq!(snapshots.begin(long, DataLength::Unknown), Err(Refused::Long));
+    assert_eq!(
+        snapshots.begin(long, SnapshotLengthMode::Unknown),
+        Err(SnapshotStoreRejection::TooLong)
+    );
     snapshots
-        .begin(made.manifest.clone(), DataLength::Announced)
+        .begin(made.manifest.clone(), SnapshotLengthMode::Announced)
         .unwrap();
     assert_eq!(
         snapshots.receive(1, b"x"),
-        Err(Refused::OutOfOrder { expected: 0 })
+        Err(SnapshotStoreRejection::OutOfOrder { expected: 0 })
     );
     assert_eq!(
         snapshots.finish(),
-        Err(Refused::OutOfOrder { expected: 0 }),
+        Err(SnapshotStoreRejection::OutOfOrder { expected: 0 }),
         "data are missing"
     );
-    assert_eq!(snapshots.receive(0, &[0; 3_001]), Err(Refused::Long));
+    assert_eq!(
+        snapshots.receive(0, &[0; 3_001]),
+        Err(SnapshotStoreRejection::TooLong)
+    );
     snapshots.receive(0, &[0; 3_000]).unwrap();
     drive(&mut snapshots, &mut disk);
-    assert_eq!(snapshots.finish(), Err(Refused::Mismatch));
+    assert_eq!(snapshots.finish(), Err(SnapshotStoreRejection::Mismatch));
     drive(&mut snapshots, &mut disk);
     assert_eq!(
         (snapshots.incoming(), disk.names().len()),
@@ -93,13 +108,18 @@ fn invalid_requests_are_refused() {
         "the received data are removed"
     );
     // If the length is not announced, the amount of data waiting for the disk is limited.
-    snapshots.begin(made.manifest, DataLength::Unknown).unwrap();
+    snapshots
+        .begin(made.manifest, SnapshotLengthMode::Unknown)
+        .unwrap();
     let mut offset = 0;
     let piece = vec![1; 100_000];
     while snapshots.receive(offset, &piece) == Ok(()) {
         offset += 100_000;
     }
-    assert_eq!(snapshots.receive(offset, &piece), Err(Refused::Busy));
+    assert_eq!(
+        snapshots.receive(offset, &piece),
+        Err(SnapshotStoreRejection::Busy)
+    );
     assert!(offset <= PENDING_BYTES_MAX as u64);
     drive(&mut snapshots, &mut disk);
     assert_eq!(snapshots.receive(offset, &piece), Ok(()));
@@ -112,8 +132,8 @@ fn failed_write_is_fatal_and_names_the_file() {
     let (mut snapshots, _) = open(&mut disk).unwrap();
     snapshots
         .begin(
-            made(1, 10, DataLength::Unknown, &mut random).manifest,
-            DataLength::Unknown,
+            generate_snapshot(1, 10, SnapshotLengthMode::Unknown, &mut random).manifest,
+            SnapshotLengthMode::Unknown,
         )
         .unwrap();
     let (id, op) = snapshots.next_op().unwrap();
@@ -126,15 +146,15 @@ fn failed_write_is_fatal_and_names_the_file() {
 fn incomplete_snapshot_that_cannot_continue_is_removed() {
     let mut random = ChaCha8Rng::seed_from_u64(7);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
-    for length in [DataLength::Unknown, DataLength::Announced] {
+    for length in [SnapshotLengthMode::Unknown, SnapshotLengthMode::Announced] {
         let (mut snapshots, _) = open(&mut disk).unwrap();
-        let made = made(4, CHUNK_BYTES + 9, length, &mut random);
+        let made = generate_snapshot(4, CHUNK_BYTES + 9, length, &mut random);
         snapshots.begin(made.manifest, length).unwrap();
         snapshots.receive(0, &made.data).unwrap();
         drive(&mut snapshots, &mut disk);
         assert!(disk.content(INCOMING).is_some());
-        if length == DataLength::Announced {
-            assert!(disk.rot(INCOMING, 10));
+        if length == SnapshotLengthMode::Announced {
+            assert!(disk.corrupt_byte(INCOMING, 10));
         }
         let (snapshots, _) = open(&mut disk).unwrap();
         assert_eq!((snapshots.incoming(), disk.content(INCOMING)), (None, None));
@@ -145,13 +165,18 @@ fn incomplete_snapshot_that_cannot_continue_is_removed() {
 fn snapshots_are_stored_in_real_files() {
     let directory = tempfile::tempdir().unwrap();
     let mut random = ChaCha8Rng::seed_from_u64(8);
-    let made = made(0xabc, 3 * CHUNK_BYTES + 5, DataLength::Announced, &mut random);
+    let made = generate_snapshot(
+        0xabc,
+        3 * CHUNK_BYTES + 5,
+        SnapshotLengthMode::Announced,
+        &mut random,
+    );
     let part = 2 * CHUNK_BYTES + 3;
     {
         let mut disk = FileDisk::open(directory.path()).unwrap();
         let (mut snapshots, _) = open(&mut disk).unwrap();
         snapshots
-            .begin(made.manifest.clone(), DataLength::Announced)
+            .begin(made.manifest.clone(), SnapshotLengthMode::Announced)
             .unwrap();
         snapshots.receive(0, &made.data[..part]).unwrap();
         let fsynced = [1, 2].map(|chunks| SnapshotEvent::Fsynced(chunks * CHUNK_BYTES as u64));
@@ -160,7 +185,7 @@ fn snapshots_are_stored_in_real_files() {
     let mut disk = FileDisk::open(directory.path()).unwrap();
     let (mut snapshots, _) = open(&mut disk).unwrap();
     assert_eq!(
-        snapshots.begin(made.manifest.clone(), DataLength::Announced),
+        snapshots.begin(made.manifest.clone(), SnapshotLengthMode::Announced),
         Ok(CHUNK_BYTES as u64)
     );
     snapshots

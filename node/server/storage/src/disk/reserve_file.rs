@@ -13,19 +13,19 @@ const FILE: &str = "reserve-ballast";
 const PIECE_BYTES: usize = 128 << 10;
 /// A release frees this much more than a write needs, for whole blocks and metadata. The rest stays out of reach of other programs.
 const RELEASE_BYTES: u64 = 2 << 20;
-/// The ballast grows only if this much stays free, so that it does not take what the other process on the volume has just released.
+/// The file grows only if this much stays free, so that it does not take what the other process on the volume has just released.
 const FREE_BYTES_MIN: u64 = 2 * RELEASE_BYTES;
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// The ballast of a directory. Its file exists only where preallocation has proved to hold no space.
+/// The file `reserve-ballast` of a directory. It exists only where preallocation has proved to hold no space.
 #[derive(Debug)]
-pub(super) struct Ballast {
+pub(super) struct DiskReserveFile {
     path: PathBuf,
     is_released: bool,
 }
 
-impl Ballast {
+impl DiskReserveFile {
     pub(super) fn of(directory: &Path) -> Self {
         Self {
             path: directory.join(FILE),
@@ -33,7 +33,7 @@ impl Ballast {
         }
     }
 
-    /// Its length; `None` if the directory has no ballast.
+    /// Its length; `None` if the file does not exist.
     pub(super) fn bytes(&self) -> Option<u64> {
         self.path.metadata().ok().map(|file| file.len())
     }

@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use super::ballast::{is_sparse, write_random};
+use super::reserve_file::{is_sparse, write_random};
 
 /// The name of the file that holds the space.
 const FILE: &str = "reserve";
@@ -15,12 +15,12 @@ const BYTES: u64 = 128 << 10;
 
 /// The reserve of a directory.
 #[derive(Debug)]
-pub(super) struct Reserve {
+pub(super) struct SmallFileReserve {
     file: PathBuf,
     is_reserved: bool,
 }
 
-impl Reserve {
+impl SmallFileReserve {
     /// Finds the reserve of a directory, which may not have one yet.
     pub(super) fn of(directory: &Path) -> Self {
         let file = directory.join(FILE);
