@@ -1,4 +1,4 @@
-//! Calls to the Kubernetes API server, with a timeout and a count.
+//! Calls to the Kubernetes API server. Each has a timeout, and is counted in a metric.
 
 use std::error::Error as _;
 use std::future::Future;
@@ -16,31 +16,31 @@ use raftlog_tls::secrets::pem_problem;
 use thiserror::Error;
 use tower::util::MapRequestLayer;
 
-const CALL_MAX: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Label `verb` of a call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Verb {
+pub struct ApiVerbLabel {
     verb: &'static str,
 }
 
 /// Number of calls by verb.
-pub type Calls = Family<Verb, Counter>;
+pub type ApiCallCounters = Family<ApiVerbLabel, Counter>;
 
 /// A failed call.
 #[derive(Debug, Error)]
-pub enum CallError {
-    /// The API server refused the call or could not be reached.
+pub enum KubeApiError {
+    /// The API server rejected the call or could not be reached.
     #[error("{}", message(.0))]
     Kube(#[from] kube::Error),
     /// The API server did not respond in time.
-    #[error("the API server did not answer within {} s", CALL_MAX.as_secs())]
-    Late,
+    #[error("the API server did not answer within {} s", CALL_TIMEOUT.as_secs())]
+    TimedOut,
 }
 
-impl CallError {
+impl KubeApiError {
     /// The HTTP status code of the response, if any.
     pub fn code(&self) -> Option<u16> {
         match self {
@@ -49,17 +49,17 @@ impl CallError {
         }
     }
 
-    /// Whether server-side apply may have refused a field that the CRD lacks. Other failures have the same codes.
+    /// Whether server-side apply may have rejected a field that the CRD lacks. Other failures have the same codes.
     pub fn may_be_undeclared_field(&self) -> bool {
         matches!(self.code(), Some(400 | 500))
     }
 
     /// Whether the object has changed since it was observed.
     pub fn is_stale(&self) -> bool {
-        matches!(self.code(), Some(404 | 409)) || self.is_of_other_object()
+        matches!(self.code(), Some(404 | 409)) || self.is_uid_mismatch()
     }
 
-    /// Whether the API server has refused an object because a required field below this path is missing.
+    /// Whether the API server has rejected an object because a required field below this path is missing.
     pub fn lacks_field_below(&self, path: &str) -> bool {
         let Self::Kube(kube::Error::Api(status)) = self else {
             return false;
@@ -70,7 +70,7 @@ impl CallError {
 
     /// Whether another object has replaced the object with the UID in the request. For a patch, the API server reports this as an invalid
     /// change of an immutable field.
-    fn is_of_other_object(&self) -> bool {
+    fn is_uid_mismatch(&self) -> bool {
         let Self::Kube(kube::Error::Api(status)) = self else {
             return false;
         };
@@ -89,7 +89,7 @@ fn message(error: &kube::Error) -> String {
 }
 
 /// A client for the Kubernetes cluster that this pod runs in, or that KUBECONFIG points to.
-pub async fn client(calls: &Calls) -> anyhow::Result<Client> {
+pub async fn client(calls: &ApiCallCounters) -> anyhow::Result<Client> {
     let mut config = Config::infer().await.map_err(|error| {
         let error = match error.source().and_then(|source| source.downcast_ref()) {
             // The parsers quote the file, with its tokens and keys.
@@ -99,12 +99,12 @@ pub async fn client(calls: &Calls) -> anyhow::Result<Client> {
         };
         anyhow!("no Kubernetes cluster is configured: {error}; run the operator in a pod with a service account, or set KUBECONFIG")
     })?;
-    config.connect_timeout = Some(CONNECT_MAX);
+    config.connect_timeout = Some(CONNECT_TIMEOUT);
     // After a failure, the operator decides again on a newer view.
     config.default_retry = false;
     let calls = calls.clone();
     let count = MapRequestLayer::new(move |request: Request<Body>| {
-        let label = Verb {
+        let label = ApiVerbLabel {
             verb: verb(request.method(), request.uri().query()),
         };
         calls.get_or_create(&label).inc();
@@ -147,10 +147,10 @@ fn verb(method: &Method, query: Option<&str>) -> &'static str {
 }
 
 /// Waits for the response until the timeout.
-pub async fn call<T>(response: impl Future<Output = kube::Result<T>>) -> Result<T, CallError> {
-    match tokio::time::timeout(CALL_MAX, response).await {
+pub async fn call<T>(response: impl Future<Output = kube::Result<T>>) -> Result<T, KubeApiError> {
+    match tokio::time::timeout(CALL_TIMEOUT, response).await {
         Ok(response) => Ok(response?),
-        Err(_) => Err(CallError::Late),
+        Err(_) => Err(KubeApiError::TimedOut),
     }
 }
 
@@ -172,7 +172,7 @@ mod tests {
                 "details": {"causes": [{"reason": "FieldValueInvalid", "message": "field is immutable", "field": field}]},
             });
             let status: kube::core::Status = serde_json::from_value(status).unwrap();
-            let error = CallError::from(kube::Error::Api(Box::new(status)));
+            let error = KubeApiError::from(kube::Error::Api(Box::new(status)));
             assert_eq!(error.is_stale(), expected, "{code} {field}");
         }
     }

@@ -8,7 +8,7 @@ use raftlog_telemetry::logging::LogFormat;
 /// Kubernetes operator of the Raft Log Replicator: creates, repairs, scales and upgrades RaftClusters.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "raft-operator", version = raftlog_version::WITH_COMMIT)]
-pub(crate) struct Flags {
+pub(crate) struct OperatorFlags {
     /// Namespaces to manage; repeated or comma-separated [default: all]
     #[arg(
         long,
@@ -59,12 +59,12 @@ pub(crate) struct Flags {
     pub(crate) log_format: LogFormat,
 
     #[command(subcommand)]
-    pub(crate) command: Option<Command>,
+    pub(crate) command: Option<OperatorSubcommand>,
 }
 
 /// Subcommands.
 #[derive(Debug, Clone, Copy, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum OperatorSubcommand {
     /// Print the definitions of RaftCluster and RaftConsumer, for kubectl apply
     Crd,
 }

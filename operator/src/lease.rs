@@ -15,22 +15,22 @@ use kube::{Api, Client};
 use raftlog_process::hostname;
 use tokio::time::Instant;
 
-use crate::api::{CallError, call};
+use crate::api::{KubeApiError, call};
 use crate::own_namespace::FILE;
 
 const NAME: &str = "raft-operator";
 /// A Lease that was not renewed for this time expires.
 const DURATION: Duration = Duration::from_secs(12);
 /// A holder that could not renew the Lease for this time stops acting, before the Lease expires.
-const RENEW_WITHIN: Duration = Duration::from_secs(8);
+const RENEW_DEADLINE: Duration = Duration::from_secs(8);
 /// The pause between two attempts.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_PERIOD: Duration = Duration::from_secs(2);
 /// Timeout of one attempt.
-const ATTEMPT_MAX: Duration = Duration::from_secs(4);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The state of a Lease, which decides the next action.
+/// The next action on the Lease, according to its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Move {
+enum KubeLeaseAction {
     /// It does not exist.
     Create,
     /// This process holds it.
@@ -43,22 +43,22 @@ enum Move {
 
 /// The latest content of the Lease, and since when it has not changed.
 #[derive(Debug, Clone)]
-struct Seen {
+struct ObservedKubeLease {
     record: LeaseSpec,
     since: Instant,
 }
 
 /// A candidate for the Lease.
-pub(crate) struct Election {
+pub(crate) struct OperatorLeaderElector {
     api: Api<Lease>,
     identity: String,
-    seen: Option<Seen>,
+    observed: Option<ObservedKubeLease>,
     /// The Lease as it was written last. The holder renews it without reading it first, and reads it after a conflict.
     held: Option<Lease>,
     renewed_at: Instant,
 }
 
-impl Election {
+impl OperatorLeaderElector {
     /// Creates a candidate for the Lease in that namespace, or else in the namespace of this pod.
     pub(crate) fn new(client: Client, namespace: Option<&str>) -> anyhow::Result<Self> {
         let namespace = match namespace {
@@ -71,7 +71,7 @@ impl Election {
         Ok(Self {
             api: Api::namespaced(client, &namespace),
             identity: format!("{}_{:016x}", hostname::hostname(), rand::random::<u64>()),
-            seen: None,
+            observed: None,
             held: None,
             renewed_at: Instant::now(),
         })
@@ -81,11 +81,11 @@ impl Election {
     /// The readiness probe uses it, so that a waiting replica counts as ready.
     pub(crate) async fn acquire(&mut self, waits: &AtomicBool) {
         tracing::info!("{} waits for the Lease {NAME}", self.identity);
-        while !self.attempt(Instant::now() + ATTEMPT_MAX).await {
-            if self.seen.is_some() {
+        while !self.attempt(Instant::now() + ATTEMPT_TIMEOUT).await {
+            if self.observed.is_some() {
                 waits.store(true, Ordering::Relaxed);
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_PERIOD).await;
         }
         tracing::info!("{} holds the Lease {NAME}", self.identity);
     }
@@ -95,11 +95,13 @@ impl Election {
     pub(crate) async fn hold(&mut self) -> String {
         loop {
             // Neither a pause nor a hanging attempt may exceed the deadline.
-            let give_up_at = self.renewed_at + RENEW_WITHIN;
-            tokio::time::sleep_until(give_up_at.min(Instant::now() + RETRY)).await;
-            let held = self.attempt(give_up_at.min(Instant::now() + ATTEMPT_MAX)).await;
+            let give_up_at = self.renewed_at + RENEW_DEADLINE;
+            tokio::time::sleep_until(give_up_at.min(Instant::now() + RETRY_PERIOD)).await;
+            let held = self
+                .attempt(give_up_at.min(Instant::now() + ATTEMPT_TIMEOUT))
+                .await;
             let other = self
-                .seen
+                .observed
                 .as_ref()
                 .and_then(|seen| seen.record.holder_identity.clone());
             if !held && other.as_ref() != Some(&self.identity) {
@@ -108,10 +110,10 @@ impl Election {
                     Some(other) => format!("{other} took over the Lease {NAME}"),
                 };
             }
-            if self.renewed_at.elapsed() >= RENEW_WITHIN {
+            if self.renewed_at.elapsed() >= RENEW_DEADLINE {
                 return format!(
                     "the Lease {NAME} could not be renewed within {} s",
-                    RENEW_WITHIN.as_secs()
+                    RENEW_DEADLINE.as_secs()
                 );
             }
         }
@@ -150,18 +152,18 @@ impl Election {
         }
     }
 
-    async fn try_once(&mut self) -> Result<bool, CallError> {
+    async fn try_once(&mut self) -> Result<bool, KubeApiError> {
         let lease = match self.held.take() {
             Some(held) => Some(held),
             None => call(self.api.get_opt(NAME)).await?,
         };
         let now = Instant::now();
         let record = lease.as_ref().and_then(|lease| lease.spec.clone());
-        self.see(record.clone(), now);
-        let next = decide(lease.is_some(), self.seen.as_ref(), &self.identity, now);
+        self.observe(record.clone(), now);
+        let next = decide(lease.is_some(), self.observed.as_ref(), &self.identity, now);
         let spec = new_record(next, record.as_ref(), &self.identity, Timestamp::now());
         let written = match (next, lease) {
-            (Move::Wait, _) => return Ok(false),
+            (KubeLeaseAction::Wait, _) => return Ok(false),
             (_, Some(mut lease)) => {
                 // It includes the resourceVersion: if two candidates take the Lease at once, one of them fails.
                 lease.spec = Some(spec.clone());
@@ -180,7 +182,7 @@ impl Election {
         };
         match written {
             Ok(lease) => {
-                self.see(lease.spec.clone(), now);
+                self.observe(lease.spec.clone(), now);
                 self.held = Some(lease);
                 Ok(true)
             }
@@ -190,21 +192,25 @@ impl Election {
     }
 
     /// Notes the content of the Lease. Only a change restarts its duration.
-    fn see(&mut self, record: Option<LeaseSpec>, now: Instant) {
-        let same = self.seen.as_ref().map(|seen| &seen.record) == record.as_ref();
+    fn observe(&mut self, record: Option<LeaseSpec>, now: Instant) {
+        let same = self.observed.as_ref().map(|seen| &seen.record) == record.as_ref();
         if !same {
-            self.seen = record.map(|record| Seen { record, since: now });
+            self.observed = record.map(|record| ObservedKubeLease { record, since: now });
         }
     }
 }
 
-fn decide(exists: bool, seen: Option<&Seen>, identity: &str, now: Instant) -> Move {
+fn decide(exists: bool, seen: Option<&ObservedKubeLease>, identity: &str, now: Instant) -> KubeLeaseAction {
     let Some(seen) = seen else {
-        return if exists { Move::Take } else { Move::Create };
+        return if exists {
+            KubeLeaseAction::Take
+        } else {
+            KubeLeaseAction::Create
+        };
     };
     match seen.record.holder_identity.as_deref() {
-        Some(holder) if holder == identity => Move::Renew,
-        None | Some("") => Move::Take,
+        Some(holder) if holder == identity => KubeLeaseAction::Renew,
+        None | Some("") => KubeLeaseAction::Take,
         Some(_) => {
             let duration = seen
                 .record
@@ -213,19 +219,19 @@ fn decide(exists: bool, seen: Option<&Seen>, identity: &str, now: Instant) -> Mo
             let duration = duration.map_or(DURATION, Duration::from_secs);
             let unchanged = now.saturating_duration_since(seen.since);
             if unchanged >= duration {
-                Move::Take
+                KubeLeaseAction::Take
             } else {
-                Move::Wait
+                KubeLeaseAction::Wait
             }
         }
     }
 }
 
-fn new_record(next: Move, last: Option<&LeaseSpec>, identity: &str, now: Timestamp) -> LeaseSpec {
+fn new_record(next: KubeLeaseAction, last: Option<&LeaseSpec>, identity: &str, now: Timestamp) -> LeaseSpec {
     let mut spec = last.cloned().unwrap_or_default();
-    if next != Move::Renew {
+    if next != KubeLeaseAction::Renew {
         let transitions = spec.lease_transitions.unwrap_or_default();
-        spec.lease_transitions = Some(transitions.saturating_add(i32::from(next == Move::Take)));
+        spec.lease_transitions = Some(transitions.saturating_add(i32::from(next == KubeLeaseAction::Take)));
         spec.acquire_time = Some(MicroTime(now));
         spec.holder_identity = Some(identity.to_owned());
     }
@@ -245,8 +251,8 @@ mod tests {
 
     use super::*;
 
-    fn held(by: &str, since: Instant) -> Seen {
-        Seen {
+    fn held(by: &str, since: Instant) -> ObservedKubeLease {
+        ObservedKubeLease {
             record: LeaseSpec {
                 holder_identity: Some(by.into()),
                 lease_duration_seconds: Some(15),
@@ -261,13 +267,13 @@ mod tests {
         let now = Instant::now();
         let later = |seconds| now + Duration::from_secs(seconds);
         for (exists, seen, at, expected) in [
-            (false, None, now, Move::Create),
-            (true, None, now, Move::Take),
-            (true, Some(held("me", now)), now, Move::Renew),
-            (true, Some(held("", now)), now, Move::Take),
-            (true, Some(held("other", now)), now, Move::Wait),
-            (true, Some(held("other", now)), later(14), Move::Wait),
-            (true, Some(held("other", now)), later(15), Move::Take),
+            (false, None, now, KubeLeaseAction::Create),
+            (true, None, now, KubeLeaseAction::Take),
+            (true, Some(held("me", now)), now, KubeLeaseAction::Renew),
+            (true, Some(held("", now)), now, KubeLeaseAction::Take),
+            (true, Some(held("other", now)), now, KubeLeaseAction::Wait),
+            (true, Some(held("other", now)), later(14), KubeLeaseAction::Wait),
+            (true, Some(held("other", now)), later(15), KubeLeaseAction::Take),
         ] {
             assert_eq!(decide(exists, seen.as_ref(), "me", at), expected, "{seen:?}");
         }
@@ -302,14 +308,14 @@ mod tests {
     async fn a_holder_stops_in_time_however_the_api_server_fails() {
         for (calls, fails_after) in [(2, 0), (2, 60_000), (3, 60_000), (4, 1_700), (4, 3_500)] {
             let client = client(calls, Duration::from_millis(fails_after));
-            let mut election = Election::new(client, Some("raft-system")).unwrap();
+            let mut election = OperatorLeaderElector::new(client, Some("raft-system")).unwrap();
             election.acquire(&AtomicBool::new(false)).await;
             let cause = election.hold().await;
             assert!(cause.contains("could not be renewed"), "{cause}");
             let held = election.renewed_at.elapsed();
             // The test clock has a resolution of one millisecond.
             assert!(
-                held <= RENEW_WITHIN + Duration::from_millis(1),
+                held <= RENEW_DEADLINE + Duration::from_millis(1),
                 "{fails_after}: {held:?}"
             );
         }
@@ -317,8 +323,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lease_without_a_holder_is_not_reported_as_taken_over() {
-        // The API server answers only the read, with an empty Lease.
-        let mut election = Election::new(client(1, Duration::ZERO), Some("raft-system")).unwrap();
+        // The API server responds only to the read, with an empty Lease.
+        let mut election =
+            OperatorLeaderElector::new(client(1, Duration::ZERO), Some("raft-system")).unwrap();
         let cause = election.hold().await;
         assert!(cause.contains("was deleted or released"), "{cause}");
     }
@@ -326,12 +333,12 @@ mod tests {
     #[test]
     fn the_record_has_holder_times_and_transitions() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let created = new_record(Move::Create, None, "me", at(1));
+        let created = new_record(KubeLeaseAction::Create, None, "me", at(1));
         assert_eq!(created.lease_transitions, Some(0));
-        let renewed = new_record(Move::Renew, Some(&created), "me", at(2));
+        let renewed = new_record(KubeLeaseAction::Renew, Some(&created), "me", at(2));
         assert_eq!(renewed.acquire_time, Some(MicroTime(at(1))));
         assert_eq!(renewed.renew_time, Some(MicroTime(at(2))));
-        let taken = new_record(Move::Take, Some(&renewed), "other", at(3));
+        let taken = new_record(KubeLeaseAction::Take, Some(&renewed), "other", at(3));
         assert_eq!(taken.lease_transitions, Some(1));
         assert_eq!(taken.holder_identity.as_deref(), Some("other"));
         assert_eq!(taken.acquire_time, Some(MicroTime(at(3))));

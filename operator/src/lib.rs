@@ -2,7 +2,7 @@
 //! and runs the workers of `RaftConsumer`s.
 //!
 //! [`crd`] defines the custom resources, [`resources`] derives the manifests of a cluster's objects from them, and the [`controller`]
-//! observes clusters, [plans](controller::plan) the next step by pure functions, and carries it out.
+//! observes clusters, [plans](controller::plan) the next step by pure functions, and applies it.
 //!
 //! ```
 //! use raft_operator::{crd::{RaftCluster, RaftClusterSpec}, resources};
@@ -33,7 +33,7 @@ use clap::{CommandFactory as _, Parser as _};
 use raftlog_process::exit;
 use raftlog_telemetry::logging;
 
-use crate::flags::{Command, Flags};
+use crate::flags::{OperatorFlags, OperatorSubcommand};
 
 /// The prefix of messages on stderr.
 const BINARY: &str = "raft-operator";
@@ -42,12 +42,12 @@ const WORKERS: usize = 2;
 
 /// Runs the binary. Exit codes: 0 stopped, 1 failed, 2 wrong usage.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let flags = match Flags::try_parse_from(arguments) {
+    let flags = match OperatorFlags::try_parse_from(arguments) {
         Ok(flags) => flags,
-        Err(error) => return exit::rejected_flags(&Flags::command(), &error),
+        Err(error) => return exit::rejected_flags(&OperatorFlags::command(), &error),
     };
     let done = match flags.command {
-        Some(Command::Crd) => print_manifest(),
+        Some(OperatorSubcommand::Crd) => print_manifest(),
         None => run(flags),
     };
     match done {
@@ -58,10 +58,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// The command line of `raft-operator`, for generated documentation.
 pub fn command() -> clap::Command {
-    Flags::command()
+    OperatorFlags::command()
 }
 
-fn run(flags: Flags) -> anyhow::Result<()> {
+fn run(flags: OperatorFlags) -> anyhow::Result<()> {
     // Only the text of the error is kept, because that already includes its source.
     let logging = logging::init(flags.log_format, None).map_err(anyhow::Error::msg)?;
     own_namespace::init(flags.pod_namespace.as_deref());

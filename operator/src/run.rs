@@ -14,35 +14,35 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::api;
-use crate::controller::observe::watches::{WatchMetrics, Watches};
-use crate::controller::report::metrics::Metrics;
-use crate::controller::{self, Options};
-use crate::crd::status::Images;
-use crate::flags::Flags;
-use crate::lease::Election;
+use crate::controller::observe::watches::{KubeWatchMonitor, WatchMetrics};
+use crate::controller::report::metrics::OperatorMetrics;
+use crate::controller::{self, ControllerConfig};
+use crate::crd::status::ClusterImages;
+use crate::flags::OperatorFlags;
+use crate::lease::OperatorLeaderElector;
 
 /// Runs until a signal arrives. Any other end is an error.
-pub(crate) async fn run(flags: Flags, logging: &LoggingHandle) -> anyhow::Result<()> {
+pub(crate) async fn run(flags: OperatorFlags, logging: &LoggingHandle) -> anyhow::Result<()> {
     let mut signals =
         ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
     // Several providers are linked, so the default provider has to be selected.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let metrics = Metrics::default();
+    let metrics = OperatorMetrics::default();
     let watch_metrics = WatchMetrics::default();
     let mut registry = Registry::default();
     metrics.register(&mut registry);
     watch_metrics.register(&mut registry);
     let client = api::client(&metrics.calls).await?;
-    let leadership = Arc::new(Leadership {
-        waits: AtomicBool::new(false),
-        leads: AtomicBool::new(false),
-        watches: Watches::new(watch_metrics),
+    let leadership = Arc::new(OperatorLeadership {
+        is_standby: AtomicBool::new(false),
+        is_leader: AtomicBool::new(false),
+        watches: KubeWatchMonitor::new(watch_metrics),
     });
     let http = serve_http(&flags, logging, registry, Arc::clone(&leadership))?;
     let namespace = flags.lease_namespace.as_deref();
     let election = flags
         .leader_elect
-        .then(|| Election::new(client.clone(), namespace));
+        .then(|| OperatorLeaderElector::new(client.clone(), namespace));
     let mut election = election.transpose()?;
     tracing::info!("raft-operator {} runs", raftlog_version::WITH_COMMIT);
     if let Some(notice) = raftlog_version::DEBUG_NOTICE {
@@ -63,20 +63,20 @@ pub(crate) async fn run(flags: Flags, logging: &LoggingHandle) -> anyhow::Result
 }
 
 /// Whether this process is the active operator.
-struct Leadership {
+struct OperatorLeadership {
     /// Whether another process holds the Lease.
-    waits: AtomicBool,
+    is_standby: AtomicBool,
     /// Whether this process is active.
-    leads: AtomicBool,
+    is_leader: AtomicBool,
     /// The watches of the active operator.
-    watches: Watches,
+    watches: KubeWatchMonitor,
 }
 
-impl Leadership {
+impl OperatorLeadership {
     /// Readiness: the active operator is ready while its watches work, a waiting replica always.
-    fn answer(&self, now: Instant) -> ProbeResult {
-        let waits = self.waits.load(Ordering::Relaxed);
-        let ready = match (self.leads.load(Ordering::Relaxed), waits) {
+    fn readiness(&self, now: Instant) -> ProbeResult {
+        let waits = self.is_standby.load(Ordering::Relaxed);
+        let ready = match (self.is_leader.load(Ordering::Relaxed), waits) {
             (true, _) => self.watches.check(now).map(|()| "active"),
             (false, true) => Ok("waiting for the Lease"),
             (false, false) => Err(anyhow!("starting: the Lease has not been read yet")),
@@ -97,23 +97,23 @@ impl Leadership {
 /// Runs the controller once this process is the active operator. It ends when the Lease is lost.
 async fn lead(
     client: kube::Client,
-    flags: Flags,
-    metrics: Metrics,
-    leadership: &Leadership,
-    mut election: Option<&mut Election>,
+    flags: OperatorFlags,
+    metrics: OperatorMetrics,
+    leadership: &OperatorLeadership,
+    mut election: Option<&mut OperatorLeaderElector>,
 ) -> anyhow::Result<()> {
     if let Some(election) = &mut election {
-        election.acquire(&leadership.waits).await;
+        election.acquire(&leadership.is_standby).await;
     }
-    leadership.leads.store(true, Ordering::Relaxed);
+    leadership.is_leader.store(true, Ordering::Relaxed);
     metrics.leads.set(1);
-    let options = Options {
+    let options = ControllerConfig {
         namespaces: flags
             .watch_namespaces
             .into_iter()
             .filter(|name| !name.is_empty())
             .collect(),
-        default_images: Images {
+        default_images: ClusterImages {
             node: flags.default_node_image,
             replicator: flags.default_replicator_image,
         },
@@ -132,10 +132,10 @@ async fn lead(
 }
 
 fn serve_http(
-    flags: &Flags,
+    flags: &OperatorFlags,
     logging: &LoggingHandle,
     mut registry: Registry,
-    leadership: Arc<Leadership>,
+    leadership: Arc<OperatorLeadership>,
 ) -> anyhow::Result<impl Future<Output = ()> + use<>> {
     logging.lines().register(&mut registry);
     process::register(&mut registry);
@@ -148,20 +148,20 @@ fn serve_http(
 
 struct OperatorProbe {
     registry: Registry,
-    leadership: Arc<Leadership>,
+    leadership: Arc<OperatorLeadership>,
 }
 
 impl HealthProbe for OperatorProbe {
     fn ready(&self) -> ProbeResult {
-        self.leadership.answer(Instant::now())
+        self.leadership.readiness(Instant::now())
     }
 
     fn status(&self) -> Value {
         json!({
             "version": raftlog_version::VERSION,
             "git_commit": raftlog_version::COMMIT,
-            "leads": self.leadership.leads.load(Ordering::Relaxed),
-            "ready": self.leadership.answer(Instant::now()).why,
+            "leads": self.leadership.is_leader.load(Ordering::Relaxed),
+            "ready": self.leadership.readiness(Instant::now()).why,
         })
     }
 
@@ -175,46 +175,48 @@ mod tests {
     use kube::runtime::watcher::Event;
 
     use super::*;
-    use crate::controller::observe::listener::{Key, Listener};
-    use crate::resources::Kind;
+    use crate::controller::observe::listener::{KubeWatchListener, NamespacedName};
+    use crate::resources::KubeObjectKind;
 
-    struct Ignored;
+    struct NoopWatchListener;
 
-    impl Listener for Ignored {
-        fn spec_changed(&self, _: Key) {}
-        fn object_changed(&self, _: Key) {}
+    impl KubeWatchListener for NoopWatchListener {
+        fn spec_changed(&self, _: NamespacedName) {}
+        fn object_changed(&self, _: NamespacedName) {}
         fn all_changed(&self) {}
     }
 
     #[test]
     fn an_operator_is_ready_while_it_waits_or_its_watches_work() {
-        let leadership = Leadership {
-            waits: AtomicBool::new(false),
-            leads: AtomicBool::new(false),
-            watches: Watches::default(),
+        let leadership = OperatorLeadership {
+            is_standby: AtomicBool::new(false),
+            is_leader: AtomicBool::new(false),
+            watches: KubeWatchMonitor::default(),
         };
-        let answer = || {
-            let answer = leadership.answer(Instant::now());
-            (answer.is_ok, answer.why)
+        let response = || {
+            let response = leadership.readiness(Instant::now());
+            (response.is_ok, response.why)
         };
         assert_eq!(
-            answer(),
+            response(),
             (
                 false,
                 "not ready: starting: the Lease has not been read yet".into()
             )
         );
-        leadership.waits.store(true, Ordering::Relaxed);
-        assert_eq!(answer(), (true, "ready: waiting for the Lease".into()));
-        leadership.leads.store(true, Ordering::Relaxed);
-        assert_eq!(answer(), (false, "not ready: no watch has started yet".into()));
-        let listener: Arc<dyn Listener> = Arc::new(Ignored);
-        let watch = leadership.watches.add(&Kind::Service.api(), None, &listener);
+        leadership.is_standby.store(true, Ordering::Relaxed);
+        assert_eq!(response(), (true, "ready: waiting for the Lease".into()));
+        leadership.is_leader.store(true, Ordering::Relaxed);
+        assert_eq!(response(), (false, "not ready: no watch has started yet".into()));
+        let listener: Arc<dyn KubeWatchListener> = Arc::new(NoopWatchListener);
+        let watch = leadership
+            .watches
+            .add(&KubeObjectKind::Service.api(), None, &listener);
         assert_eq!(
-            answer(),
+            response(),
             (false, "not ready: still listing Service objects".into())
         );
         watch.received(&Event::<()>::InitDone);
-        assert_eq!(answer(), (true, "ready: active".into()));
+        assert_eq!(response(), (true, "ready: active".into()));
     }
 }

@@ -17,27 +17,27 @@ use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 /// Seconds since 1970.
-pub type Seconds = i64;
+pub type UnixSeconds = i64;
 
 /// A day.
-pub const DAY: Seconds = 86_400;
+pub const DAY: UnixSeconds = 86_400;
 /// A year.
-pub const YEAR: Seconds = 365 * DAY;
+pub const YEAR: UnixSeconds = 365 * DAY;
 
 /// A certificate with its private key.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Certified {
+pub struct CertificateWithKey {
     pair: PemCertAndKey,
-    expires: Seconds,
+    expires: UnixSeconds,
 }
 
-impl fmt::Debug for Certified {
+impl fmt::Debug for CertificateWithKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "certificate until {}", self.expires)
     }
 }
 
-impl Certified {
+impl CertificateWithKey {
     /// Parses a certificate and its key. The error says what is corrupt.
     pub fn new(pair: PemCertAndKey) -> anyhow::Result<Self> {
         let certificate = der(&pair.certificate)?;
@@ -48,7 +48,7 @@ impl Certified {
         Ok(certified)
     }
 
-    /// The form for connections. It fails if the key is that of another certificate.
+    /// The certificate and its key in the form that rustls uses. Fails if the key belongs to another certificate.
     pub fn certified_key(&self) -> anyhow::Result<CertifiedKey> {
         let key = PrivateKeyDer::from_pem_slice(self.pair.key.as_bytes())
             .map_err(|error| anyhow!(pem_problem(&error)))?;
@@ -58,7 +58,7 @@ impl Certified {
     }
 
     /// A new CA with that name.
-    pub fn new_ca(name: &str, now: Seconds) -> anyhow::Result<Self> {
+    pub fn new_ca(name: &str, now: UnixSeconds) -> anyhow::Result<Self> {
         // Nodes tell CAs apart by their names, so each has its own.
         let ca = CertificateAuthority::create(&format!("{name} {now}"), time(now))?;
         Self::new(ca.pair().clone())
@@ -70,7 +70,7 @@ impl Certified {
         purpose: CertificatePurpose,
         name: &str,
         names: &[String],
-        now: Seconds,
+        now: UnixSeconds,
     ) -> anyhow::Result<Self> {
         let ca = CertificateAuthority::open(self.pair.clone())?;
         Self::new(ca.issue(name, names, purpose, time(now))?)
@@ -87,17 +87,17 @@ impl Certified {
     }
 
     /// The end of its validity.
-    pub fn expires(&self) -> Seconds {
+    pub fn expires(&self) -> UnixSeconds {
         self.expires
     }
 
     /// The time of its creation.
-    pub fn issued(&self) -> Seconds {
+    pub fn issued(&self) -> UnixSeconds {
         created(self.expires)
     }
 
     /// Whether the CA with that certificate signed it, and it is valid now.
-    pub fn is_signed_by(&self, ca: &str, now: Seconds) -> bool {
+    pub fn is_signed_by(&self, ca: &str, now: UnixSeconds) -> bool {
         let verify = || {
             let mut roots = RootCertStore::empty();
             roots.add(der(ca).ok()?).ok()?;
@@ -137,12 +137,12 @@ fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-fn created(expires: Seconds) -> Seconds {
-    expires.saturating_sub(Seconds::try_from(VALIDITY.as_secs()).unwrap_or_default())
+fn created(expires: UnixSeconds) -> UnixSeconds {
+    expires.saturating_sub(UnixSeconds::try_from(VALIDITY.as_secs()).unwrap_or_default())
 }
 
 /// When the operator created the certificate.
-pub fn issued(certificate: &str) -> Option<Seconds> {
+pub fn issued(certificate: &str) -> Option<UnixSeconds> {
     let certificate = der(certificate).ok()?;
     let (_, parsed) = X509Certificate::from_der(&certificate).ok()?;
     Some(created(parsed.validity().not_after.timestamp()))
@@ -153,11 +153,11 @@ pub fn der(certificate: &str) -> anyhow::Result<CertificateDer<'static>> {
     CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|error| anyhow!(pem_problem(&error)))
 }
 
-fn since_1970(seconds: Seconds) -> Duration {
+fn since_1970(seconds: UnixSeconds) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
 }
 
-fn time(seconds: Seconds) -> SystemTime {
+fn time(seconds: UnixSeconds) -> SystemTime {
     SystemTime::UNIX_EPOCH + since_1970(seconds)
 }
 
@@ -170,10 +170,10 @@ pub fn fingerprint(certificate: &str) -> Option<String> {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) const NOW: Seconds = 1_800_000_000;
+    pub(crate) const NOW: UnixSeconds = 1_800_000_000;
 
-    pub(crate) fn ca(now: Seconds) -> Certified {
-        Certified::new_ca("demo", now).unwrap()
+    pub(crate) fn ca(now: UnixSeconds) -> CertificateWithKey {
+        CertificateWithKey::new_ca("demo", now).unwrap()
     }
 
     #[test]
@@ -222,7 +222,7 @@ pub(crate) mod tests {
         let one = ca(NOW);
         let other = ca(NOW);
         let parse = |certificate: &str, key: &str| {
-            Certified::new(PemCertAndKey {
+            CertificateWithKey::new(PemCertAndKey {
                 certificate: certificate.into(),
                 key: key.into(),
             })

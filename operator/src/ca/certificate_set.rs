@@ -5,7 +5,7 @@
 
 use raftlog_tls::ca::CertificatePurpose;
 
-use super::certificate::{Certified, Seconds, YEAR};
+use super::certificate::{CertificateWithKey, UnixSeconds, YEAR};
 
 /// At most this many CAs are trusted at a time. CAs whose keys were lost stay trusted until a rotation is complete.
 const TRUSTED_MAX: usize = 8;
@@ -14,17 +14,17 @@ const TRUSTED_MAX: usize = 8;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CertificateSet {
     /// The CA that signs.
-    pub current: Option<Certified>,
+    pub current: Option<CertificateWithKey>,
     /// The CA that will sign once it is trusted.
-    pub next: Option<Certified>,
+    pub next: Option<CertificateWithKey>,
     /// Certificates of the CAs that are trusted.
     pub trusted: Vec<String>,
     /// The certificate of the nodes.
-    pub certificate: Option<Certified>,
+    pub certificate: Option<CertificateWithKey>,
 }
 
-/// Everything else that the next set depends on.
-pub struct Facts<'a> {
+/// The inputs of a rotation step, besides the current set.
+pub struct RotationInputs<'a> {
     /// The name of CA and certificate.
     pub name: &'a str,
     /// The use of the certificate.
@@ -32,35 +32,35 @@ pub struct Facts<'a> {
     /// The names in the certificate.
     pub names: &'a [String],
     /// The time.
-    pub now: Seconds,
+    pub now: UnixSeconds,
     /// CA and certificate are renewed on demand if they are older than this.
-    pub renew_before: Option<Seconds>,
+    pub renew_before: Option<UnixSeconds>,
     /// The certificate may not be older than this.
-    pub issued_since: Option<Seconds>,
+    pub issued_since: Option<UnixSeconds>,
     /// The age at which a CA is replaced.
-    pub ca_age_max: Seconds,
+    pub ca_age_max: UnixSeconds,
     /// Whether a CA is trusted widely enough to sign.
-    pub may_sign: &'a dyn Fn(&Certified) -> bool,
+    pub may_sign: &'a dyn Fn(&CertificateWithKey) -> bool,
     /// Whether a certificate is used widely enough to distrust the signers of earlier certificates.
-    pub is_used: &'a dyn Fn(&Certified) -> bool,
+    pub is_used: &'a dyn Fn(&CertificateWithKey) -> bool,
 }
 
-impl Facts<'_> {
-    fn is_due(&self, certified: &Certified, age: Seconds) -> bool {
+impl RotationInputs<'_> {
+    fn is_due(&self, certified: &CertificateWithKey, age: UnixSeconds) -> bool {
         let on_demand = self
             .renew_before
             .is_some_and(|before| before <= self.now && certified.issued() < before);
         on_demand || certified.issued().saturating_add(age) <= self.now
     }
 
-    fn new_ca(&self) -> anyhow::Result<Certified> {
-        Certified::new_ca(self.name, self.now)
+    fn new_ca(&self) -> anyhow::Result<CertificateWithKey> {
+        CertificateWithKey::new_ca(self.name, self.now)
     }
 }
 
 impl CertificateSet {
     /// The next set. It equals the present set if there is nothing to do.
-    pub fn advance(&self, facts: &Facts<'_>) -> anyhow::Result<Self> {
+    pub fn advance(&self, facts: &RotationInputs<'_>) -> anyhow::Result<Self> {
         let mut set = self.clone();
         set.advance_cas(facts)?;
         set.advance_certificate(facts)?;
@@ -68,33 +68,33 @@ impl CertificateSet {
         Ok(set)
     }
 
-    fn advance_cas(&mut self, facts: &Facts<'_>) -> anyhow::Result<()> {
+    fn advance_cas(&mut self, facts: &RotationInputs<'_>) -> anyhow::Result<()> {
         let is_first = self.trusted.is_empty() && self.certificate.is_none();
         if is_first && self.current.is_none() && self.next.is_none() {
             self.current = Some(facts.new_ca()?);
         }
-        let is_due = |current: &Certified| facts.is_due(current, facts.ca_age_max);
+        let is_due = |current: &CertificateWithKey| facts.is_due(current, facts.ca_age_max);
         if self.next.is_none() && self.current.as_ref().is_none_or(is_due) {
             self.next = Some(facts.new_ca()?);
         }
         // The next CA has to be published before it signs.
         let is_published =
-            |next: &Certified| self.trusted.iter().any(|trusted| trusted == next.certificate());
-        let is_trusted = |next: &mut Certified| is_published(next) && (facts.may_sign)(next);
+            |next: &CertificateWithKey| self.trusted.iter().any(|trusted| trusted == next.certificate());
+        let is_trusted = |next: &mut CertificateWithKey| is_published(next) && (facts.may_sign)(next);
         if let Some(next) = self.next.take_if(is_trusted) {
             self.current = Some(next);
         }
         Ok(())
     }
 
-    fn advance_certificate(&mut self, facts: &Facts<'_>) -> anyhow::Result<()> {
+    fn advance_certificate(&mut self, facts: &RotationInputs<'_>) -> anyhow::Result<()> {
         // If no node can verify the present certificate, the next CA signs early: a certificate that only some nodes trust is better than
         // none.
         let substitute = self.next.as_ref().filter(|_| !self.is_verifiable(facts.now));
         let Some(signer) = self.current.as_ref().or(substitute) else {
             return Ok(());
         };
-        let is_good = |certificate: &Certified| {
+        let is_good = |certificate: &CertificateWithKey| {
             !facts.is_due(certificate, YEAR)
                 && facts
                     .issued_since
@@ -111,19 +111,19 @@ impl CertificateSet {
     }
 
     /// Whether a CA that is trusted, or will be, has signed the certificate.
-    fn is_verifiable(&self, now: Seconds) -> bool {
+    fn is_verifiable(&self, now: UnixSeconds) -> bool {
         let own = [&self.current, &self.next].into_iter().flatten();
         let mut cas = own
-            .map(Certified::certificate)
+            .map(CertificateWithKey::certificate)
             .chain(self.trusted.iter().map(String::as_str));
         let certificate = self.certificate.as_ref();
         certificate.is_some_and(|certificate| cas.any(|ca| certificate.is_signed_by(ca, now)))
     }
 
-    fn advance_trust(&mut self, facts: &Facts<'_>) {
+    fn advance_trust(&mut self, facts: &RotationInputs<'_>) {
         let own = || [&self.current, &self.next].into_iter().flatten();
         let is_own = |trusted: &String| own().any(|own| own.certificate() == trusted);
-        let is_signed = |certificate: &&Certified| {
+        let is_signed = |certificate: &&CertificateWithKey| {
             let signer = self.current.as_ref();
             signer.is_some_and(|signer| certificate.is_signed_by(signer.certificate(), facts.now))
         };
@@ -136,7 +136,7 @@ impl CertificateSet {
                 trusted.push(own.certificate().to_owned());
             }
         }
-        // The oldest are dropped, but never a CA without which nodes or clients would refuse the certificate.
+        // The oldest are dropped, but never a CA without which nodes or clients would reject the certificate.
         let signs = |trusted: &String| {
             let certificate = self.certificate.as_ref();
             certificate.is_some_and(|certificate| certificate.is_signed_by(trusted, facts.now))
@@ -150,10 +150,10 @@ impl CertificateSet {
         self.trusted = trusted;
     }
 
-    /// When clients or nodes first refuse the certificate.
-    pub fn expires(&self) -> Option<Seconds> {
+    /// When clients or nodes first reject the certificate.
+    pub fn expires(&self) -> Option<UnixSeconds> {
         let certificate = self.certificate.as_ref()?.expires();
-        let ca = self.current.as_ref().map(Certified::expires);
+        let ca = self.current.as_ref().map(CertificateWithKey::expires);
         Some(ca.map_or(certificate, |ca| ca.min(certificate)))
     }
 }
@@ -165,17 +165,17 @@ mod tests {
     use super::*;
 
     /// A cluster whose nodes trust and use what a test says.
-    struct World {
+    struct RotationFixture {
         set: CertificateSet,
-        now: Seconds,
+        now: UnixSeconds,
         names: Vec<String>,
-        renew_before: Option<Seconds>,
-        issued_since: Option<Seconds>,
+        renew_before: Option<UnixSeconds>,
+        issued_since: Option<UnixSeconds>,
         trusts: bool,
         uses: bool,
     }
 
-    impl World {
+    impl RotationFixture {
         fn new() -> Self {
             let mut world = Self {
                 set: CertificateSet::default(),
@@ -192,7 +192,7 @@ mod tests {
 
         /// Advances by a step; returns whether CAs, trust or certificate changed.
         fn advance(&mut self) -> (bool, bool, bool) {
-            let facts = Facts {
+            let facts = RotationInputs {
                 name: "demo",
                 purpose: CertificatePurpose::Member,
                 names: &self.names,
@@ -221,24 +221,24 @@ mod tests {
         }
     }
 
-    const NOTHING: (bool, bool, bool) = (false, false, false);
+    const UNCHANGED: (bool, bool, bool) = (false, false, false);
 
     #[test]
     fn a_new_cluster_has_everything_at_once_and_nothing_changes_for_a_year() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         assert!(world.works() && world.set.next.is_none());
         assert_eq!(world.set.trusted.len(), 1);
         assert!(world.set.expires() >= Some(NOW + 10 * YEAR));
         for after in [1, 100 * DAY, YEAR - 1] {
             world.now = NOW + after;
-            assert_eq!(world.advance(), NOTHING, "after {after} s");
+            assert_eq!(world.advance(), UNCHANGED, "after {after} s");
         }
     }
 
     #[test]
     fn the_next_ca_signs_once_it_is_trusted() {
         for on_demand in [false, true] {
-            let mut world = World::new();
+            let mut world = RotationFixture::new();
             let first = world.set.clone();
             world.trusts = false;
             world.uses = false;
@@ -255,14 +255,14 @@ mod tests {
                 (first.current.clone(), 2)
             );
             assert!(world.works());
-            assert_eq!(world.advance(), NOTHING, "it is not trusted yet");
+            assert_eq!(world.advance(), UNCHANGED, "it is not trusted yet");
 
             world.trusts = true;
             assert_eq!(world.advance(), (true, false, true));
             assert!(world.works() && world.set.next.is_none());
             assert_eq!(
                 world.advance(),
-                NOTHING,
+                UNCHANGED,
                 "some nodes use the previous certificate"
             );
 
@@ -270,14 +270,14 @@ mod tests {
             assert_eq!(world.advance(), (false, true, false));
             assert!(world.works());
             assert!(!world.set.trusted.contains(&first.trusted[0]));
-            assert_eq!(world.advance(), NOTHING);
+            assert_eq!(world.advance(), UNCHANGED);
         }
     }
 
     /// Nodes cannot know a CA that was created in the same moment.
     #[test]
     fn a_ca_is_published_before_it_signs() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         world.now = NOW + YEAR;
         world.advance();
         assert!(world.set.next.is_some());
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_lost_ca_is_replaced_while_its_certificate_stays_in_use() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         let certificate = world.set.certificate.clone();
         world.trusts = false;
         world.uses = false;
@@ -307,14 +307,14 @@ mod tests {
 
     #[test]
     fn a_lost_certificate_and_lost_trust_are_replaced_at_once() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         world.trusts = false;
         world.set.certificate = None;
         assert_eq!(world.advance(), (false, false, true));
         world.set.trusted.clear();
         assert_eq!(world.advance(), (false, true, false));
         assert!(world.works());
-        // Nothing but the trust is left.
+        // Only the list of trusted CAs is left.
         world.set.current = None;
         world.set.certificate = None;
         assert_eq!(world.advance(), (true, true, true));
@@ -323,25 +323,25 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_for_another_name() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         world.names.push("raft.example.com".into());
         assert_eq!(world.advance(), (false, false, true));
         world.names.pop();
-        assert_eq!(world.advance(), NOTHING, "a name too many does no harm");
+        assert_eq!(world.advance(), UNCHANGED, "a name too many does no harm");
     }
 
     #[test]
     fn a_request_for_later_waits_for_its_time() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         world.renew_before = Some(NOW + 100);
-        assert_eq!(world.advance(), NOTHING);
+        assert_eq!(world.advance(), UNCHANGED);
         world.now = NOW + 100;
-        assert_ne!(world.advance(), NOTHING);
+        assert_ne!(world.advance(), UNCHANGED);
     }
 
     #[test]
     fn repeated_losses_do_not_grow_the_list_of_trusted_cas_for_ever() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         world.trusts = false;
         world.uses = false;
         for _ in 0..12 {
@@ -355,14 +355,14 @@ mod tests {
 
     #[test]
     fn an_unverifiable_certificate_is_replaced_at_once() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         world.trusts = false;
         world.uses = false;
         world.set.current = None;
         world.set.trusted.clear();
         assert_eq!(world.advance(), (true, true, true));
         assert!(world.works());
-        assert_eq!(world.advance(), NOTHING);
+        assert_eq!(world.advance(), UNCHANGED);
         world.trusts = true;
         assert_eq!(world.advance(), (true, false, false));
         assert!(world.works());
@@ -370,10 +370,10 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_ahead_causes_a_single_renewal() {
-        let mut world = World::new();
+        let mut world = RotationFixture::new();
         world.issued_since = Some(NOW + 600);
         assert_eq!(world.advance(), (false, false, true));
         assert!(world.works());
-        assert_eq!(world.advance(), NOTHING);
+        assert_eq!(world.advance(), UNCHANGED);
     }
 }

@@ -8,6 +8,6 @@ pub mod certificate_set;
 pub mod mode;
 pub mod trust;
 
-pub use certificate::{Certified, Seconds};
+pub use certificate::{CertificateWithKey, UnixSeconds};
 pub use certificate_set::CertificateSet;
-pub use trust::{Member, Reported};
+pub use trust::{MemberTlsState, NodeTlsReport};

@@ -4,19 +4,19 @@ use std::cmp::Ordering;
 
 use raftlog_tls::TlsMode;
 
-use super::trust::Member;
-use crate::crd::tls::PeerTls;
+use super::trust::MemberTlsState;
+use crate::crd::tls::PeerTlsSpec;
 
 /// All modes, in the order in which a cluster passes through them.
 const MODES: [TlsMode; 4] = [TlsMode::Off, TlsMode::Allow, TlsMode::Prefer, TlsMode::Require];
 
-impl From<PeerTls> for TlsMode {
-    fn from(wanted: PeerTls) -> Self {
+impl From<PeerTlsSpec> for TlsMode {
+    fn from(wanted: PeerTlsSpec) -> Self {
         match wanted {
-            PeerTls::Off => Self::Off,
-            PeerTls::Allow => Self::Allow,
-            PeerTls::Prefer => Self::Prefer,
-            PeerTls::Require => Self::Require,
+            PeerTlsSpec::Off => Self::Off,
+            PeerTlsSpec::Allow => Self::Allow,
+            PeerTlsSpec::Prefer => Self::Prefer,
+            PeerTlsSpec::Require => Self::Require,
         }
     }
 }
@@ -39,13 +39,13 @@ fn step(from: TlsMode, target: TlsMode) -> TlsMode {
 
 /// The next mode of a cluster on its way from `current` to `target`. `is_final` is whether all pods keep their template: a pod that
 /// returned to a template without certificates could not connect by TLS.
-pub fn next(current: TlsMode, target: TlsMode, members: &[Member], is_final: bool) -> TlsMode {
+pub fn next(current: TlsMode, target: TlsMode, members: &[MemberTlsState], is_final: bool) -> TlsMode {
     if current == TlsMode::Require && most_lack_tls(members) {
         return TlsMode::Allow;
     }
     let running = || members.iter().filter(|member| member.runs);
     let lacks_tls =
-        |member: &Member| member.responds && mode_of(member).is_none_or(|mode| mode == TlsMode::Off);
+        |member: &MemberTlsState| member.responds && mode_of(member).is_none_or(|mode| mode == TlsMode::Off);
     if current == TlsMode::Prefer && running().any(lacks_tls) {
         // A node returned to a version without TLS.
         return TlsMode::Allow;
@@ -65,14 +65,14 @@ pub fn next(current: TlsMode, target: TlsMode, members: &[Member], is_final: boo
 }
 
 /// Whether most nodes that respond are of a version without TLS. They ignore the mode and use plaintext, so nodes of later versions could
-/// not join them with a mode that refuses it.
-fn most_lack_tls(members: &[Member]) -> bool {
+/// not join them with a mode that rejects it.
+fn most_lack_tls(members: &[MemberTlsState]) -> bool {
     let responding = || members.iter().filter(|member| member.runs && member.responds);
     let without = responding().filter(|member| member.tls.is_none()).count();
     without > responding().count() / 2
 }
 
-fn mode_of(member: &Member) -> Option<TlsMode> {
+fn mode_of(member: &MemberTlsState) -> Option<TlsMode> {
     member.tls.as_ref().map(|tls| tls.peers)
 }
 
@@ -80,26 +80,26 @@ fn mode_of(member: &Member) -> Option<TlsMode> {
 mod tests {
     use TlsMode::{Allow, Off, Prefer, Require};
 
-    use super::super::trust::Reported;
+    use super::super::trust::NodeTlsReport;
     use super::*;
 
     /// The state of a node in a test.
     #[derive(Debug, Clone, Copy, PartialEq)]
-    enum Node {
+    enum TestNodeState {
         Stopped,
-        Silent,
+        Unresponsive,
         Reports(TlsMode),
     }
 
-    fn members(nodes: &[Node]) -> Vec<Member> {
-        let member = |&node: &Node| Member {
+    fn members(nodes: &[TestNodeState]) -> Vec<MemberTlsState> {
+        let member = |&node: &TestNodeState| MemberTlsState {
             votes: true,
-            runs: node != Node::Stopped,
-            responds: matches!(node, Node::Reports(_)),
+            runs: node != TestNodeState::Stopped,
+            responds: matches!(node, TestNodeState::Reports(_)),
             tls: match node {
-                Node::Reports(peers) => Some(Reported {
+                TestNodeState::Reports(peers) => Some(NodeTlsReport {
                     peers,
-                    ..Reported::default()
+                    ..NodeTlsReport::default()
                 }),
                 _ => None,
             },
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_cluster_takes_a_step_after_all_running_members_confirm_the_previous_step() {
-        let on = Node::Reports;
+        let on = TestNodeState::Reports;
         for (current, target, modes, expected) in [
             (Off, Require, [on(Off), on(Off), on(Off)], Allow),
             (Allow, Require, [on(Allow), on(Allow), on(Allow)], Prefer),
@@ -121,9 +121,24 @@ mod tests {
             // A node has not read the latest file, does not respond, or does not run.
             (Allow, Require, [on(Allow), on(Off), on(Allow)], Allow),
             (Prefer, Require, [on(Prefer), on(Allow), on(Prefer)], Prefer),
-            (Allow, Require, [on(Allow), Node::Silent, on(Allow)], Allow),
-            (Allow, Require, [on(Allow), Node::Stopped, on(Allow)], Prefer),
-            (Allow, Require, [on(Allow), Node::Stopped, Node::Stopped], Allow),
+            (
+                Allow,
+                Require,
+                [on(Allow), TestNodeState::Unresponsive, on(Allow)],
+                Allow,
+            ),
+            (
+                Allow,
+                Require,
+                [on(Allow), TestNodeState::Stopped, on(Allow)],
+                Prefer,
+            ),
+            (
+                Allow,
+                Require,
+                [on(Allow), TestNodeState::Stopped, TestNodeState::Stopped],
+                Allow,
+            ),
             // A node returned to an earlier version.
             (Prefer, Require, [on(Prefer), on(Off), on(Prefer)], Allow),
             (Require, Require, [on(Require), on(Off), on(Require)], Require),
@@ -135,10 +150,10 @@ mod tests {
 
     #[test]
     fn a_node_of_an_earlier_version_confirms_nothing() {
-        let mut all = members(&[Node::Reports(Off); 3]);
+        let mut all = members(&[TestNodeState::Reports(Off); 3]);
         all[1].tls = None;
         assert_eq!(next(Off, Require, &all, true), Off);
-        let mut all = members(&[Node::Reports(Prefer); 3]);
+        let mut all = members(&[TestNodeState::Reports(Prefer); 3]);
         all[1].tls = None;
         assert_eq!(
             next(Prefer, Require, &all, true),
@@ -160,18 +175,18 @@ mod tests {
             (vec![new, new, old], Require),
             (vec![], Require),
         ] {
-            let mut all = members(&vec![Node::Reports(Require); nodes.len()]);
+            let mut all = members(&vec![TestNodeState::Reports(Require); nodes.len()]);
             for (member, mode) in all.iter_mut().zip(&nodes) {
                 member.tls = member.tls.take().filter(|_| mode.is_some());
             }
-            all.extend(members(&[Node::Stopped, Node::Silent]));
+            all.extend(members(&[TestNodeState::Stopped, TestNodeState::Unresponsive]));
             assert_eq!(next(Require, Require, &all, true), expected, "{nodes:?}");
         }
     }
 
     #[test]
     fn peers_depend_on_certificates_only_once_no_pod_can_lose_them() {
-        let on = |mode| members(&[Node::Reports(mode); 3]);
+        let on = |mode| members(&[TestNodeState::Reports(mode); 3]);
         assert_eq!(next(Off, Require, &on(Off), false), Allow);
         assert_eq!(next(Allow, Require, &on(Allow), false), Allow);
         assert_eq!(next(Prefer, Require, &on(Prefer), false), Prefer);

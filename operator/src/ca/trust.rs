@@ -2,27 +2,27 @@
 
 use raftlog_tls::TlsMode;
 
-use super::certificate::{DAY, Seconds};
+use super::certificate::{DAY, UnixSeconds};
 
 /// After this time, a majority is enough: a pod that cannot follow must not delay a rotation for ever.
-const PATIENCE: Seconds = DAY / 24;
+const CONFIRMATION_TIMEOUT: UnixSeconds = DAY / 24;
 
 /// TLS as a node reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reported {
+pub struct NodeTlsReport {
     /// The mode in force between nodes.
     pub peers: TlsMode,
     /// Fingerprints of the CAs that it trusts as signers of peer certificates.
     pub trusts: Vec<String>,
     /// The end of its peer certificate's validity.
-    pub expires: Option<Seconds>,
+    pub expires: Option<UnixSeconds>,
     /// Whether it applies access rules.
     pub has_rules: bool,
 }
 
 /// A node of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Member {
+pub struct MemberTlsState {
     /// Whether it votes.
     pub votes: bool,
     /// Whether its pod runs. A pod that starts later reads the latest files.
@@ -30,16 +30,20 @@ pub struct Member {
     /// Whether it responds to the operator.
     pub responds: bool,
     /// Its report; none if it does not respond, or does not know TLS.
-    pub tls: Option<Reported>,
+    pub tls: Option<NodeTlsReport>,
 }
 
 /// Whether a majority of voters and all running pods confirm something, or the majority alone after an hour.
-pub fn suffices(members: &[Member], confirms: impl Fn(&Reported) -> bool, waited: Seconds) -> bool {
-    let confirms = |member: &&Member| member.tls.as_ref().is_some_and(&confirms);
+pub fn has_enough_confirmations(
+    members: &[MemberTlsState],
+    confirms: impl Fn(&NodeTlsReport) -> bool,
+    waited: UnixSeconds,
+) -> bool {
+    let confirms = |member: &&MemberTlsState| member.tls.as_ref().is_some_and(&confirms);
     let voters = || members.iter().filter(|member| member.votes);
     let is_majority = voters().filter(confirms).count() > voters().count() / 2;
     let mut running = members.iter().filter(|member| member.runs);
-    is_majority && (waited >= PATIENCE || running.all(|member| confirms(&member)))
+    is_majority && (waited >= CONFIRMATION_TIMEOUT || running.all(|member| confirms(&member)))
 }
 
 #[cfg(test)]
@@ -60,23 +64,27 @@ mod tests {
             ("r+", false, false),
             ("", false, false),
         ] {
-            let members: Vec<Member> = members
+            let members: Vec<MemberTlsState> = members
                 .split_whitespace()
-                .map(|member| Member {
+                .map(|member| MemberTlsState {
                     votes: member.contains('v'),
                     runs: member.contains('r'),
                     responds: member.contains('+'),
-                    tls: member.contains('+').then(Reported::default),
+                    tls: member.contains('+').then(NodeTlsReport::default),
                 })
                 .collect();
-            for (waited, expected) in [(PATIENCE - 1, at_once), (PATIENCE, later)] {
+            for (waited, expected) in [(CONFIRMATION_TIMEOUT - 1, at_once), (CONFIRMATION_TIMEOUT, later)] {
                 assert_eq!(
-                    suffices(&members, |_| true, waited),
+                    has_enough_confirmations(&members, |_| true, waited),
                     expected,
                     "{members:?} after {waited} s"
                 );
             }
-            assert!(!suffices(&members, |_| false, PATIENCE));
+            assert!(!has_enough_confirmations(
+                &members,
+                |_| false,
+                CONFIRMATION_TIMEOUT
+            ));
         }
     }
 }

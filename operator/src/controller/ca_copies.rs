@@ -13,8 +13,8 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 
 use super::apply::applier::merge;
-use super::observe::cache::{Cache, PAGE, typed};
-use super::report::metrics::{ErrorLabel, Metrics, StepLabel};
+use super::observe::cache::{KubeObjectCache, PAGE, typed};
+use super::report::metrics::{OperatorMetrics, StepErrorLabel, StepLabel};
 use crate::api::call;
 use crate::resources::tls::CA;
 
@@ -33,8 +33,8 @@ const STEP: &str = "copy";
 pub(super) async fn run(
     client: Client,
     namespace: Option<String>,
-    caches: Vec<Arc<Cache>>,
-    metrics: Metrics,
+    caches: Vec<Arc<KubeObjectCache>>,
+    metrics: OperatorMetrics,
 ) {
     let (copies, writer) = reflector::store();
     let config = watcher::Config::default().labels(CA_OF).page_size(PAGE);
@@ -69,7 +69,7 @@ fn trim(copy: &mut ConfigMap) {
 }
 
 /// The CAs that the ConfigMap asks for, unless it has them. It keeps the last CAs of a deleted cluster.
-fn missing(copy: &ConfigMap, caches: &[Arc<Cache>]) -> Option<String> {
+fn missing(copy: &ConfigMap, caches: &[Arc<KubeObjectCache>]) -> Option<String> {
     let cluster = copy.labels().get(CA_OF)?;
     let namespace = copy
         .labels()
@@ -81,7 +81,7 @@ fn missing(copy: &ConfigMap, caches: &[Arc<Cache>]) -> Option<String> {
 }
 
 /// Writes the CAs into the ConfigMap, and returns whether that succeeded.
-async fn write(client: &Client, copy: &ConfigMap, cas: &str, metrics: &Metrics) -> bool {
+async fn write(client: &Client, copy: &ConfigMap, cas: &str, metrics: &OperatorMetrics) -> bool {
     let namespace = copy.namespace().unwrap_or_default();
     let name = copy.name_any();
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &namespace);
@@ -90,7 +90,7 @@ async fn write(client: &Client, copy: &ConfigMap, cas: &str, metrics: &Metrics) 
         metrics.steps.get_or_create(&StepLabel { step: STEP }).inc();
         return true;
     };
-    let labels = ErrorLabel {
+    let labels = StepErrorLabel {
         step: STEP,
         reason: "CopyFailed",
     };

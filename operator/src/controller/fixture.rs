@@ -8,22 +8,22 @@ use raftlog_proto::v1::{
 };
 use serde_json::Value;
 
-use super::plan::step::Step;
-use super::plan::{Desired, Plan, plan};
-use super::view::Observed;
-use super::view::claim::ClaimView;
+use super::plan::step::ReconcileStep;
+use super::plan::{ClusterReconcilePlan, DesiredRaftCluster, plan};
+use super::view::ObservedRaftCluster;
+use super::view::claim::VolumeClaimView;
 use super::view::pod::PodView;
 use super::view::raft::hex;
-use super::view::stateful_set::{Origin, StatefulSetView};
+use super::view::stateful_set::{PodTemplateOrigin, StatefulSetView};
 use crate::crd::RaftCluster;
-use crate::crd::status::{Images, MemberStatus};
-use crate::resources::feature_levels::FeatureLevels;
+use crate::crd::status::{ClusterImages, MemberStatus};
+use crate::resources::feature_levels::KnownFeatureLevels;
 use crate::resources::pod_defaults::PodDefaults;
-use crate::resources::record::{Formation, Record};
+use crate::resources::record::{ClusterFormationRecord, OperatorClusterRecord};
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::tests::{cluster, images};
 use crate::resources::tls::has_certificates;
-use crate::resources::{Kind, pod};
+use crate::resources::{KubeObjectKind, pod};
 
 pub(crate) const CLUSTER_ID: u64 = 0xc1;
 
@@ -33,34 +33,34 @@ pub(crate) fn member(node: u32) -> u64 {
 }
 
 /// A record with default images only.
-pub(crate) fn first_record() -> Record {
-    Record {
+pub(crate) fn first_record() -> OperatorClusterRecord {
+    OperatorClusterRecord {
         default_images: images(),
         ignored_restart: Some(String::new()),
         pod_defaults: Some(PodDefaults::LATEST),
-        ..Record::default()
+        ..OperatorClusterRecord::default()
     }
 }
 
-pub(crate) struct World {
+pub(crate) struct RaftClusterFixture {
     pub(crate) cluster: RaftCluster,
-    pub(crate) images: Images,
-    pub(crate) rollout_of: Option<String>,
+    pub(crate) images: ClusterImages,
+    pub(crate) rollout_lock_holder: Option<String>,
     pub(crate) certificates_by_default: bool,
-    pub(crate) observed: Observed,
+    pub(crate) observed: ObservedRaftCluster,
 }
 
-impl World {
+impl RaftClusterFixture {
     /// No object exists yet.
     pub(crate) fn new(spec: &str) -> Self {
         Self {
             cluster: cluster(spec),
             images: images(),
-            rollout_of: None,
+            rollout_lock_holder: None,
             certificates_by_default: false,
-            observed: Observed {
+            observed: ObservedRaftCluster {
                 record: first_record(),
-                ..Observed::default()
+                ..ObservedRaftCluster::default()
             },
         }
     }
@@ -79,9 +79,9 @@ impl World {
     pub(crate) fn formed(replicas: u32) -> Self {
         let mut world = Self::unformed(replicas);
         let members = (1..=replicas).map(|node| (node, format!("{:016x}", member(node))));
-        world.observed.record = Record {
+        world.observed.record = OperatorClusterRecord {
             default_images: images(),
-            formation: Some(Formation {
+            formation: Some(ClusterFormationRecord {
                 cluster_id: format!("{CLUSTER_ID:016x}"),
                 members: members.collect(),
             }),
@@ -94,7 +94,7 @@ impl World {
             restore: None,
             peer_tls: None,
             pod_defaults: Some(PodDefaults::LATEST),
-            feature_levels: FeatureLevels::default(),
+            feature_levels: KnownFeatureLevels::default(),
         };
         for node in 1..=replicas {
             world.pod(node).ready = true;
@@ -115,7 +115,7 @@ impl World {
 
     pub(crate) fn template(&self) -> Value {
         let image = &self.cluster.spec.image;
-        let images = Images {
+        let images = ClusterImages {
             node: image.node.as_ref().unwrap_or(&self.images.node).clone(),
             replicator: image
                 .replicator
@@ -146,20 +146,20 @@ impl World {
                 size: "1Gi".into(),
                 class: None,
             }),
-            origin: Origin {
+            origin: PodTemplateOrigin {
                 generation: Some(1),
-                ..Origin::default()
+                ..PodTemplateOrigin::default()
             },
         });
     }
 
-    /// What the StatefulSet's new PVCs request.
+    /// The StatefulSet's template for new PVCs.
     pub(crate) fn claim_template(&mut self) -> &mut ClaimTemplate {
         let set = self.observed.stateful_set.as_mut().unwrap();
         set.claims.as_mut().unwrap()
     }
 
-    pub(crate) fn claim(&mut self, node: u32) -> &mut ClaimView {
+    pub(crate) fn claim(&mut self, node: u32) -> &mut VolumeClaimView {
         self.observed.claims.get_mut(&node).unwrap()
     }
 
@@ -179,7 +179,7 @@ impl World {
         }
     }
 
-    /// The driver has given up the resize to this size.
+    /// The storage driver reports the resize to this size as infeasible.
     pub(crate) fn fail_resize(&mut self, node: u32, size: &str) {
         self.claim(node).allocated = Some(size.into());
         self.claim(node).resize_error = Some("ControllerResizeInfeasible".into());
@@ -205,10 +205,10 @@ impl World {
                 ..PodView::default()
             },
         );
-        let claim = ClaimView {
+        let claim = VolumeClaimView {
             name: format!("data-demo-{}", node - 1),
             size: Some("1Gi".into()),
-            ..ClaimView::default()
+            ..VolumeClaimView::default()
         };
         self.observed.claims.insert(node, claim);
     }
@@ -351,25 +351,25 @@ impl World {
         }
     }
 
-    pub(crate) fn desired(&self) -> Desired<'_> {
-        Desired {
+    pub(crate) fn desired(&self) -> DesiredRaftCluster<'_> {
+        DesiredRaftCluster {
             cluster: &self.cluster,
             default_images: &self.images,
-            rollout_of: self.rollout_of.clone(),
+            rollout_lock_holder: self.rollout_lock_holder.clone(),
             certificates_by_default: self.certificates_by_default,
             new_cluster_id: CLUSTER_ID,
         }
     }
 
-    pub(crate) fn plan(&self) -> Plan {
+    pub(crate) fn plan(&self) -> ClusterReconcilePlan {
         plan(&self.desired(), &self.observed)
     }
 
-    pub(crate) fn stateful_set_of(plan: &Plan) -> &Value {
+    pub(crate) fn stateful_set_of(plan: &ClusterReconcilePlan) -> &Value {
         let set = plan
             .objects
             .iter()
-            .find(|object| object.kind == Kind::StatefulSet);
+            .find(|object| object.kind == KubeObjectKind::StatefulSet);
         set.unwrap().body.as_ref().unwrap()
     }
 
@@ -385,11 +385,11 @@ impl World {
             .to_owned()
     }
 
-    pub(crate) fn record(&self) -> Record {
+    pub(crate) fn record(&self) -> OperatorClusterRecord {
         let plan = self.plan();
         let record = plan.objects.iter().find(|object| object.name == "demo-record");
-        record.map_or_else(Record::default, |record| {
-            Record::parse(record.body.as_ref().unwrap()).unwrap()
+        record.map_or_else(OperatorClusterRecord::default, |record| {
+            OperatorClusterRecord::parse(record.body.as_ref().unwrap()).unwrap()
         })
     }
 
@@ -397,19 +397,21 @@ impl World {
     pub(crate) fn next_step(&self) -> String {
         let plan = self.plan();
         match &plan.step {
-            None => plan.waits.unwrap_or_default(),
-            Some(Step::Bootstrap { node, .. }) => format!("bootstrap {node}"),
-            Some(Step::Transfer { to, .. }) => format!("transfer to {to}"),
-            Some(Step::DeletePod { pod, .. }) => format!("delete {pod}"),
-            Some(Step::EvictPod { pod, .. }) => format!("evict {pod}"),
-            Some(Step::ReplaceVolume {
+            None => plan.waiting_for.unwrap_or_default(),
+            Some(ReconcileStep::Bootstrap { node, .. }) => format!("bootstrap {node}"),
+            Some(ReconcileStep::TransferLeadership { to, .. }) => format!("transfer to {to}"),
+            Some(ReconcileStep::DeletePod { pod, .. }) => format!("delete {pod}"),
+            Some(ReconcileStep::EvictPod { pod, .. }) => format!("evict {pod}"),
+            Some(ReconcileStep::ReplaceVolume {
                 claim, pod, force, ..
             }) => {
                 let how = if *force { " by force" } else { "" };
                 format!("replace {claim} of {pod}{how}")
             }
-            Some(Step::ReplaceStatefulSet { name, claims, .. }) => format!("replace {name} for {claims}"),
-            Some(Step::ChangeMembership { request, .. }) => {
+            Some(ReconcileStep::ReplaceStatefulSet { name, claims, .. }) => {
+                format!("replace {name} for {claims}")
+            }
+            Some(ReconcileStep::ChangeMembership { request, .. }) => {
                 let changes = request
                     .changes
                     .iter()

@@ -1,8 +1,8 @@
 //! The controller. Each RaftCluster has a task that changes wake: it observes, plans, applies and reports.
 //!
-//! [`observe`] holds API objects and node statuses, [`view`] derives the state of one cluster from them, [`plan`] decides on the next
-//! step by pure functions, [`apply`] carries it out, and [`report`] writes status, Events and metrics.
-//! RaftConsumers have tasks of the same shape, in `consumer`.
+//! [`observe`] holds API objects and node statuses, [`view`] derives the state of one cluster from them, [`plan`] decides on the next step
+//! by pure functions, [`apply`] applies it, and [`report`] writes status, Events and metrics. RaftConsumers have tasks of the same shape,
+//! in `consumer`.
 
 pub mod apply;
 mod ca_copies;
@@ -25,40 +25,40 @@ use std::time::Instant;
 use kube::Client;
 use tokio::task::JoinSet;
 
-use self::observe::cache::Cache;
-use self::observe::listener::{Key, Listener};
-use self::observe::watches::Watches;
-use self::report::events::Events;
-use self::report::metrics::Metrics;
+use self::observe::cache::KubeObjectCache;
+use self::observe::listener::{KubeWatchListener, NamespacedName};
+use self::observe::watches::KubeWatchMonitor;
+use self::report::events::KubeEventRecorder;
+use self::report::metrics::OperatorMetrics;
 use self::rollout_lock::RolloutLock;
-use self::supervisor::Supervisor;
-use self::task::Shared;
-use self::view::results::Comparisons;
-use crate::crd::status::Images;
+use self::supervisor::ReconcilerSupervisor;
+use self::task::ControllerContext;
+use self::view::results::DivergenceCheckLimiter;
+use crate::crd::status::ClusterImages;
 
 /// Settings of the controller.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct ControllerConfig {
     /// Namespaces to manage; all if it is empty.
     pub namespaces: Vec<String>,
     /// Images of RaftClusters that name none.
-    pub default_images: Images,
-    /// See [`Shared::certificates_by_default`].
+    pub default_images: ClusterImages,
+    /// See [`ControllerContext::certificates_by_default`].
     pub certificates_by_default: bool,
 }
 
 /// Wakes tasks of both kinds, as their objects share the watches. A needless wake changes nothing.
-struct Wakes {
-    clusters: Arc<Supervisor<Shared>>,
-    consumers: Arc<Supervisor<consumer::ConsumerController>>,
+struct ReconcilerWaker {
+    clusters: Arc<ReconcilerSupervisor<ControllerContext>>,
+    consumers: Arc<ReconcilerSupervisor<consumer::ConsumerController>>,
 }
 
-impl Listener for Wakes {
-    fn spec_changed(&self, key: Key) {
+impl KubeWatchListener for ReconcilerWaker {
+    fn spec_changed(&self, key: NamespacedName) {
         self.clusters.spec_changed(key);
     }
 
-    fn object_changed(&self, key: Key) {
+    fn object_changed(&self, key: NamespacedName) {
         self.consumers.object_changed(key.clone());
         self.clusters.object_changed(key);
     }
@@ -70,26 +70,31 @@ impl Listener for Wakes {
 }
 
 /// Manages all RaftClusters and RaftConsumers until the future is dropped.
-pub async fn run(client: Client, options: Options, metrics: Metrics, watches: Watches) {
+pub async fn run(
+    client: Client,
+    options: ControllerConfig,
+    metrics: OperatorMetrics,
+    watches: KubeWatchMonitor,
+) {
     let mut tasks = JoinSet::new();
     let scopes: Vec<Option<String>> = match options.namespaces.as_slice() {
         [] => vec![None],
         some => some.iter().cloned().map(Some).collect(),
     };
     let rollout_lock = RolloutLock::new(Instant::now());
-    let events = Events::new(client.clone());
-    let comparisons = Comparisons::new(metrics.comparisons.clone());
+    let events = KubeEventRecorder::new(client.clone());
+    let comparisons = DivergenceCheckLimiter::new(metrics.comparisons.clone());
     let mut caches = Vec::new();
     let mut of_consumers = Vec::new();
     for scope in &scopes {
-        let supervisor = Arc::new(Supervisor::new(metrics.clusters.clone()));
-        let consumers = Arc::new(Supervisor::new(metrics.consumers.clone()));
-        let listener: Arc<dyn Listener> = Arc::new(Wakes {
+        let supervisor = Arc::new(ReconcilerSupervisor::new(metrics.clusters.clone()));
+        let consumers = Arc::new(ReconcilerSupervisor::new(metrics.consumers.clone()));
+        let listener: Arc<dyn KubeWatchListener> = Arc::new(ReconcilerWaker {
             clusters: Arc::clone(&supervisor),
             consumers: Arc::clone(&consumers),
         });
-        let cache = Cache::watch(&client, scope.as_deref(), &watches, &listener, &mut tasks);
-        let shared = Shared {
+        let cache = KubeObjectCache::watch(&client, scope.as_deref(), &watches, &listener, &mut tasks);
+        let shared = ControllerContext {
             client: client.clone(),
             events: events.clone(),
             cache: Arc::new(cache),
@@ -103,7 +108,7 @@ pub async fn run(client: Client, options: Options, metrics: Metrics, watches: Wa
         of_consumers.push((shared.clone(), consumers));
         tasks.spawn(async move {
             // Decisions need a complete view.
-            shared.cache.settle().await;
+            shared.cache.wait_for_sync().await;
             supervisor.begin(shared);
             std::future::pending::<()>().await;
         });

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// so the operator checks its value.
 pub(super) const PREFIX_RULES_RESTRICT: &str = "!has(self.spec.access) || !has(self.spec.access.prefixRules) || \
      self.spec.access.prefixRules.size() == 0 || has(self.spec.access.anonymous) || has(self.spec.tls)";
-/// Why a spec with `prefixRules` is refused.
+/// Why a spec with `prefixRules` is rejected.
 pub const PREFIX_RULES_ARE_OPEN: &str = "access.prefixRules limit nobody while clients without an identity may do everything: set \
      access.anonymous, for example to [], or tls.clients: Require";
 
@@ -18,27 +18,27 @@ pub struct AccessSpec {
     /// Permissions of clients that do not authenticate. By default they have all but erase, and with tls.clients: Require none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "permissions")]
-    pub anonymous: Option<Vec<Permission>>,
+    pub anonymous: Option<Vec<PermissionSpec>>,
     /// Permissions of clients that authenticate. A client has those of all rules that name it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
-    pub rules: Vec<AccessRule>,
+    pub rules: Vec<AccessRuleSpec>,
     /// Permissions that are limited to the subjects with some prefixes. They add to those of rules. This needs anonymous, or tls.clients:
     /// Require.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
-    pub prefix_rules: Vec<PrefixRule>,
+    pub prefix_rules: Vec<PrefixRuleSpec>,
 }
 
 /// Permissions of one client for some subjects.
 // It has a list of its own, because an older CRD would remove a new field from a rule, and leave that rule unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PrefixRule {
+pub struct PrefixRuleSpec {
     /// The client.
-    pub who: Who,
+    pub who: ClientIdentitySpec,
     /// Its permissions: submit, read or consume.
     #[schemars(schema_with = "limitable_permissions")]
-    pub may: Vec<Permission>,
+    pub may: Vec<PermissionSpec>,
     /// They apply to the subjects that begin with one of these texts. End each with a separator, as in acme/.
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 256)))]
     pub prefixes: Vec<String>,
@@ -54,18 +54,18 @@ pub struct PrefixRule {
     "rule": "!has(self.prefixes)",
     "message": "a rule in access.rules applies to all subjects: move a rule with prefixes to access.prefixRules",
 }]))]
-pub struct AccessRule {
+pub struct AccessRuleSpec {
     /// The client.
-    pub who: Who,
+    pub who: ClientIdentitySpec,
     /// Its permissions: submit, read, consume, backup, erase, or admin, which contains all but erase.
     #[schemars(schema_with = "permissions")]
-    pub may: Vec<Permission>,
+    pub may: Vec<PermissionSpec>,
     /// Not supported yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<String>", length(max = 64))]
     pub keys: Option<Vec<String>>,
     /// Not allowed here: use prefixRules.
-    // Without this field, the API server would remove the prefixes instead of refusing them.
+    // Without this field, the API server would remove the prefixes instead of rejecting them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<String>", length(max = 64))]
     pub prefixes: Option<Vec<String>>,
@@ -79,7 +79,7 @@ pub struct AccessRule {
     "message": "who in access.rules must have exactly one of serviceAccount, commonName, dnsName and uri: write a rule for each",
 }]))]
 // `schemars(with)` keeps the fields from being nullable.
-pub struct Who {
+pub struct ClientIdentitySpec {
     /// A ServiceAccount of Kubernetes, whose token the client sends: NAMESPACE/NAME.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 317), extend("x-kubernetes-validations" = [{
@@ -104,7 +104,7 @@ pub struct Who {
 /// A permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Permission {
+pub enum PermissionSpec {
     /// Submit operations.
     Submit,
     /// Read operations and states.

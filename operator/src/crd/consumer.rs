@@ -9,7 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::duration::DurationText;
-use super::executor::{ATTEMPT_TIMEOUT, HttpExecutor, KeyFormat, RetrySpec, URL, attempt_timeout};
+use super::executor::{
+    ATTEMPT_TIMEOUT, HttpExecutorSpec, IdempotencyKeyFormatSpec, RetrySpec, URL, attempt_timeout,
+};
 use super::resources::ComputeResources;
 use super::{bounds, pod_rules};
 
@@ -51,7 +53,7 @@ use super::{bounds, pod_rules};
     validation = Rule::new(pod_rules::URL_STAYS_SECRET).message(
         "env may not have REPLICATOR_HTTP_PROXY together with http.urlSecretName, as the proxy would see that Secret: use http.url"
     ),
-    validation = Rule::new(START_STAYS).message(
+    validation = Rule::new(START_IS_IMMUTABLE).message(
         "start, startIndex and startTime cannot change, as they apply only when the consumer is created: undo the change, and reset the \
          consumer to move it"
     )
@@ -60,7 +62,7 @@ use super::{bounds, pod_rules};
 // `schemars(with)` keeps the fields from being nullable.
 pub struct RaftConsumerSpec {
     /// The RaftCluster. It cannot change.
-    #[x_kube(validation = Rule::new(STAYS).message(
+    #[x_kube(validation = Rule::new(IMMUTABLE).message(
         "clusterRef cannot change, as the position belongs to one cluster: create another RaftConsumer"
     ))]
     pub cluster_ref: ClusterRef,
@@ -69,7 +71,7 @@ pub struct RaftConsumerSpec {
     /// permissions. It cannot change.
     #[serde(default = "service_account_name")]
     #[schemars(length(max = 253), regex(pattern = "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
-    #[x_kube(validation = Rule::new(STAYS).message(
+    #[x_kube(validation = Rule::new(IMMUTABLE).message(
         "serviceAccountName cannot change, as that account owns the consumer: create another RaftConsumer"
     ))]
     pub service_account_name: String,
@@ -86,15 +88,15 @@ pub struct RaftConsumerSpec {
 
     /// With Subject, each subject is a queue. With Log, all operations are one queue. It cannot change.
     #[serde(default)]
-    #[x_kube(validation = Rule::new(STAYS).message(
+    #[x_kube(validation = Rule::new(IMMUTABLE).message(
         "order cannot change, as the consumer's queues depend on it: create another RaftConsumer"
     ))]
-    pub order: Order,
+    pub order: ConsumerOrderSpec,
 
     /// Where a new consumer begins. New, the default, is this object's creationTimestamp. First is the oldest operation that is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Start")]
-    pub start: Option<Start>,
+    #[schemars(with = "ConsumerStartSpec")]
+    pub start: Option<ConsumerStartSpec>,
 
     /// In place of start: the index of the first operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -168,14 +170,14 @@ pub struct RaftConsumerSpec {
     /// Additional labels of the pods. Labels of the operator cannot be replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::label_values)]
-    #[x_kube(validation = Rule::new(pod_rules::NOT_OF_THE_OPERATOR).message(pod_rules::LABEL_IS_RESERVED))]
+    #[x_kube(validation = Rule::new(pod_rules::NO_RESERVED_KEYS).message(pod_rules::LABEL_IS_RESERVED))]
     pub pod_labels: BTreeMap<String, String>,
 
     /// Additional annotations of the pods. Annotations that are known to give a pod privileges are refused.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
     #[x_kube(
-        validation = Rule::new(pod_rules::NOT_OF_THE_OPERATOR).message(pod_rules::ANNOTATION_IS_RESERVED),
+        validation = Rule::new(pod_rules::NO_RESERVED_KEYS).message(pod_rules::ANNOTATION_IS_RESERVED),
         validation = Rule::new(pod_rules::ANNOTATIONS_FIT).message(pod_rules::ANNOTATIONS_ARE_TOO_LONG),
         validation = Rule::new(pod_rules::worker_annotations()).message(
             "podAnnotations may not configure AppArmor, Multus, Vault, an AWS role, or the images, templates and volumes of a service \
@@ -185,10 +187,10 @@ pub struct RaftConsumerSpec {
     pub pod_annotations: BTreeMap<String, String>,
 }
 
-const STAYS: &str = "self == oldSelf";
+const IMMUTABLE: &str = "self == oldSelf";
 
 /// An omitted start equals New.
-const START_STAYS: &str = "(has(self.start) && self.start == 'First') == (has(oldSelf.start) && oldSelf.start == 'First') && \
+const START_IS_IMMUTABLE: &str = "(has(self.start) && self.start == 'First') == (has(oldSelf.start) && oldSelf.start == 'First') && \
                            (has(self.startIndex) ? self.startIndex : 0) == (has(oldSelf.startIndex) ? oldSelf.startIndex : 0) && \
                            has(self.startTime) == has(oldSelf.startTime) && (!has(self.startTime) || self.startTime == oldSelf.startTime)";
 
@@ -227,7 +229,7 @@ pub struct ClusterRef {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum Order {
+pub enum ConsumerOrderSpec {
     #[default]
     Subject,
     Log,
@@ -237,7 +239,7 @@ pub enum Order {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum Start {
+pub enum ConsumerStartSpec {
     New,
     First,
 }
@@ -263,8 +265,8 @@ pub struct ConsumerHttp {
     pub url_secret_name: Option<String>,
     /// The format of the header Idempotency-Key; Plain by default. Quoted sends a string as the IETF draft for the header requires it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "KeyFormat")]
-    pub idempotency_key: Option<KeyFormat>,
+    #[schemars(with = "IdempotencyKeyFormatSpec")]
+    pub idempotency_key: Option<IdempotencyKeyFormatSpec>,
     /// The header Content-Type, such as application/json. The default is application/octet-stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
@@ -314,9 +316,9 @@ pub struct ConsumerHttp {
 
 impl ConsumerHttp {
     /// The executor http that sends the same requests.
-    pub fn requests(&self) -> HttpExecutor {
+    pub fn requests(&self) -> HttpExecutorSpec {
         let same = self.clone();
-        HttpExecutor {
+        HttpExecutorSpec {
             url: same.url.unwrap_or_default(),
             idempotency_key: same.idempotency_key,
             content_type: same.content_type,
@@ -429,7 +431,7 @@ pub struct RaftConsumerStatus {
 
 impl RaftConsumerStatus {
     /// The status without the fields that the CRD of 0.3.0 lacks.
-    pub fn for_released_definitions(&self) -> [Self; 1] {
+    pub fn for_older_crds(&self) -> [Self; 1] {
         [Self {
             scheduled: None,
             paused: None,

@@ -7,10 +7,10 @@ use super::validator::CrdValidator;
 use crate::resources::consumer::tests::consumer;
 use crate::resources::tests::from_yaml;
 
-fn expect(refusal: &str, part: &str, case: &str) {
+fn expect(rejection: &str, part: &str, case: &str) {
     assert!(
-        refusal.contains(part) && refusal.is_empty() == part.is_empty(),
-        "{case}: {refusal}"
+        rejection.contains(part) && rejection.is_empty() == part.is_empty(),
+        "{case}: {rejection}"
     );
 }
 
@@ -54,12 +54,12 @@ fn invalid_specs_are_refused_with_advice() {
         ("{http: {timeout: 2h}}", "between 10ms and 60m"),
         ("{http: {retry: {backoff: {min: 2m}}}}", "lower min or raise max"),
     ] {
-        expect(&validator.refusal(&consumer(spec), None), part, spec);
+        expect(&validator.rejection(&consumer(spec), None), part, spec);
     }
     let mut long = consumer("{}");
     long.metadata.name = Some("a".repeat(64));
     expect(
-        &validator.refusal(&long, None),
+        &validator.rejection(&long, None),
         "more than 63 characters",
         "a long name",
     );
@@ -90,7 +90,7 @@ fn pod_settings_that_give_privileges_or_secrets_are_refused() {
         ("podAnnotations: {sidecar.istio.io/inject: 'false'}", ""),
         ("podAnnotations: {sidecar.istio.io/proxyImage: a}", "privileges"),
     ] {
-        expect(&validator.refusal(&consumer(spec), None), part, spec);
+        expect(&validator.rejection(&consumer(spec), None), part, spec);
     }
 }
 
@@ -120,8 +120,8 @@ fn cluster_account_order_and_start_cannot_change() {
         ("{}", time, "reset the consumer"),
         (time, &time.replace("31", "30"), "reset the consumer"),
     ] {
-        let refusal = validator.refusal(&consumer(after), Some(&consumer(before)));
-        expect(&refusal, part, &format!("{before} to {after}"));
+        let rejection = validator.rejection(&consumer(after), Some(&consumer(before)));
+        expect(&rejection, part, &format!("{before} to {after}"));
     }
 }
 
@@ -131,7 +131,7 @@ fn the_sample_is_valid() {
     let sample = include_str!("../../../deploy/samples/consumer.yaml");
     let first = sample.split("\n---\n").next().unwrap();
     expect(
-        &validator.refusal(&from_yaml::<RaftConsumer>(first), None),
+        &validator.rejection(&from_yaml::<RaftConsumer>(first), None),
         "",
         "consumer.yaml",
     );

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds;
 use super::duration::DurationText;
-use super::state_machine::StateMachine;
+use super::state_machine::StateMachineSpec;
 
 /// The executor of committed operations: exactly one.
 // The API server stores no defaults of its fields, see `manifest`: rules may not rely on them, and descriptions have to name them.
@@ -19,42 +19,42 @@ use super::state_machine::StateMachine;
 ))]
 #[serde(rename_all = "camelCase")]
 // `schemars(with)` keeps the fields from being nullable.
-pub struct Executor {
+pub struct ExecutorSpec {
     /// Prints each operation to the replicator's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "LogExecutor")]
-    pub log: Option<LogExecutor>,
+    #[schemars(with = "LogExecutorSpec")]
+    pub log: Option<LogExecutorSpec>,
     /// Counts each operation as executed, and prints none: for an event store. Replicators of version 0.2.0 refuse to start with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "NoneExecutor")]
-    pub none: Option<NoneExecutor>,
+    #[schemars(with = "NoneExecutorSpec")]
+    pub none: Option<NoneExecutorSpec>,
     /// Sends each operation to an HTTP endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "HttpExecutor")]
-    pub http: Option<HttpExecutor>,
+    #[schemars(with = "HttpExecutorSpec")]
+    pub http: Option<HttpExecutorSpec>,
     /// Runs a command in the replicator's container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "ExecExecutor")]
-    pub exec: Option<ExecExecutor>,
+    #[schemars(with = "ExecExecutorSpec")]
+    pub exec: Option<ExecExecutorSpec>,
     /// Applies each operation to a state machine in a container of your own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "StateMachine")]
-    pub state_machine: Option<StateMachine>,
+    #[schemars(with = "StateMachineSpec")]
+    pub state_machine: Option<StateMachineSpec>,
 }
 
 /// Prints each operation to the replicator's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LogExecutor {}
+pub struct LogExecutorSpec {}
 
 /// Counts each operation as executed, and prints none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct NoneExecutor {}
+pub struct NoneExecutorSpec {}
 
 /// Sends operations to an endpoint, by default in order and each by a POST request of its own: the body is the operation, and the header
 /// Idempotency-Key consists of cluster ID and index. A 2xx response completes the operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct HttpExecutor {
+pub struct HttpExecutorSpec {
     /// The endpoint, such as `http://receiver.shop.svc:8080/operations`.
     #[schemars(length(min = 8, max = 2_048))]
     #[x_kube(validation = Rule::new(URL).message(
@@ -64,8 +64,8 @@ pub struct HttpExecutor {
     pub url: String,
     /// The format of the header Idempotency-Key; Plain by default. Quoted sends a string as the IETF draft for the header requires it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "KeyFormat")]
-    pub idempotency_key: Option<KeyFormat>,
+    #[schemars(with = "IdempotencyKeyFormatSpec")]
+    pub idempotency_key: Option<IdempotencyKeyFormatSpec>,
     /// The header Content-Type, such as application/json. The default is application/octet-stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
@@ -117,7 +117,7 @@ pub struct HttpExecutor {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum KeyFormat {
+pub enum IdempotencyKeyFormatSpec {
     Plain,
     Quoted,
 }
@@ -129,7 +129,7 @@ pub enum KeyFormat {
     "replicator.executor.exec.batch needs mode Lines, as the command otherwise gets one operation: set mode, or remove batch"
 ))]
 #[serde(rename_all = "camelCase")]
-pub struct ExecExecutor {
+pub struct ExecExecutorSpec {
     /// The executable and its arguments. No shell interprets them.
     #[schemars(length(min = 1, max = 64), inner(length(max = bounds::ARGUMENT_MAX)))]
     #[x_kube(
@@ -219,7 +219,7 @@ pub struct RetrySpec {
     /// or a restart of the replicator. Skip records the operation next to the replicator's data and continues with the next operation. Park
     /// keeps it, with the later operations of its subject, for `raftctl parked retry`, and continues with other subjects.
     #[serde(default)]
-    pub on_failure: OnFailure,
+    pub on_failure: FailurePolicySpec,
     /// With Park: the number of failed attempts after which an operation is parked if another subject succeeds; 5 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "i32", range(min = 1, max = 1_000_000))]
@@ -274,14 +274,14 @@ impl Default for BackoffSpec {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum OnFailure {
+pub enum FailurePolicySpec {
     #[default]
     Stop,
     Skip,
     Park,
 }
 
-impl OnFailure {
+impl FailurePolicySpec {
     /// The value of the replicator's flag.
     pub fn name(self) -> &'static str {
         match self {

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Settings of the containers `node` and `replicator` that the operator makes, by variables or flags.
-pub const VARIABLES_OF_THE_OPERATOR: [&str; 45] = [
+pub const RESERVED_VARIABLES: [&str; 45] = [
     "LOG_FORMAT",
     "POD_NAME",
     "RAFT_ADVERTISE",
@@ -54,14 +54,14 @@ pub const VARIABLES_OF_THE_OPERATOR: [&str; 45] = [
     "RUST_LOG",
 ];
 
-/// A rule for a list of variables.
-pub(super) fn not_of_the_operator() -> String {
-    let names = VARIABLES_OF_THE_OPERATOR.map(|name| format!("'{name}'"));
+/// A validation rule that rejects the variables that the operator sets.
+pub(super) fn no_reserved_variables() -> String {
+    let names = RESERVED_VARIABLES.map(|name| format!("'{name}'"));
     format!("self.all(variable, !(variable.name in [{}]))", names.join(", "))
 }
 
 /// A rule for a list of volumes. A volume at the path of another, or at a directory above it, would hide that.
-pub(super) const APART: &str = "self.all(volume, !volume.mountPath.matches(\
+pub(super) const MOUNT_PATHS_DISJOINT: &str = "self.all(volume, !volume.mountPath.matches(\
      '^/(etc(/raftlog(/.*)?)?|proc(/.*)?|run(/raftlog(/.*)?)?|sys(/.*)?|tmp(/.*)?|var(/(lib(/(raftlog|state-machine)(/.*)?)?\
      |run(/raftlog(/.*)?)?))?)$') && self.exists_one(other, other.mountPath == volume.mountPath))";
 

@@ -4,7 +4,7 @@
 //! that account nor other Secrets than the fields of `http` can send.
 
 /// A rule for the keys of labels and annotations.
-pub(super) const NOT_OF_THE_OPERATOR: &str = "self.all(key, !key.startsWith('raftlog.io/'))";
+pub(super) const NO_RESERVED_KEYS: &str = "self.all(key, !key.startsWith('raftlog.io/'))";
 
 /// A rule for annotations, see [`super::bounds`]. Lengths are those of text in ASCII.
 pub(super) const ANNOTATIONS_FIT: &str = "self.map(key, key.size() + self[key].size()).sum() <= 262109";

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::duration::DurationText;
-use super::executor::{Executor, LogExecutor};
+use super::executor::{ExecutorSpec, LogExecutorSpec};
 
 /// How committed operations are executed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -20,12 +20,12 @@ pub struct ReplicatorSpec {
     /// The executor: exactly one of log, none, http, exec and stateMachine. The default is log.
     // The schema has no default: the API server would store it, and it would stay next to the executor of a later `kubectl apply`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Executor", extend("x-kubernetes-map-type" = "atomic"))]
-    pub executor: Option<Executor>,
+    #[schemars(with = "ExecutorSpec", extend("x-kubernetes-map-type" = "atomic"))]
+    pub executor: Option<ExecutorSpec>,
     /// everyNode executes operations at every replicator. leader executes them only at the leader's replicator, so that an endpoint is not
     /// called by every node.
     #[serde(default)]
-    pub execute_on: ExecuteOn,
+    pub execute_on: ExecuteOnSpec,
     /// How many executed operations replicators retain for clients that watch the log. The limit that is reached first applies.
     /// Without any, and without all, a replicator retains up to a quarter of its volume, at most 4 GiB.
     #[serde(default, skip_serializing_if = "HistorySpec::is_empty")]
@@ -34,10 +34,10 @@ pub struct ReplicatorSpec {
 
 impl ReplicatorSpec {
     /// The executor of the spec, or the default executor.
-    pub fn executor(&self) -> Executor {
-        self.executor.clone().unwrap_or_else(|| Executor {
-            log: Some(LogExecutor {}),
-            ..Executor::default()
+    pub fn executor(&self) -> ExecutorSpec {
+        self.executor.clone().unwrap_or_else(|| ExecutorSpec {
+            log: Some(LogExecutorSpec {}),
+            ..ExecutorSpec::default()
         })
     }
 }
@@ -47,13 +47,13 @@ impl ReplicatorSpec {
 #[serde(rename_all = "camelCase")]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum ExecuteOn {
+pub enum ExecuteOnSpec {
     #[default]
     EveryNode,
     Leader,
 }
 
-impl ExecuteOn {
+impl ExecuteOnSpec {
     /// The value of the replicator's flag.
     pub fn name(self) -> &'static str {
         match self {

@@ -6,10 +6,10 @@ use super::validator::CrdValidator;
 use super::{RaftCluster, RaftClusterStatus};
 use crate::resources::tests::cluster;
 
-/// The refusal of a new RaftCluster with exactly these fields.
-fn refusal_of_spec(validator: &CrdValidator, spec: &str) -> String {
+/// The rejection of a new RaftCluster with exactly these fields.
+fn rejection_of_spec(validator: &CrdValidator, spec: &str) -> String {
     let spec: Value = serde_saphyr::from_str(spec).unwrap();
-    validator.refusal(&json!({"metadata": {"name": "demo"}, "spec": spec}), None)
+    validator.rejection(&json!({"metadata": {"name": "demo"}, "spec": spec}), None)
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn valid_specs_are_accepted() {
         // Names that the operator uses itself stay available.
         "env: [{name: RAFT_TLS_CERT, value: a}]\nvolumes: [{name: raftlog-tls, mountPath: /a, emptyDir: {}}]",
     ] {
-        assert_eq!(refusal_of_spec(&validator, spec), "", "{spec}");
+        assert_eq!(rejection_of_spec(&validator, spec), "", "{spec}");
     }
 }
 
@@ -359,8 +359,8 @@ fn invalid_specs_are_refused_with_advice() {
             "serviceAccount.annotations have more than 256 KiB",
         ),
     ] {
-        let refusal = refusal_of_spec(&validator, spec);
-        assert!(refusal.contains(part), "{spec}: {refusal}");
+        let rejection = rejection_of_spec(&validator, spec);
+        assert!(rejection.contains(part), "{spec}: {rejection}");
     }
 }
 
@@ -380,8 +380,8 @@ fn invalid_settings_of_erasure_are_refused_with_advice() {
         ("archive: {url: 's3://backups', eraseAfter: 1w}", "such as 7d"),
         ("bootstrap: {archive: {ignoreErasures: [7]}}", "needs the url"),
     ] {
-        let refusal = refusal_of_spec(&validator, spec);
-        assert!(refusal.contains(part), "{spec}: {refusal}");
+        let rejection = rejection_of_spec(&validator, spec);
+        assert!(rejection.contains(part), "{spec}: {rejection}");
     }
 }
 
@@ -404,10 +404,10 @@ fn names_are_valid_for_services_and_do_not_collide() {
     ] {
         let mut cluster = cluster("replicas: 1");
         cluster.metadata.name = Some(name.into());
-        let refusal = validator.refusal(&cluster, None);
+        let rejection = validator.rejection(&cluster, None);
         assert!(
-            refusal.contains(part) && refusal.is_empty() == part.is_empty(),
-            "{name}: {refusal}"
+            rejection.contains(part) && rejection.is_empty() == part.is_empty(),
+            "{name}: {rejection}"
         );
     }
 }
@@ -450,10 +450,10 @@ fn size_cannot_shrink_below_the_volumes_and_storage_class_can_change() {
             volume_size: Some(size.to_owned()),
             ..RaftClusterStatus::default()
         });
-        let refusal = validator.refusal(&after_change, Some(&cluster(before)));
+        let rejection = validator.rejection(&after_change, Some(&cluster(before)));
         assert!(
-            refusal.contains(part) && refusal.is_empty() == part.is_empty(),
-            "{before} to {after}: {refusal}"
+            rejection.contains(part) && rejection.is_empty() == part.is_empty(),
+            "{before} to {after}: {rejection}"
         );
     }
 }
@@ -493,10 +493,10 @@ fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
                 json!({"type": "Restored", "status": "True", "reason": reason, "message": "", "lastTransitionTime": time});
             serde_json::from_value(json!({"clusterId": "00000000000000c1", "conditions": [condition]})).unwrap()
         });
-        let refusal = validator.refusal(&cluster(after), Some(&old));
+        let rejection = validator.rejection(&cluster(after), Some(&old));
         assert!(
-            refusal.contains(part) && refusal.is_empty() == part.is_empty(),
-            "{before} to {after}, {formed_with:?}: {refusal}"
+            rejection.contains(part) && rejection.is_empty() == part.is_empty(),
+            "{before} to {after}, {formed_with:?}: {rejection}"
         );
     }
 }

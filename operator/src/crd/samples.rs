@@ -43,7 +43,7 @@ fn sample(name: &str) -> RaftCluster {
 fn every_sample_is_valid() {
     let validator = CrdValidator::of::<RaftCluster>();
     for (name, _) in SAMPLES {
-        assert_eq!(validator.refusal(&sample(name), None), "", "{name}");
+        assert_eq!(validator.rejection(&sample(name), None), "", "{name}");
     }
 }
 

@@ -16,7 +16,7 @@ use super::clients::{ArchiveSpec, BootstrapSpec, ConsoleSpec};
 use super::duration::DurationText;
 use super::extras::{self, ExtraVolume};
 use super::http_api::HttpApiSpec;
-use super::pod_rules::{self, ANNOTATIONS_FIT, NOT_OF_THE_OPERATOR};
+use super::pod_rules::{self, ANNOTATIONS_FIT, NO_RESERVED_KEYS};
 use super::replicator::ReplicatorSpec;
 use super::resources::ResourcesSpec;
 use super::status::RaftClusterStatus;
@@ -63,7 +63,7 @@ use super::tls::TlsSpec;
         "allowErasure needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and \
          replicator.executor to none: {}"
     ),
-    validation = Rule::new(bootstrap_stays()).message(
+    validation = Rule::new(bootstrap_update_rule()).message(
         "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change. A new restore would lose every \
          operation that the archive lacks: only if you can give these up, delete the RaftCluster and its PVCs and create it again"
     ),
@@ -135,7 +135,7 @@ pub struct RaftClusterSpec {
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]),
         transform = bounds::known_variables
     )]
-    #[x_kube(validation = Rule::new(extras::not_of_the_operator()).message(
+    #[x_kube(validation = Rule::new(extras::no_reserved_variables()).message(
         "env may not contain variables that the operator sets: use the field for that setting, such as log.level for RUST_LOG"
     ))]
     pub env: Vec<EnvVar>,
@@ -146,7 +146,7 @@ pub struct RaftClusterSpec {
         length(max = 16),
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"])
     )]
-    #[x_kube(validation = Rule::new(extras::APART).message(
+    #[x_kube(validation = Rule::new(extras::MOUNT_PATHS_DISJOINT).message(
         "volumes must have different mountPaths, and none may hide /etc/raftlog, /run/raftlog, /tmp, /var/lib/raftlog, \
          /var/lib/state-machine, /proc and /sys: choose another directory"
     ))]
@@ -193,14 +193,14 @@ pub struct RaftClusterSpec {
     /// Additional labels of the pods of nodes and archiver. Labels of the operator cannot be replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::label_values)]
-    #[x_kube(validation = Rule::new(NOT_OF_THE_OPERATOR).message(pod_rules::LABEL_IS_RESERVED))]
+    #[x_kube(validation = Rule::new(NO_RESERVED_KEYS).message(pod_rules::LABEL_IS_RESERVED))]
     pub pod_labels: BTreeMap<String, String>,
 
     /// Additional annotations of the pods of nodes and archiver.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
     #[x_kube(
-        validation = Rule::new(NOT_OF_THE_OPERATOR).message(pod_rules::ANNOTATION_IS_RESERVED),
+        validation = Rule::new(NO_RESERVED_KEYS).message(pod_rules::ANNOTATION_IS_RESERVED),
         validation = Rule::new(ANNOTATIONS_FIT).message(pod_rules::ANNOTATIONS_ARE_TOO_LONG)
     )]
     pub pod_annotations: BTreeMap<String, String>,
@@ -254,7 +254,7 @@ impl RaftClusterSpec {
     }
 }
 
-/// Nodes would refuse every erasure in any other cluster.
+/// Nodes would reject every erasure in any other cluster.
 const ERASURE_IS_POSSIBLE: &str = "!has(self.spec.allowErasure) || !self.spec.allowErasure || (has(self.spec.replicator) && \
      has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && \
      has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))";
@@ -268,10 +268,10 @@ const SIZE_SUFFICES: &str = "!isQuantity(self.spec.storage.size) || !isQuantity(
                              (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && \
                              quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)";
 
-/// A wrong target can be corrected until the cluster is formed. Later, a restore that was skipped can be given up. And `erase` and
+/// A wrong target can be corrected until the cluster is formed. Later, a restore that was skipped can be abandoned. And `erase` and
 /// `ignoreErasures` can come back after an older CRD has pruned them, and be corrected if they are not those that were applied: condition
 /// Restored compares them with the report of the restore.
-fn bootstrap_stays() -> String {
+fn bootstrap_update_rule() -> String {
     const NEW: &str = "self.spec.bootstrap.archive";
     const OLD: &str = "oldSelf.spec.bootstrap.archive";
     let has_reason = |reason: &str| {
@@ -431,19 +431,19 @@ impl Default for StorageSpec {
 pub struct RetentionSpec {
     /// Whether volumes are retained when the RaftCluster is deleted. A new RaftCluster of the same name adopts retained volumes.
     #[serde(default = "RetentionSpec::when_deleted")]
-    pub when_deleted: Retention,
+    pub when_deleted: VolumeRetentionPolicy,
     /// Whether volumes of removed members are retained when the RaftCluster is scaled down.
     #[serde(default = "RetentionSpec::when_scaled")]
-    pub when_scaled: Retention,
+    pub when_scaled: VolumeRetentionPolicy,
 }
 
 impl RetentionSpec {
-    fn when_deleted() -> Retention {
-        Retention::Retain
+    fn when_deleted() -> VolumeRetentionPolicy {
+        VolumeRetentionPolicy::Retain
     }
 
-    fn when_scaled() -> Retention {
-        Retention::Delete
+    fn when_scaled() -> VolumeRetentionPolicy {
+        VolumeRetentionPolicy::Delete
     }
 }
 
@@ -460,12 +460,12 @@ impl Default for RetentionSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 #[allow(missing_docs)]
-pub enum Retention {
+pub enum VolumeRetentionPolicy {
     Retain,
     Delete,
 }
 
-impl Retention {
+impl VolumeRetentionPolicy {
     /// The value in Kubernetes.
     pub fn name(self) -> &'static str {
         match self {
@@ -627,7 +627,7 @@ pub struct ServiceSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
     #[x_kube(
-        validation = Rule::new(NOT_OF_THE_OPERATOR).message(
+        validation = Rule::new(NO_RESERVED_KEYS).message(
             "service.annotations may not begin with raftlog.io/, which is reserved for the operator: choose another prefix"
         ),
         validation = Rule::new(ANNOTATIONS_FIT).message(
@@ -644,7 +644,7 @@ pub struct ServiceAccountSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
     #[x_kube(
-        validation = Rule::new(NOT_OF_THE_OPERATOR).message(
+        validation = Rule::new(NO_RESERVED_KEYS).message(
             "serviceAccount.annotations may not begin with raftlog.io/, which is reserved for the operator: choose another prefix"
         ),
         validation = Rule::new(ANNOTATIONS_FIT).message(

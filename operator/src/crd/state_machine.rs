@@ -13,7 +13,7 @@ use super::resources::ComputeResources;
 // There is no readiness probe: problems of execution must not remove a pod from its Service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct StateMachine {
+pub struct StateMachineSpec {
     /// Its image.
     #[schemars(length(min = 1, max = 512))]
     pub image: String,
@@ -76,7 +76,7 @@ pub struct StateMachine {
     pub startup_probe: Option<Probe>,
 }
 
-impl StateMachine {
+impl StateMachineSpec {
     /// Its probes that connect to the pod's address, such as `livenessProbe.httpGet`. They cannot reach an application that listens where
     /// the operator tells it to. They are valid, because an application may open other ports, or the same port at all addresses.
     pub fn connecting_probes(&self) -> Vec<String> {

@@ -53,7 +53,7 @@ pub struct RaftClusterStatus {
     pub volume_size: Option<String>,
     /// The images in use.
     #[serde(default)]
-    pub images: Images,
+    pub images: ClusterImages,
     /// Members of the cluster, as the leader reports them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["memberId"]))]
@@ -74,7 +74,7 @@ pub struct RaftClusterStatus {
 
 impl RaftClusterStatus {
     /// The status without the fields that the CRD of 0.1.0 (93444da) lacks, and then without those that its first CRD (5b0c534) lacks.
-    pub fn for_released_definitions(&self) -> [Self; 2] {
+    pub fn for_older_crds(&self) -> [Self; 2] {
         let mut second = self.clone();
         second.first_index = None;
         second.feature_level = None;
@@ -95,7 +95,7 @@ impl RaftClusterStatus {
 
 /// The images in use: those of the spec, or else the operator's defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Images {
+pub struct ClusterImages {
     /// Image with raft-node and raftctl.
     #[serde(default)]
     pub node: String,

@@ -12,11 +12,11 @@ pub struct TlsSpec {
     /// restart. Allow accepts plaintext, too: write it before you return to a version without TLS.
     #[serde(default, deserialize_with = "off_may_be_false")]
     #[schemars(schema_with = "peer_modes")]
-    pub peers: PeerTls,
+    pub peers: PeerTlsSpec,
     /// Connections of clients: Off, Allow or Require. Allow accepts plaintext, too.
     #[serde(default, deserialize_with = "off_may_be_false")]
     #[schemars(schema_with = "client_modes")]
-    pub clients: ClientTls,
+    pub clients: ClientTlsSpec,
     /// A Secret with your own certificate for clients, with the keys tls.crt and tls.key. Until it exists and its key matches, nodes use
     /// the operator's certificate.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -54,7 +54,7 @@ pub struct ClientCaSpec {
 
 /// Mutual TLS (mTLS) between nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PeerTls {
+pub enum PeerTlsSpec {
     /// Plaintext only.
     Off,
     /// Nodes accept both, and connect by plaintext.
@@ -68,7 +68,7 @@ pub enum PeerTls {
 
 /// TLS for clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ClientTls {
+pub enum ClientTlsSpec {
     /// Plaintext only.
     Off,
     /// Both.
@@ -109,11 +109,14 @@ mod tests {
     #[test]
     fn off_needs_no_quotes() {
         for (yaml, expected) in [
-            ("{}", (PeerTls::Require, ClientTls::Allow)),
-            ("{peers: false, clients: false}", (PeerTls::Off, ClientTls::Off)),
+            ("{}", (PeerTlsSpec::Require, ClientTlsSpec::Allow)),
+            (
+                "{peers: false, clients: false}",
+                (PeerTlsSpec::Off, ClientTlsSpec::Off),
+            ),
             (
                 "{peers: 'Off', clients: Require}",
-                (PeerTls::Off, ClientTls::Require),
+                (PeerTlsSpec::Off, ClientTlsSpec::Require),
             ),
         ] {
             let spec: TlsSpec = serde_saphyr::from_str(yaml).unwrap();

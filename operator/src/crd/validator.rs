@@ -22,7 +22,7 @@ impl CrdValidator {
     }
 
     /// The messages of the rules that an object, or its change from `old`, violates. It is empty for a valid object.
-    pub(super) fn refusal<T: Serialize>(&self, new: &T, old: Option<&T>) -> String {
+    pub(super) fn rejection<T: Serialize>(&self, new: &T, old: Option<&T>) -> String {
         let old = old.map(|old| json!(old));
         let checked = self
             .validator

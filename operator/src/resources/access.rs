@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use super::names;
 use crate::crd::RaftCluster;
-use crate::crd::access::{AccessRule, Permission, PrefixRule, Who};
-use crate::crd::tls::ClientTls;
+use crate::crd::access::{AccessRuleSpec, ClientIdentitySpec, PermissionSpec, PrefixRuleSpec};
+use crate::crd::tls::ClientTlsSpec;
 
-/// The feature level from which files have the permission `consume`, and rules with prefixes. Earlier versions refuse such a file, and until the cluster has this
+/// The feature level from which files have the permission `consume`, and rules with prefixes. Earlier versions reject such a file, and until the cluster has this
 /// level, a pod may still run one or go back to one.
 pub const CONSUME_LEVEL: u32 = 4;
 /// The same for the permission `erase`.
@@ -17,38 +17,38 @@ pub const ERASE_LEVEL: u32 = 5;
 
 /// The file. Without `anonymous` and `rules`, every client may do everything.
 #[derive(Debug, Serialize)]
-struct AccessFile {
+struct GeneratedAccessFile {
     #[serde(skip_serializing_if = "Option::is_none")]
     peers: Option<TlsMode>,
     clients: TlsMode,
     #[serde(flatten)]
-    restrictions: Option<Restrictions>,
+    restrictions: Option<AccessFileRestrictions>,
 }
 
 #[derive(Debug, Serialize)]
-struct Restrictions {
-    anonymous: Vec<Permission>,
-    rules: Vec<AccessRule>,
-    tokens: Tokens,
+struct AccessFileRestrictions {
+    anonymous: Vec<PermissionSpec>,
+    rules: Vec<AccessRuleSpec>,
+    tokens: AcceptedTokensConfig,
 }
 
 /// Which tokens of `ServiceAccounts` are accepted.
 #[derive(Debug, Serialize)]
-struct Tokens {
+struct AcceptedTokensConfig {
     audience: String,
 }
 
 /// The content of the access file at this feature level. `peers` is the present TLS mode between nodes. It is `None` for the file of
 /// replicators, because only nodes have a peer certificate.
 pub fn file(cluster: &RaftCluster, peers: Option<TlsMode>, level: u32) -> String {
-    let file = AccessFile {
+    let file = GeneratedAccessFile {
         peers,
         clients: match clients(cluster) {
-            ClientTls::Off => TlsMode::Off,
-            ClientTls::Allow => TlsMode::Allow,
-            ClientTls::Require => TlsMode::Require,
+            ClientTlsSpec::Off => TlsMode::Off,
+            ClientTlsSpec::Allow => TlsMode::Allow,
+            ClientTlsSpec::Require => TlsMode::Require,
         },
-        restrictions: restrictions(cluster).map(|all| all.at(level)),
+        restrictions: restrictions(cluster).map(|all| all.for_level(level)),
     };
     // JSON is YAML, and escapes every text.
     serde_json::json!(file).to_string() + "\n"
@@ -60,17 +60,17 @@ pub fn is_incomplete(cluster: &RaftCluster, level: u32) -> bool {
 }
 
 /// The feature level from which every pod knows a permission.
-fn first_level(permission: Permission) -> u32 {
+fn first_level(permission: PermissionSpec) -> u32 {
     match permission {
-        Permission::Submit | Permission::Read | Permission::Backup | Permission::Admin => 0,
-        Permission::Consume => CONSUME_LEVEL,
-        Permission::Erase => ERASE_LEVEL,
+        PermissionSpec::Submit | PermissionSpec::Read | PermissionSpec::Backup | PermissionSpec::Admin => 0,
+        PermissionSpec::Consume => CONSUME_LEVEL,
+        PermissionSpec::Erase => ERASE_LEVEL,
     }
 }
 
-impl Restrictions {
+impl AccessFileRestrictions {
     /// Removes the permissions and rules that a pod at this feature level may not know.
-    fn at(mut self, level: u32) -> Self {
+    fn for_level(mut self, level: u32) -> Self {
         self.rules
             .retain(|rule| rule.prefixes.is_none() || level >= CONSUME_LEVEL);
         let lists = self.rules.iter_mut().map(|rule| &mut rule.may);
@@ -82,8 +82,8 @@ impl Restrictions {
 }
 
 /// The rules of the spec, as the file has them.
-fn rules(cluster: &RaftCluster) -> impl Iterator<Item = AccessRule> {
-    let limited = prefix_rules(cluster).iter().map(|rule| AccessRule {
+fn rules(cluster: &RaftCluster) -> impl Iterator<Item = AccessRuleSpec> {
+    let limited = prefix_rules(cluster).iter().map(|rule| AccessRuleSpec {
         who: rule.who.clone(),
         may: rule.may.clone(),
         keys: None,
@@ -93,7 +93,7 @@ fn rules(cluster: &RaftCluster) -> impl Iterator<Item = AccessRule> {
     unlimited.cloned().chain(limited)
 }
 
-fn prefix_rules(cluster: &RaftCluster) -> &[PrefixRule] {
+fn prefix_rules(cluster: &RaftCluster) -> &[PrefixRuleSpec] {
     let access = cluster.spec.access.as_ref();
     access.map_or(&[], |access| &access.prefix_rules)
 }
@@ -101,7 +101,7 @@ fn prefix_rules(cluster: &RaftCluster) -> &[PrefixRule] {
 /// Whether the spec leaves clients without an identity every permission by default. It cannot have rules with prefixes then.
 pub fn is_open_by_default(cluster: &RaftCluster) -> bool {
     let access = cluster.spec.access.as_ref();
-    access.is_none_or(|it| it.anonymous.is_none()) && clients(cluster) != ClientTls::Require
+    access.is_none_or(|it| it.anonymous.is_none()) && clients(cluster) != ClientTlsSpec::Require
 }
 
 /// Whether the spec has rules with prefixes although it [is open by default](is_open_by_default).
@@ -128,19 +128,20 @@ pub fn prefix_warning(cluster: &RaftCluster) -> Option<String> {
 fn is_unrestricted(cluster: &RaftCluster) -> bool {
     let anonymous = anonymous(cluster);
     let erase_must_be_named = cluster.spec.allows_erasure() && cluster.spec.access.is_some();
-    anonymous.contains(&Permission::Admin) && (!erase_must_be_named || anonymous.contains(&Permission::Erase))
+    anonymous.contains(&PermissionSpec::Admin)
+        && (!erase_must_be_named || anonymous.contains(&PermissionSpec::Erase))
 }
 
-fn restrictions(cluster: &RaftCluster) -> Option<Restrictions> {
+fn restrictions(cluster: &RaftCluster) -> Option<AccessFileRestrictions> {
     let anonymous = anonymous(cluster);
     let test_client =
-        test_client_needs_token(cluster).then(|| own(cluster, &cluster.name_any(), &TEST_CLIENT));
+        test_client_needs_token(cluster).then(|| workload_rule(cluster, &cluster.name_any(), &TEST_CLIENT));
     let archiver = cluster.spec.archive.is_some() && needs_token(cluster, &ARCHIVER);
-    let archiver = archiver.then(|| own(cluster, &names::archive(&cluster.name_any()), &ARCHIVER));
-    (!is_unrestricted(cluster)).then(|| Restrictions {
+    let archiver = archiver.then(|| workload_rule(cluster, &names::archive(&cluster.name_any()), &ARCHIVER));
+    (!is_unrestricted(cluster)).then(|| AccessFileRestrictions {
         anonymous,
         rules: rules(cluster).chain(test_client).chain(archiver).collect(),
-        tokens: Tokens {
+        tokens: AcceptedTokensConfig {
             audience: audience(cluster),
         },
     })
@@ -152,29 +153,30 @@ pub fn audience(cluster: &RaftCluster) -> String {
     names::audience(&namespace, &cluster.name_any())
 }
 
-const TEST_CLIENT: [Permission; 2] = [Permission::Submit, Permission::Read];
+const TEST_CLIENT: [PermissionSpec; 2] = [PermissionSpec::Submit, PermissionSpec::Read];
 /// Permissions of the archiver.
-pub const ARCHIVER: [Permission; 2] = [Permission::Read, Permission::Backup];
+pub const ARCHIVER: [PermissionSpec; 2] = [PermissionSpec::Read, PermissionSpec::Backup];
 
 /// Whether a client needs a token for these permissions. No client can authenticate without TLS.
-pub fn needs_token(cluster: &RaftCluster, permissions: &[Permission]) -> bool {
+pub fn needs_token(cluster: &RaftCluster, permissions: &[PermissionSpec]) -> bool {
     let anonymous = anonymous(cluster);
-    let may = |permission| anonymous.contains(&Permission::Admin) || anonymous.contains(permission);
+    let may = |permission| anonymous.contains(&PermissionSpec::Admin) || anonymous.contains(permission);
     match clients(cluster) {
-        ClientTls::Off => false,
-        ClientTls::Allow => !permissions.iter().all(may),
-        ClientTls::Require => true,
+        ClientTlsSpec::Off => false,
+        ClientTlsSpec::Allow => !permissions.iter().all(may),
+        ClientTlsSpec::Require => true,
     }
 }
 
-/// Why the console may not read any operations, if it may not. A console that is limited to prefixes finds that out by itself.
-pub fn console_refusal(cluster: &RaftCluster) -> Option<String> {
-    let reads = |may: &[Permission]| may.contains(&Permission::Read) || may.contains(&Permission::Admin);
+/// Why the web UI may not read any operations, if it may not. A web UI that is limited to prefixes finds that out by itself.
+pub fn console_rejection(cluster: &RaftCluster) -> Option<String> {
+    let reads =
+        |may: &[PermissionSpec]| may.contains(&PermissionSpec::Read) || may.contains(&PermissionSpec::Admin);
     let namespace = cluster.namespace().unwrap_or_default();
     let account = format!("{namespace}/{}", names::console(&cluster.name_any()));
     let has_rule =
         rules(cluster).any(|rule| rule.who.service_account.as_ref() == Some(&account) && reads(&rule.may));
-    if reads(&anonymous(cluster)) || (has_rule && needs_token(cluster, &[Permission::Read])) {
+    if reads(&anonymous(cluster)) || (has_rule && needs_token(cluster, &[PermissionSpec::Read])) {
         return None;
     }
     Some(format!(
@@ -190,12 +192,12 @@ pub fn test_client_needs_token(cluster: &RaftCluster) -> bool {
 
 /// A rule for a workload of the operator. The test client has the `ServiceAccount` of the cluster's pods, which nobody else gets a token of
 /// without the permission to run pods.
-fn own(cluster: &RaftCluster, account: &str, permissions: &[Permission]) -> AccessRule {
+fn workload_rule(cluster: &RaftCluster, account: &str, permissions: &[PermissionSpec]) -> AccessRuleSpec {
     let namespace = cluster.namespace().unwrap_or_default();
-    AccessRule {
-        who: Who {
+    AccessRuleSpec {
+        who: ClientIdentitySpec {
             service_account: Some(format!("{namespace}/{account}")),
-            ..Who::default()
+            ..ClientIdentitySpec::default()
         },
         may: permissions.to_vec(),
         keys: None,
@@ -203,7 +205,7 @@ fn own(cluster: &RaftCluster, account: &str, permissions: &[Permission]) -> Acce
     }
 }
 
-fn clients(cluster: &RaftCluster) -> ClientTls {
+fn clients(cluster: &RaftCluster) -> ClientTlsSpec {
     cluster
         .spec
         .tls
@@ -214,15 +216,15 @@ fn clients(cluster: &RaftCluster) -> ClientTls {
 
 /// Permissions of clients that do not authenticate. A cluster that does not restrict them behaves like the first release, unless it
 /// requires TLS.
-pub fn anonymous(cluster: &RaftCluster) -> Vec<Permission> {
+pub fn anonymous(cluster: &RaftCluster) -> Vec<PermissionSpec> {
     let given = cluster
         .spec
         .access
         .as_ref()
         .and_then(|access| access.anonymous.clone());
     given.unwrap_or_else(|| match clients(cluster) {
-        ClientTls::Require => Vec::new(),
-        ClientTls::Off | ClientTls::Allow => vec![Permission::Admin],
+        ClientTlsSpec::Require => Vec::new(),
+        ClientTlsSpec::Off | ClientTlsSpec::Allow => vec![PermissionSpec::Admin],
     })
 }
 
@@ -329,7 +331,7 @@ mod tests {
     fn the_console_is_told_if_it_may_not_read() {
         let rule =
             "access: {anonymous: [], rules: [{who: {serviceAccount: shop/demo-console}, may: [read]}]}";
-        for (spec, is_refused) in [
+        for (spec, is_rejected) in [
             ("replicas: 3", false),
             ("tls: {clients: Require}", true),
             ("access: {anonymous: [read]}", false),
@@ -345,7 +347,7 @@ mod tests {
             (&rule.replace("demo-console", "other"), true),
             (&format!("{rule}\ntls: {{clients: false}}"), true),
         ] {
-            assert_eq!(console_refusal(&cluster(spec)).is_some(), is_refused, "{spec}");
+            assert_eq!(console_rejection(&cluster(spec)).is_some(), is_rejected, "{spec}");
         }
     }
 

@@ -3,33 +3,37 @@
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::client_pod::Client;
+use super::client_pod::ClientWorkload;
 use super::container::variable;
-use super::meta::{ACCOUNT, Component, digest, metadata, selector};
+use super::meta::{ACCOUNT, WorkloadComponent, digest, metadata, selector};
 use super::names::{self, ARCHIVE_PORT};
-use super::requests::Defaults;
-use super::{Kind, Resource, access, bootstrap, extras, service_account};
+use super::requests::DefaultResources;
+use super::{DesiredKubeObject, KubeObjectKind, access, bootstrap, extras, service_account};
 use crate::crd::RaftCluster;
 use crate::crd::clients::ArchiveSpec;
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 
-const RESOURCES: Defaults = Defaults {
+const RESOURCES: DefaultResources = DefaultResources {
     memory_request: "64Mi",
     memory_limit: "512Mi",
     cpu_limit: "500m",
 };
 
 /// All objects of the archiver, which must not exist without `spec.archive`. A restore needs its ServiceAccount, too.
-pub fn all(cluster: &RaftCluster, images: &Images) -> [Resource; 3] {
+pub fn all(cluster: &RaftCluster, images: &ClusterImages) -> [DesiredKubeObject; 3] {
     let name = names::archive(&cluster.name_any());
-    let absent = |kind| Resource::new(kind, name.clone(), None);
+    let absent = |kind| DesiredKubeObject::new(kind, name.clone(), None);
     let account = if cluster.spec.archive.is_some() || bootstrap::origin(cluster).is_some() {
-        service_account::annotated(cluster, Component::Archive, &name)
+        service_account::annotated(cluster, WorkloadComponent::Archive, &name)
     } else {
-        absent(Kind::ServiceAccount)
+        absent(KubeObjectKind::ServiceAccount)
     };
     let Some(archive) = &cluster.spec.archive else {
-        return [account, absent(Kind::Service), absent(Kind::Deployment)];
+        return [
+            account,
+            absent(KubeObjectKind::Service),
+            absent(KubeObjectKind::Deployment),
+        ];
     };
     [
         account,
@@ -38,23 +42,28 @@ pub fn all(cluster: &RaftCluster, images: &Images) -> [Resource; 3] {
     ]
 }
 
-/// The Service of the archiver. It publishes the archiver also while that fails, because the operator asks it for the reason.
-fn service(cluster: &RaftCluster, name: &str) -> Resource {
+/// The Service of the archiver. It publishes the archiver also while that fails, because the operator queries it for the reason.
+fn service(cluster: &RaftCluster, name: &str) -> DesiredKubeObject {
     let body = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": metadata(cluster, Component::Archive, name),
+        "metadata": metadata(cluster, WorkloadComponent::Archive, name),
         "spec": {
             "type": "ClusterIP",
             "publishNotReadyAddresses": true,
-            "selector": selector(cluster, Component::Archive),
+            "selector": selector(cluster, WorkloadComponent::Archive),
             "ports": [{"name": "http", "port": ARCHIVE_PORT, "targetPort": ARCHIVE_PORT, "protocol": "TCP"}],
         },
     });
-    Resource::new(Kind::Service, name.to_owned(), Some(body))
+    DesiredKubeObject::new(KubeObjectKind::Service, name.to_owned(), Some(body))
 }
 
-fn deployment(cluster: &RaftCluster, archive: &ArchiveSpec, images: &Images, name: String) -> Resource {
+fn deployment(
+    cluster: &RaftCluster,
+    archive: &ArchiveSpec,
+    images: &ClusterImages,
+    name: String,
+) -> DesiredKubeObject {
     let mut arguments = vec!["archive".to_owned()];
     let mut flag = |flag: &str, value: &str| arguments.extend([flag.to_owned(), value.to_owned()]);
     flag("--to", &archive.url);
@@ -72,11 +81,11 @@ fn deployment(cluster: &RaftCluster, archive: &ArchiveSpec, images: &Images, nam
             "failureThreshold": failures,
         })
     };
-    // Images before 0.4.0 ignore the variable. They would refuse a flag.
+    // Images before 0.4.0 ignore the variable. They would reject a flag.
     let erase_after = (!archive.erase_after.is_empty())
         .then(|| variable("RAFTCTL_ARCHIVE_ERASE_AFTER", &archive.erase_after));
-    let client = Client {
-        component: Component::Archive,
+    let client = ClientWorkload {
+        component: WorkloadComponent::Archive,
         account: name.clone(),
         has_token: access::needs_token(cluster, &access::ARCHIVER),
         // They may have the CA of an S3 store.
@@ -90,7 +99,7 @@ fn deployment(cluster: &RaftCluster, archive: &ArchiveSpec, images: &Images, nam
             "ports": [{"name": "archive-http", "containerPort": ARCHIVE_PORT, "protocol": "TCP"}],
             "livenessProbe": probe("/livez", 6),
             "readinessProbe": probe("/readyz", 1),
-            "resources": RESOURCES.unless(cluster.spec.resources.archive.as_ref(), cluster),
+            "resources": RESOURCES.resolve(cluster.spec.resources.archive.as_ref(), cluster),
         }),
         name,
     };

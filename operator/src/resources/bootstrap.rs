@@ -4,13 +4,13 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::container::container_security;
-use super::executor::verbatim;
+use super::executor::escape_variables;
 use super::meta::digest;
 use super::names::{self, CLIENT_PORT, PEER_PORT, VOLUME};
 use super::{extras, record};
 use crate::crd::RaftCluster;
 use crate::crd::clients::{ArchiveSpec, BootstrapArchiveSpec};
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 
 /// Its name.
 pub const NAME: &str = "restore";
@@ -31,13 +31,13 @@ const REQUESTS: [(&str, &str); 2] = [("cpu", "10m"), ("memory", "64Mi")];
 
 /// The stage of a restore, which decides whether the pod template has its container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum RestoreContainerStage {
     /// The restore is due: pods have the container, and the ServiceAccount of the archiver, whose cloud identity reaches the archive.
     Due,
     /// Pods have the container as released operators made it. It does nothing any more, but its removal would restart them.
     Leftover,
     /// Pods have no such container.
-    Over,
+    Finished,
 }
 
 /// The archive that the cluster begins with, if any.
@@ -57,9 +57,9 @@ pub fn ignored_erasures(cluster: &RaftCluster) -> Option<String> {
 }
 
 /// The ServiceAccount of the cluster's pods.
-pub(super) fn account(cluster: &RaftCluster, stage: Stage) -> String {
+pub(super) fn account(cluster: &RaftCluster, stage: RestoreContainerStage) -> String {
     match origin(cluster) {
-        Some(_) if stage == Stage::Due => names::archive(&cluster.name_any()),
+        Some(_) if stage == RestoreContainerStage::Due => names::archive(&cluster.name_any()),
         _ => cluster.name_any(),
     }
 }
@@ -86,12 +86,12 @@ fn secret(name: &str) -> Option<Value> {
 }
 
 /// The variables of the container, and the Secrets with more of them.
-struct Environment {
+struct RestoreContainerEnv {
     variables: Vec<Value>,
     secrets: Vec<Value>,
 }
 
-impl Environment {
+impl RestoreContainerEnv {
     fn set(&mut self, name: &str, value: &str) {
         self.variables.push(json!({"name": name, "value": value}));
     }
@@ -109,13 +109,17 @@ impl Environment {
     }
 }
 
-fn environment(cluster: &RaftCluster, origin: &BootstrapArchiveSpec, stage: Stage) -> Environment {
+fn environment(
+    cluster: &RaftCluster,
+    origin: &BootstrapArchiveSpec,
+    stage: RestoreContainerStage,
+) -> RestoreContainerEnv {
     let formed = json!({"name": names::record(&cluster.name_any()), "key": record::FORMED, "optional": true});
-    let mut environment = Environment {
+    let mut environment = RestoreContainerEnv {
         variables: vec![json!({"name": "RAFTCTL_FORMED", "valueFrom": {"configMapKeyRef": formed}})],
         secrets: secret(&origin.secret_name).into_iter().collect(),
     };
-    if stage != Stage::Due {
+    if stage != RestoreContainerStage::Due {
         return environment;
     }
     // With this value, a later pod tells the data of this restore from older data, and from the data of a restore that erased something
@@ -127,7 +131,7 @@ fn environment(cluster: &RaftCluster, origin: &BootstrapArchiveSpec, stage: Stag
         environment.variables,
         &extras::for_store(cluster, &origin.secret_name),
     );
-    // Images before 0.4.0 ignore these variables. They would refuse a flag.
+    // Images before 0.4.0 ignore these variables. They would reject a flag.
     environment.set("RAFTCTL_REPLICATOR_DATA_DIR", REPLICATOR_DATA);
     if let Some(own) = archive_to_check(cluster) {
         environment.set("RAFTCTL_OWN_ARCHIVE", &own.url);
@@ -144,12 +148,12 @@ fn environment(cluster: &RaftCluster, origin: &BootstrapArchiveSpec, stage: Stag
 /// while that has no data and the cluster is not formed.
 pub(super) fn container(
     cluster: &RaftCluster,
-    images: &Images,
-    stage: Stage,
+    images: &ClusterImages,
+    stage: RestoreContainerStage,
     directory: &str,
     mounts: &[Value],
 ) -> Option<Value> {
-    let archive = origin(cluster).filter(|_| stage != Stage::Over)?;
+    let archive = origin(cluster).filter(|_| stage != RestoreContainerStage::Finished)?;
     let host = names::host(cluster, &names::pod(&cluster.name_any(), 1));
     let mut arguments = vec!["archive".to_owned(), "restore".to_owned()];
     let mut flag = |flag: &str, value: &str| {
@@ -168,9 +172,9 @@ pub(super) fn container(
     flag("--id", "1");
     flag("--peer-address", &format!("{host}:{PEER_PORT}"));
     flag("--client-address", &format!("{host}:{CLIENT_PORT}"));
-    // An image that cannot erase refuses these flags. It would ignore a variable.
+    // An image that cannot erase rejects these flags. It would ignore a variable.
     if let Some(erase) = &archive.erase {
-        let subjects = erase.subjects.iter().map(|subject| verbatim(subject));
+        let subjects = erase.subjects.iter().map(|subject| escape_variables(subject));
         arguments.extend(subjects.map(|subject| format!("--erase-subject={subject}")));
         arguments.extend(erase.indexes.iter().map(|index| format!("--erase-index={index}")));
     }
@@ -179,10 +183,10 @@ pub(super) fn container(
     arguments.extend(["--yes", "--first-start"].map(str::to_owned));
     let environment = environment(cluster, archive, stage);
     let mut mounts = mounts.to_vec();
-    if stage == Stage::Due {
+    if stage == RestoreContainerStage::Due {
         mounts.push(json!({"name": VOLUME, "mountPath": REPLICATOR_DATA, "subPath": "replicator"}));
     }
-    let resources = if stage == Stage::Due {
+    let resources = if stage == RestoreContainerStage::Due {
         resources(cluster)
     } else {
         json!({"requests": {"cpu": "10m", "memory": "64Mi"}})

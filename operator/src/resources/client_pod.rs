@@ -1,18 +1,18 @@
-//! Deployments of workloads that are clients of their cluster: the test client and the console.
+//! Deployments of workloads that are clients of their cluster: the test client and the web UI.
 
 use k8s_openapi::api::core::v1::EnvVar;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::container::{container_security, variable};
-use super::meta::{Component, metadata, pod_metadata, selector};
+use super::meta::{WorkloadComponent, metadata, pod_metadata, selector};
 use super::names::{self, CLIENT_PORT, PODS_MAX, REPLICATOR_PORT};
-use super::placement::Placement;
+use super::placement::PodPlacement;
 use super::pod::{pod_security, pull_secrets};
 use super::tls::CA;
-use super::{Kind, Resource, access, extras};
+use super::{DesiredKubeObject, KubeObjectKind, access, extras};
 use crate::crd::RaftCluster;
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 
 /// The volume with the token by which the client authenticates, and the CA that it trusts.
 const VOLUME: &str = "raftlog-access";
@@ -38,10 +38,10 @@ pub(super) fn access_variables() -> [Value; 2] {
     ]
 }
 
-/// A binary of the image of nodes.
+/// A workload that runs a binary of the node image as a client of the cluster.
 #[derive(Debug)]
-pub(super) struct Client {
-    pub(super) component: Component,
+pub(super) struct ClientWorkload {
+    pub(super) component: WorkloadComponent,
     /// The name of its Deployment.
     pub(super) name: String,
     /// The ServiceAccount that access rules name.
@@ -56,9 +56,9 @@ pub(super) struct Client {
     pub(super) container: Value,
 }
 
-impl Client {
+impl ClientWorkload {
     /// A Deployment of one pod. It ends before its successor starts, because two test clients would submit each number twice.
-    pub(super) fn deployment(self, cluster: &RaftCluster, images: &Images) -> Resource {
+    pub(super) fn deployment(self, cluster: &RaftCluster, images: &ClusterImages) -> DesiredKubeObject {
         let labels = selector(cluster, self.component);
         let metadata = metadata(cluster, self.component, &self.name);
         let name = self.name.clone();
@@ -77,11 +77,11 @@ impl Client {
                 },
             },
         });
-        Resource::new(Kind::Deployment, name, Some(body))
+        DesiredKubeObject::new(KubeObjectKind::Deployment, name, Some(body))
     }
 
-    fn pod(self, cluster: &RaftCluster, images: &Images) -> Value {
-        let mut pod = Placement::of_clients(cluster).fields();
+    fn pod(self, cluster: &RaftCluster, images: &ClusterImages) -> Value {
+        let mut pod = PodPlacement::of_clients(cluster).fields();
         let mut put = |key: &str, value: Value| pod.insert(key.to_owned(), value);
         put("serviceAccountName", json!(self.account));
         put("automountServiceAccountToken", json!(false));
@@ -106,7 +106,7 @@ impl Client {
         Value::Object(pod)
     }
 
-    fn container(self, cluster: &RaftCluster, images: &Images) -> Value {
+    fn container(self, cluster: &RaftCluster, images: &ClusterImages) -> Value {
         let mut variables = vec![
             variable("LOG_FORMAT", cluster.spec.log.format.name()),
             variable("RAFTCTL_ENDPOINTS", &addresses(cluster, CLIENT_PORT)),

@@ -1,65 +1,69 @@
-//! The web page that shows a cluster: ServiceAccount, Deployment and Service `demo-console`.
+//! The web UI of a cluster: ServiceAccount, Deployment and Service `demo-console`.
 
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::client_pod::Client;
+use super::client_pod::ClientWorkload;
 use super::container::variable;
-use super::meta::{Component, metadata, selector};
+use super::meta::{WorkloadComponent, metadata, selector};
 use super::names::{self, CONSOLE_PORT};
-use super::requests::Defaults;
-use super::{Kind, Resource, access, service_account, tls};
+use super::requests::DefaultResources;
+use super::{DesiredKubeObject, KubeObjectKind, access, service_account, tls};
 use crate::crd::RaftCluster;
-use crate::crd::access::Permission;
-use crate::crd::status::Images;
+use crate::crd::access::PermissionSpec;
+use crate::crd::status::ClusterImages;
 
-const RESOURCES: Defaults = Defaults {
+const RESOURCES: DefaultResources = DefaultResources {
     memory_request: "16Mi",
     memory_limit: "128Mi",
     cpu_limit: "200m",
 };
-/// The directory of the file [`tls::CONSOLE_REFUSAL`].
+/// The directory of the file [`tls::CONSOLE_REJECTION`].
 const DIRECTORY: &str = "/etc/raftlog/console";
 
-/// The page has a ServiceAccount of its own without permissions, because all visitors read it with the permissions of that account.
-pub fn all(cluster: &RaftCluster, images: &Images) -> [Resource; 3] {
+/// The web UI has a ServiceAccount of its own without permissions, because all visitors read it with the permissions of that account.
+pub fn all(cluster: &RaftCluster, images: &ClusterImages) -> [DesiredKubeObject; 3] {
     let name = names::console(&cluster.name_any());
-    let kinds = [Kind::ServiceAccount, Kind::Service, Kind::Deployment];
+    let kinds = [
+        KubeObjectKind::ServiceAccount,
+        KubeObjectKind::Service,
+        KubeObjectKind::Deployment,
+    ];
     if !cluster.spec.console.enabled {
-        return kinds.map(|kind| Resource::new(kind, name.clone(), None));
+        return kinds.map(|kind| DesiredKubeObject::new(kind, name.clone(), None));
     }
     [
-        service_account::for_component(cluster, Component::Console, &name),
+        service_account::for_component(cluster, WorkloadComponent::Console, &name),
         service(cluster, &name),
         deployment(cluster, images, name),
     ]
 }
 
-fn service(cluster: &RaftCluster, name: &str) -> Resource {
+fn service(cluster: &RaftCluster, name: &str) -> DesiredKubeObject {
     let body = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": metadata(cluster, Component::Console, name),
+        "metadata": metadata(cluster, WorkloadComponent::Console, name),
         "spec": {
             "type": "ClusterIP",
-            "selector": selector(cluster, Component::Console),
+            "selector": selector(cluster, WorkloadComponent::Console),
             "ports": [{"name": "http", "port": CONSOLE_PORT, "targetPort": CONSOLE_PORT, "protocol": "TCP"}],
         },
     });
-    Resource::new(Kind::Service, name.to_owned(), Some(body))
+    DesiredKubeObject::new(KubeObjectKind::Service, name.to_owned(), Some(body))
 }
 
-fn deployment(cluster: &RaftCluster, images: &Images, name: String) -> Resource {
-    // The probe names localhost, because the console refuses requests for other hosts so that web pages of other sites cannot read it.
+fn deployment(cluster: &RaftCluster, images: &ClusterImages, name: String) -> DesiredKubeObject {
+    // The probe names localhost, because the web UI rejects requests for other hosts so that web pages of other sites cannot read it.
     let probe = json!({
         "httpGet": {"path": "/", "port": CONSOLE_PORT, "httpHeaders": [{"name": "Host", "value": "localhost"}]},
         "timeoutSeconds": 5,
     });
-    let client = Client {
-        component: Component::Console,
+    let client = ClientWorkload {
+        component: WorkloadComponent::Console,
         account: name.clone(),
-        has_token: access::needs_token(cluster, &[Permission::Read]),
-        volumes: refusal(cluster).into_iter().collect(),
+        has_token: access::needs_token(cluster, &[PermissionSpec::Read]),
+        volumes: rejection(cluster).into_iter().collect(),
         variables: Vec::new(),
         container: json!({
             "name": "console",
@@ -68,21 +72,21 @@ fn deployment(cluster: &RaftCluster, images: &Images, name: String) -> Resource 
                 variable("RAFTCTL_UI_HOSTS", &hosts(cluster, &name)),
                 variable("RAFTCTL_UI_LISTEN", &format!("[::]:{CONSOLE_PORT}")),
                 variable("RAFTCTL_UI_NAME", &format!("{}/{}", cluster.namespace().unwrap_or_default(), cluster.name_any())),
-                variable("RAFTCTL_UI_REFUSAL_FILE", &format!("{DIRECTORY}/{}", tls::CONSOLE_REFUSAL)),
+                variable("RAFTCTL_UI_REFUSAL_FILE", &format!("{DIRECTORY}/{}", tls::CONSOLE_REJECTION)),
             ],
             "ports": [{"name": "http", "containerPort": CONSOLE_PORT, "protocol": "TCP"}],
             "readinessProbe": probe,
-            "resources": RESOURCES.unless(cluster.spec.resources.console.as_ref(), cluster),
+            "resources": RESOURCES.resolve(cluster.spec.resources.console.as_ref(), cluster),
         }),
         name,
     };
     client.deployment(cluster, images)
 }
 
-/// The volume with a file that says whether the page may read operations. If not, it does not try, which would fill the audit log.
-fn refusal(cluster: &RaftCluster) -> Option<(Value, Value)> {
+/// The volume with a file that says whether the web UI may read operations. If not, it does not try, which would fill the audit log.
+fn rejection(cluster: &RaftCluster) -> Option<(Value, Value)> {
     const VOLUME: &str = "raftlog-console";
-    let item = json!({"key": tls::CONSOLE_REFUSAL, "path": tls::CONSOLE_REFUSAL});
+    let item = json!({"key": tls::CONSOLE_REJECTION, "path": tls::CONSOLE_REJECTION});
     let source = json!({"name": names::access(&cluster.name_any()), "optional": true, "items": [item]});
     let mount = json!({"name": VOLUME, "mountPath": DIRECTORY, "readOnly": true});
     tls::is_wanted(cluster).then(|| (json!({"name": VOLUME, "configMap": source}), mount))

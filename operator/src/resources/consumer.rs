@@ -9,14 +9,16 @@ use serde_json::{Value, json};
 
 use super::client_pod::{access_mount, access_variables, access_volume};
 use super::container::{container_security, variable};
-use super::executor::{Flag, given, request_files, request_flags, request_sources, verbatim};
-use super::meta::{Component, REVISION, digest, metadata, selector, template_metadata};
+use super::executor::{
+    OptionalCliFlag, escape_variables, request_files, request_flags, request_sources, to_arguments,
+};
+use super::meta::{REVISION, WorkloadComponent, digest, metadata, selector, template_metadata};
 use super::names::{self, CLIENT_PORT, CONSUMER_PORT};
-use super::placement::Placement;
+use super::placement::PodPlacement;
 use super::tls::CA;
-use super::{Kind, Resource, extras, requests};
+use super::{DesiredKubeObject, KubeObjectKind, extras, requests};
 use crate::crd::RaftConsumer;
-use crate::crd::consumer::{Order, Start};
+use crate::crd::consumer::{ConsumerOrderSpec, ConsumerStartSpec};
 
 /// The key of the Secret `http.urlSecretName`.
 const URL: &str = "url";
@@ -31,14 +33,14 @@ const NO_EXECUTE: &str = "NoExecute";
 
 /// The way in which workers connect to their cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Connection {
+pub enum WorkerTransport {
     /// Workers connect anonymously, because a token needs TLS.
     Plaintext,
     /// Workers connect with a token, and trust these CAs.
     Tls(String),
 }
 
-impl Connection {
+impl WorkerTransport {
     /// The connection that a [`config_map`] was written for.
     pub fn of_config_map(body: &Value) -> Option<Self> {
         Some(match body.get("data")?.get(CA)?.as_str()? {
@@ -73,31 +75,35 @@ pub fn sources(consumer: &RaftConsumer) -> Vec<String> {
 }
 
 /// The copy of the cluster's CA, because a pod can mount only ConfigMaps of its own namespace. It is empty for plaintext.
-pub fn config_map(consumer: &RaftConsumer, connection: &Connection) -> Resource {
+pub fn config_map(consumer: &RaftConsumer, connection: &WorkerTransport) -> DesiredKubeObject {
     let name = names::consumer(&consumer.name_any());
     let cas = match connection {
-        Connection::Plaintext => "",
-        Connection::Tls(cas) => cas,
+        WorkerTransport::Plaintext => "",
+        WorkerTransport::Tls(cas) => cas,
     };
     let body = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": metadata(consumer, Component::Consumer, &name),
+        "metadata": metadata(consumer, WorkloadComponent::Consumer, &name),
         "data": {CA: cas},
     });
-    Resource::new(Kind::ConfigMap, name, Some(body))
+    DesiredKubeObject::new(KubeObjectKind::ConfigMap, name, Some(body))
 }
 
 /// The Deployment of the workers, and the revision of its pods. Old pods end before new ones start, because an old pod that declares the
 /// consumer again would undo a change of the filter.
-pub fn deployment(consumer: &RaftConsumer, connection: &Connection, image: &str) -> (Resource, String) {
+pub fn deployment(
+    consumer: &RaftConsumer,
+    connection: &WorkerTransport,
+    image: &str,
+) -> (DesiredKubeObject, String) {
     let name = names::consumer(&consumer.name_any());
-    let labels = selector(consumer, Component::Consumer);
+    let labels = selector(consumer, WorkloadComponent::Consumer);
     let pod = pod(consumer, connection, image);
     let spec = &consumer.spec;
     let mut pod_metadata = template_metadata(
         consumer,
-        Component::Consumer,
+        WorkloadComponent::Consumer,
         spec.pod_labels.clone(),
         &spec.pod_annotations,
     );
@@ -112,7 +118,7 @@ pub fn deployment(consumer: &RaftConsumer, connection: &Connection, image: &str)
     let body = json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",
-        "metadata": metadata(consumer, Component::Consumer, &name),
+        "metadata": metadata(consumer, WorkloadComponent::Consumer, &name),
         "spec": {
             "replicas": consumer.spec.replicas,
             "revisionHistoryLimit": 2,
@@ -121,14 +127,17 @@ pub fn deployment(consumer: &RaftConsumer, connection: &Connection, image: &str)
             "template": {"metadata": pod_metadata, "spec": pod},
         },
     });
-    (Resource::new(Kind::Deployment, name, Some(body)), revision)
+    (
+        DesiredKubeObject::new(KubeObjectKind::Deployment, name, Some(body)),
+        revision,
+    )
 }
 
-fn pod(consumer: &RaftConsumer, connection: &Connection, image: &str) -> Value {
+fn pod(consumer: &RaftConsumer, connection: &WorkerTransport, image: &str) -> Value {
     let (mut volumes, mut mounts): (Vec<Value>, Vec<Value>) =
         request_files(&consumer.spec.http.requests()).into_iter().unzip();
     let mut variables = vec![endpoints(consumer), url(consumer)];
-    if *connection != Connection::Plaintext {
+    if *connection != WorkerTransport::Plaintext {
         let (namespace, cluster) = cluster_of(consumer);
         let config_map = names::consumer(&consumer.name_any());
         volumes.push(access_volume(&names::audience(namespace, cluster), &config_map));
@@ -153,7 +162,7 @@ fn pod(consumer: &RaftConsumer, connection: &Connection, image: &str) -> Value {
             "topologyKey": "kubernetes.io/hostname",
             "maxSkew": 1,
             "whenUnsatisfiable": "ScheduleAnyway",
-            "labelSelector": {"matchLabels": selector(consumer, Component::Consumer)},
+            "labelSelector": {"matchLabels": selector(consumer, WorkloadComponent::Consumer)},
         }],
         "volumes": volumes,
         "containers": [{
@@ -174,7 +183,7 @@ fn pod(consumer: &RaftConsumer, connection: &Connection, image: &str) -> Value {
     });
     let spec = &consumer.spec;
     let tolerations = tolerations(&spec.tolerations);
-    let placement = Placement {
+    let placement = PodPlacement {
         affinity: spec.affinity.as_ref(),
         tolerations: &tolerations,
         node_selector: &spec.node_selector,
@@ -228,7 +237,10 @@ fn url(consumer: &RaftConsumer) -> Value {
         Some(name) => {
             json!({"name": URL_VARIABLE, "valueFrom": {"secretKeyRef": {"name": name, "key": URL}}})
         }
-        None => variable(URL_VARIABLE, &verbatim(http.url.as_deref().unwrap_or_default())),
+        None => variable(
+            URL_VARIABLE,
+            &escape_variables(http.url.as_deref().unwrap_or_default()),
+        ),
     }
 }
 
@@ -251,17 +263,17 @@ fn arguments(consumer: &RaftConsumer) -> Vec<String> {
     let subjects = spec
         .subjects
         .iter()
-        .map(|subject| ("subject", Some(verbatim(subject))));
+        .map(|subject| ("subject", Some(escape_variables(subject))));
     let prefixes = spec
         .prefixes
         .iter()
-        .map(|prefix| ("prefix", Some(verbatim(prefix))));
+        .map(|prefix| ("prefix", Some(escape_variables(prefix))));
     let order = match spec.order {
-        Order::Subject => "subject",
-        Order::Log => "log",
+        ConsumerOrderSpec::Subject => "subject",
+        ConsumerOrderSpec::Log => "log",
     };
     let backoff = &http.retry.backoff;
-    let others: [Flag; 9] = [
+    let others: [OptionalCliFlag; 9] = [
         ("order", Some(order.to_owned())),
         ("start", start(consumer)),
         ("delay", spec.delay.clone()),
@@ -276,7 +288,9 @@ fn arguments(consumer: &RaftConsumer) -> Vec<String> {
         ("http-listen", Some(format!("[::]:{CONSUMER_PORT}"))),
     ];
     let requests = request_flags(&http.requests());
-    arguments.extend(given(subjects.chain(prefixes).chain(others).chain(requests)));
+    arguments.extend(to_arguments(
+        subjects.chain(prefixes).chain(others).chain(requests),
+    ));
     let down_statuses = http.down_statuses.iter();
     arguments.extend(down_statuses.map(|status| format!("--http-down-status={status}")));
     arguments
@@ -289,8 +303,10 @@ fn start(consumer: &RaftConsumer) -> Option<String> {
     index
         .or_else(|| spec.start_time.clone())
         .or_else(|| match spec.start {
-            Some(Start::First) => Some("first".to_owned()),
-            Some(Start::New) | None => consumer.creation_timestamp().map(|time| time.0.to_string()),
+            Some(ConsumerStartSpec::First) => Some("first".to_owned()),
+            Some(ConsumerStartSpec::New) | None => {
+                consumer.creation_timestamp().map(|time| time.0.to_string())
+            }
         })
 }
 
@@ -323,7 +339,7 @@ pub(crate) mod tests {
         serde_json::from_value(object).unwrap()
     }
 
-    fn body(changes: &str, connection: &Connection) -> Value {
+    fn body(changes: &str, connection: &WorkerTransport) -> Value {
         deployment(&consumer(changes), connection, "raft-node:1")
             .0
             .body
@@ -356,7 +372,7 @@ pub(crate) mod tests {
                     .to_owned(),
             ),
         ] {
-            let body = body(spec, &Connection::Plaintext);
+            let body = body(spec, &WorkerTransport::Plaintext);
             let found = arguments(&body["spec"]["template"]["spec"]["containers"][0]);
             assert_eq!(found, format!("deliver billing.hook --update {expected}"), "{spec}");
         }
@@ -366,7 +382,7 @@ pub(crate) mod tests {
     fn a_pod_has_a_token_for_its_cluster_only() {
         let body = body(
             "{http: {url: null, urlSecretName: u}}",
-            &Connection::Tls("ca".into()),
+            &WorkerTransport::Tls("ca".into()),
         );
         assert_eq!(
             json!(serde_json::from_value::<Deployment>(body.clone()).unwrap()),
@@ -395,7 +411,8 @@ pub(crate) mod tests {
 
     #[test]
     fn neither_scaling_nor_another_ca_restarts_pods() {
-        let template = |spec, cas: &str| body(spec, &Connection::Tls(cas.into()))["spec"]["template"].take();
+        let template =
+            |spec, cas: &str| body(spec, &WorkerTransport::Tls(cas.into()))["spec"]["template"].take();
         assert_eq!(template("{}", "old"), template("{replicas: 3}", "new"));
         assert_ne!(
             template("{}", "old")["metadata"],
@@ -409,7 +426,7 @@ pub(crate) mod tests {
                     tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists}], \
                     podLabels: {team: blue, app.kubernetes.io/component: node}, podAnnotations: {note: a}, \
                     env: [{name: A, value: '$(REPLICATOR_HTTP_URL)'}, {name: RAFTCTL_ENDPOINTS, value: other}]}";
-        let template = body(spec, &Connection::Plaintext)["spec"]["template"].take();
+        let template = body(spec, &WorkerTransport::Plaintext)["spec"]["template"].take();
         for (pointer, expected) in [
             ("/metadata/labels/team", "blue"),
             ("/metadata/labels/app.kubernetes.io~1component", "consumer"),
@@ -434,8 +451,8 @@ pub(crate) mod tests {
 
     #[test]
     fn labels_and_annotations_change_the_revision_only_if_there_are_any() {
-        let revision = |spec: &str| deployment(&consumer(spec), &Connection::Plaintext, "image").1;
-        let plain = pod(&consumer("{}"), &Connection::Plaintext, "image");
+        let revision = |spec: &str| deployment(&consumer(spec), &WorkerTransport::Plaintext, "image").1;
+        let plain = pod(&consumer("{}"), &WorkerTransport::Plaintext, "image");
         assert_eq!(revision("{}"), digest(&json!(["c-1", plain])));
         assert_ne!(revision("{}"), revision("{podLabels: {a: b}}"));
         assert_ne!(revision("{}"), revision("{podAnnotations: {a: b}}"));

@@ -3,8 +3,8 @@
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::meta::{Component, metadata, selector};
-use super::{Kind, Resource};
+use super::meta::{WorkloadComponent, metadata, selector};
+use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
 
 /// An unready pod may be evicted only while all others are ready, so that one broken pod does not block a drain. An unready pod may
@@ -21,22 +21,22 @@ pub fn name(cluster: &RaftCluster) -> String {
 }
 
 /// PodDisruptionBudget `demo`. A single replica has none: its Kubernetes node could never be drained.
-pub fn build(cluster: &RaftCluster) -> Resource {
+pub fn build(cluster: &RaftCluster) -> DesiredKubeObject {
     let name = name(cluster);
     let wanted = cluster.spec.pod_disruption_budget.enabled && cluster.spec.replicas > 1;
     let body = wanted.then(|| {
         json!({
             "apiVersion": "policy/v1",
             "kind": "PodDisruptionBudget",
-            "metadata": metadata(cluster, Component::Node, &name),
+            "metadata": metadata(cluster, WorkloadComponent::Node, &name),
             "spec": {
                 "maxUnavailable": 1,
-                "selector": {"matchLabels": selector(cluster, Component::Node)},
+                "selector": {"matchLabels": selector(cluster, WorkloadComponent::Node)},
                 "unhealthyPodEvictionPolicy": UNHEALTHY_POD_EVICTION_POLICY,
             },
         })
     });
-    Resource::new(Kind::PodDisruptionBudget, name, body)
+    DesiredKubeObject::new(KubeObjectKind::PodDisruptionBudget, name, body)
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::container::{flag_bytes, variable};
 use super::state_machine;
 use crate::crd::duration::DurationText;
-use crate::crd::executor::{Executor, HttpExecutor, KeyFormat, RetrySpec};
-use crate::crd::replicator::{ExecuteOn, HistorySpec, ReplicatorSpec};
+use crate::crd::executor::{ExecutorSpec, HttpExecutorSpec, IdempotencyKeyFormatSpec, RetrySpec};
+use crate::crd::replicator::{ExecuteOnSpec, HistorySpec, ReplicatorSpec};
 
 /// The volume with the files of the executor http, and its mount path.
 const HTTP_VOLUME: &str = "http-executor";
@@ -27,7 +27,7 @@ const CA: &str = "ca.crt";
 /// With an archive, replicators hold operations for an outage of a day, within the limit in bytes.
 pub(super) fn environment(spec: &ReplicatorSpec, has_archive: bool) -> Vec<Value> {
     let mut environment = executor_variables(&spec.executor());
-    if spec.execute_on != ExecuteOn::default() {
+    if spec.execute_on != ExecuteOnSpec::default() {
         environment.push(variable("REPLICATOR_EXECUTE_ON", spec.execute_on.name()));
     }
     let mut retention = spec.retention.clone();
@@ -42,9 +42,9 @@ pub(super) fn environment(spec: &ReplicatorSpec, has_archive: bool) -> Vec<Value
     environment
 }
 
-/// Variables of one executor only: the replicator refuses those of others. If an earlier schema has accepted several executors, the
+/// Variables of one executor only: the replicator rejects those of others. If an earlier schema has accepted several executors, the
 /// executor with the most state is used.
-fn executor_variables(executor: &Executor) -> Vec<Value> {
+fn executor_variables(executor: &ExecutorSpec) -> Vec<Value> {
     let kind = |name| variable("REPLICATOR_EXECUTOR", name);
     if let Some(machine) = &executor.state_machine {
         return vec![
@@ -56,7 +56,7 @@ fn executor_variables(executor: &Executor) -> Vec<Value> {
         let command = Value::from(exec.command.clone()).to_string();
         let mut environment = vec![
             kind("exec"),
-            variable("REPLICATOR_EXEC_COMMAND", &verbatim(&command)),
+            variable("REPLICATOR_EXEC_COMMAND", &escape_variables(&command)),
             variable("REPLICATOR_EXEC_MODE", exec.mode.name()),
         ];
         environment.extend(attempt_variables(&exec.timeout, &exec.retry));
@@ -65,12 +65,12 @@ fn executor_variables(executor: &Executor) -> Vec<Value> {
     if let Some(http) = &executor.http {
         let mut environment = vec![
             kind("http"),
-            variable("REPLICATOR_HTTP_URL", &verbatim(&http.url)),
+            variable("REPLICATOR_HTTP_URL", &escape_variables(&http.url)),
         ];
         environment.extend(attempt_variables(&http.timeout, &http.retry));
         return environment;
     }
-    // A replicator that is too old refuses this value, as it would an unknown flag.
+    // A replicator that is too old rejects this value, as it would an unknown flag.
     if executor.none.is_some() {
         return vec![kind("none")];
     }
@@ -88,7 +88,7 @@ pub(super) fn arguments(spec: &ReplicatorSpec) -> Vec<String> {
         flags.extend(request_flags(http));
         flags.extend(delivery_flags(http.parallel, http.batch, &http.retry));
     }
-    let mut arguments = given(flags);
+    let mut arguments = to_arguments(flags);
     if executor
         .state_machine
         .as_ref()
@@ -100,7 +100,7 @@ pub(super) fn arguments(spec: &ReplicatorSpec) -> Vec<String> {
 }
 
 /// The arguments for the flags that have a value.
-pub(super) fn given(flags: impl IntoIterator<Item = Flag>) -> Vec<String> {
+pub(super) fn to_arguments(flags: impl IntoIterator<Item = OptionalCliFlag>) -> Vec<String> {
     flags
         .into_iter()
         .filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)))
@@ -108,9 +108,9 @@ pub(super) fn given(flags: impl IntoIterator<Item = Flag>) -> Vec<String> {
 }
 
 /// The name of a flag, and its value if the spec has one.
-pub(super) type Flag = (&'static str, Option<String>);
+pub(super) type OptionalCliFlag = (&'static str, Option<String>);
 
-fn delivery_flags(parallel: Option<i32>, batch: Option<i32>, retry: &RetrySpec) -> [Flag; 4] {
+fn delivery_flags(parallel: Option<i32>, batch: Option<i32>, retry: &RetrySpec) -> [OptionalCliFlag; 4] {
     let number = |number: Option<i32>| number.map(|number| number.to_string());
     [
         ("parallel", number(parallel)),
@@ -120,14 +120,17 @@ fn delivery_flags(parallel: Option<i32>, batch: Option<i32>, retry: &RetrySpec) 
     ]
 }
 
-pub(super) fn request_flags(http: &HttpExecutor) -> [Flag; 6] {
+pub(super) fn request_flags(http: &HttpExecutorSpec) -> [OptionalCliFlag; 6] {
     let file = |name: &Option<String>, file: &str| name.as_ref().map(|_| format!("{HTTP_DIRECTORY}/{file}"));
     [
         (
             "http-idempotency-key",
-            (http.idempotency_key == Some(KeyFormat::Quoted)).then(|| "quoted".to_owned()),
+            (http.idempotency_key == Some(IdempotencyKeyFormatSpec::Quoted)).then(|| "quoted".to_owned()),
         ),
-        ("http-content-type", http.content_type.as_deref().map(verbatim)),
+        (
+            "http-content-type",
+            http.content_type.as_deref().map(escape_variables),
+        ),
         ("http-headers", file(&http.headers_secret_name, HEADERS)),
         ("http-token-file", file(&http.token_secret_name, TOKEN)),
         ("http-ca", file(&http.ca_config_map_name, CA)),
@@ -145,7 +148,7 @@ pub(super) fn files(spec: &ReplicatorSpec) -> Option<(Value, Value)> {
 }
 
 /// The volume with the files that [`request_flags`] name, and its mount.
-pub(super) fn request_files(http: &HttpExecutor) -> Option<(Value, Value)> {
+pub(super) fn request_files(http: &HttpExecutorSpec) -> Option<(Value, Value)> {
     let source = |kind: &str, name: &Option<String>, key: &str| {
         let name = name.as_ref()?;
         Some(json!({kind: {"name": name, "optional": true, "items": [{"key": key, "path": key}]}}))
@@ -168,7 +171,7 @@ pub(super) fn request_files(http: &HttpExecutor) -> Option<(Value, Value)> {
 }
 
 /// The objects with these files and their keys, for messages.
-pub(super) fn request_sources(http: &HttpExecutor) -> Vec<String> {
+pub(super) fn request_sources(http: &HttpExecutorSpec) -> Vec<String> {
     [
         ("Secret", &http.headers_secret_name, HEADERS),
         ("Secret", &http.token_secret_name, TOKEN),
@@ -208,7 +211,7 @@ fn history_variables(history: &HistorySpec) -> Vec<Value> {
 }
 
 /// Escapes `$`: Kubernetes would replace `$(NAME)` by the value of a variable.
-pub(super) fn verbatim(text: &str) -> String {
+pub(super) fn escape_variables(text: &str) -> String {
     text.replace('$', "$$")
 }
 

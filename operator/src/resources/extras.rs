@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::crd::RaftCluster;
 
-/// The operator's variables of a container, and those of the spec. Kubernetes refuses a name twice, and the operator's come first: a later
+/// The operator's variables of a container, and those of the spec. Kubernetes rejects a name twice, and the operator's come first: a later
 /// version may set a variable that the spec has already.
 pub(super) fn with_variables(mut environment: Vec<Value>, extra: &[EnvVar]) -> Vec<Value> {
     let is_new = |name: &str| environment.iter().all(|own| own["name"] != name);
@@ -60,7 +60,7 @@ mod tests {
     use super::super::pod::template;
     use super::super::tests::{cluster, images};
     use super::*;
-    use crate::crd::extras::VARIABLES_OF_THE_OPERATOR;
+    use crate::crd::extras::RESERVED_VARIABLES;
 
     fn containers(spec: &str) -> Vec<Value> {
         let template = template(&cluster(spec), &images());
@@ -93,7 +93,7 @@ mod tests {
         );
     }
 
-    /// The schema refuses them in `spec.env`.
+    /// The schema rejects them in `spec.env`.
     #[test]
     fn all_variables_of_the_operator_are_reserved() {
         for spec in [
@@ -106,7 +106,7 @@ mod tests {
                 for variable in container["env"].as_array().unwrap() {
                     let name = variable["name"].as_str().unwrap();
                     let gives_way = super::super::pod::RETAIN_ALL_VARIABLES.contains(&name);
-                    assert!(VARIABLES_OF_THE_OPERATOR.contains(&name) || gives_way, "{name}");
+                    assert!(RESERVED_VARIABLES.contains(&name) || gives_way, "{name}");
                 }
             }
         }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 
 /// The level that every version supports.
 pub const FIRST: u32 = 1;
@@ -12,14 +12,14 @@ const IMAGES_MAX: usize = 16;
 
 /// A container whose image has a feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Container {
+pub enum MemberContainer {
     /// The node.
     Node,
     /// The replicator.
     Replicator,
 }
 
-impl Container {
+impl MemberContainer {
     /// Both.
     pub const ALL: [Self; 2] = [Self::Node, Self::Replicator];
 
@@ -32,7 +32,7 @@ impl Container {
     }
 
     /// Its image.
-    pub fn image(self, images: &Images) -> &str {
+    pub fn image(self, images: &ClusterImages) -> &str {
         match self {
             Self::Node => &images.node,
             Self::Replicator => &images.replicator,
@@ -42,7 +42,7 @@ impl Container {
 
 /// The highest level that an image supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct ImageLevel {
+struct ImageFeatureLevel {
     image: String,
     level: u32,
 }
@@ -50,39 +50,39 @@ struct ImageLevel {
 /// The operator's knowledge of the feature levels of a cluster and of its images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct FeatureLevels {
+pub struct KnownFeatureLevels {
     /// The cluster that has the level, as 16 hex digits. A restore forms another cluster, whose level may be lower.
     pub cluster_id: String,
     /// The highest committed level that a node of that cluster has reported; 0 before any has.
     pub level: u32,
-    nodes: Vec<ImageLevel>,
-    replicators: Vec<ImageLevel>,
+    nodes: Vec<ImageFeatureLevel>,
+    replicators: Vec<ImageFeatureLevel>,
 }
 
-impl FeatureLevels {
+impl KnownFeatureLevels {
     /// Whether nothing is known.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    fn known(&self, container: Container) -> &[ImageLevel] {
+    fn known(&self, container: MemberContainer) -> &[ImageFeatureLevel] {
         match container {
-            Container::Node => &self.nodes,
-            Container::Replicator => &self.replicators,
+            MemberContainer::Node => &self.nodes,
+            MemberContainer::Replicator => &self.replicators,
         }
     }
 
     /// The highest level that an image supports, if it has run in this cluster.
-    pub fn of(&self, container: Container, image: &str) -> Option<u32> {
+    pub fn of(&self, container: MemberContainer, image: &str) -> Option<u32> {
         let known = self.known(container).iter().find(|known| known.image == image);
         known.map(|known| known.level)
     }
 
     /// Remembers the highest level of an image. It replaces an earlier level, as a tag can move.
-    pub fn note(&mut self, container: Container, image: &str, level: u32) {
+    pub fn record(&mut self, container: MemberContainer, image: &str, level: u32) {
         let all = match container {
-            Container::Node => &mut self.nodes,
-            Container::Replicator => &mut self.replicators,
+            MemberContainer::Node => &mut self.nodes,
+            MemberContainer::Replicator => &mut self.replicators,
         };
         if let Some(known) = all.iter_mut().find(|known| known.image == image) {
             known.level = level;
@@ -90,11 +90,11 @@ impl FeatureLevels {
         }
         all.drain(..all.len().saturating_sub(IMAGES_MAX - 1));
         let image = image.to_owned();
-        all.push(ImageLevel { image, level });
+        all.push(ImageFeatureLevel { image, level });
     }
 
     /// Whether an image supports the cluster's level; none if that is unknown.
-    pub fn supports(&self, container: Container, image: &str) -> Option<bool> {
+    pub fn supports(&self, container: MemberContainer, image: &str) -> Option<bool> {
         if self.level <= FIRST {
             return Some(true);
         }
@@ -102,8 +102,8 @@ impl FeatureLevels {
     }
 
     /// One of these images that is not known to support the cluster's level.
-    pub fn doubtful<'a>(&self, images: &'a Images) -> Option<&'a str> {
-        let mut all = Container::ALL.into_iter();
+    pub fn unverified_image<'a>(&self, images: &'a ClusterImages) -> Option<&'a str> {
+        let mut all = MemberContainer::ALL.into_iter();
         let container =
             all.find(|container| self.supports(*container, container.image(images)) != Some(true));
         container.map(|container| container.image(images))
@@ -112,8 +112,8 @@ impl FeatureLevels {
     /// An image that supports the cluster's level: the first such of `preferred`, or else the newest.
     pub fn supporting<'a>(
         &'a self,
-        container: Container,
-        preferred: impl IntoIterator<Item = &'a Images>,
+        container: MemberContainer,
+        preferred: impl IntoIterator<Item = &'a ClusterImages>,
     ) -> Option<&'a str> {
         let preferred = preferred.into_iter().map(|images| container.image(images));
         let newest_first = self.known(container).iter().rev();
@@ -129,12 +129,12 @@ mod tests {
 
     #[test]
     fn the_number_of_remembered_images_is_limited() {
-        let mut levels = FeatureLevels::default();
+        let mut levels = KnownFeatureLevels::default();
         for number in 0..=IMAGES_MAX {
-            levels.note(Container::Node, &format!("node:{number}"), 3);
+            levels.record(MemberContainer::Node, &format!("node:{number}"), 3);
         }
         assert_eq!(levels.nodes.len(), IMAGES_MAX);
-        assert_eq!(levels.of(Container::Node, "node:0"), None);
-        assert_eq!(levels.of(Container::Node, "node:1"), Some(3));
+        assert_eq!(levels.of(MemberContainer::Node, "node:0"), None);
+        assert_eq!(levels.of(MemberContainer::Node, "node:1"), Some(3));
     }
 }

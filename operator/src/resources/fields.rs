@@ -8,9 +8,9 @@ use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::meta::{Component, digest, metadata};
-use super::record::Restored;
-use super::{Kind, Resource, names};
+use super::meta::{WorkloadComponent, digest, metadata};
+use super::record::BootstrapRestoreReport;
+use super::{DesiredKubeObject, KubeObjectKind, names};
 use crate::crd::RaftCluster;
 
 /// The key with the record.
@@ -19,7 +19,7 @@ const KEY: &str = "fields.json";
 /// The record. Fields are named by their path below `spec`, with dots.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct FieldRecord {
+pub struct SpecFieldRecord {
     /// The generation of the spec that had the fields of `present`.
     pub generation: i64,
     /// Fields that some CRD lacks, each with the digest that the spec would have without it.
@@ -33,10 +33,10 @@ pub struct FieldRecord {
     /// A copy of the report of the restore, which shows whether `bootstrap.archive.erase` was applied. The operator of 0.2.0 removes that
     /// from the cluster's record.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub restored: Option<Restored>,
+    pub restored: Option<BootstrapRestoreReport>,
 }
 
-impl FieldRecord {
+impl SpecFieldRecord {
     /// Parses the ConfigMap; none if it is corrupt.
     pub fn parse(config_map: &Value) -> Option<Self> {
         serde_json::from_str(config_map.get("data")?.get(KEY)?.as_str()?).ok()
@@ -50,20 +50,20 @@ impl FieldRecord {
             && self.restored.is_none()
     }
 
-    /// The value of the annotation that gives the lost fields up. An annotation that stays on the object confirms no later loss.
+    /// The value of the annotation that confirms the loss of the fields. An annotation that stays on the object confirms no later loss.
     pub fn confirmation(&self) -> String {
         digest(&json!([self.lost_at, self.lost]))
     }
 
     /// ConfigMap `demo-fields`.
-    pub fn resource(&self, cluster: &RaftCluster) -> Resource {
+    pub fn resource(&self, cluster: &RaftCluster) -> DesiredKubeObject {
         let name = names::fields(&cluster.name_any());
         let body = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": metadata(cluster, Component::Node, &name),
+            "metadata": metadata(cluster, WorkloadComponent::Node, &name),
             "data": {KEY: json!(self).to_string()},
         });
-        Resource::new(Kind::ConfigMap, name, Some(body))
+        DesiredKubeObject::new(KubeObjectKind::ConfigMap, name, Some(body))
     }
 }

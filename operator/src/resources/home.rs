@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 use raftlog_net::home::HomeClusterName;
 use serde_json::{Value, json};
 
-use super::{Kind, Resource};
+use super::{DesiredKubeObject, KubeObjectKind};
 
 /// The variable with the namespace in which a pod runs.
 pub const NAMESPACE: &str = "NAMESPACE_OF_POD";
@@ -51,8 +51,10 @@ pub fn follow_pods(deployment: &mut Value) {
 }
 
 /// Leaves a StatefulSet or Deployment without pods. It then also adopts and deletes copied pods, which have no owner.
-pub fn stop(resource: &mut Resource) {
-    if let (Kind::StatefulSet | Kind::Deployment, Some(body)) = (resource.kind, &mut resource.body) {
+pub fn stop(resource: &mut DesiredKubeObject) {
+    if let (KubeObjectKind::StatefulSet | KubeObjectKind::Deployment, Some(body)) =
+        (resource.kind, &mut resource.body)
+    {
         body["spec"]["replicas"] = json!(0);
     }
 }

@@ -9,7 +9,7 @@ use kube::core::ApiResource;
 /// A kind of object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)]
-pub enum Kind {
+pub enum KubeObjectKind {
     ServiceAccount,
     Service,
     PodDisruptionBudget,
@@ -19,7 +19,7 @@ pub enum Kind {
     Deployment,
 }
 
-impl Kind {
+impl KubeObjectKind {
     /// All kinds.
     pub const ALL: [Self; 7] = [
         Self::ServiceAccount,

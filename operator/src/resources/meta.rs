@@ -52,12 +52,12 @@ pub const ACCOUNT: &str = "raftlog.io/service-account";
 
 /// The component that an object belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Component {
+pub enum WorkloadComponent {
     /// Pods of nodes, and the objects that they need.
     Node,
     /// The test client.
     Client,
-    /// The web page that shows the cluster.
+    /// The web UI.
     Console,
     /// The archiver.
     Archive,
@@ -65,7 +65,7 @@ pub enum Component {
     Consumer,
 }
 
-impl Component {
+impl WorkloadComponent {
     /// The value of the label [`COMPONENT`].
     pub fn name(self) -> &'static str {
         match self {
@@ -79,7 +79,7 @@ impl Component {
 }
 
 /// Labels that select pods. They must never change: selectors are immutable.
-pub fn selector(owner: &impl Resource, component: Component) -> BTreeMap<String, String> {
+pub fn selector(owner: &impl Resource, component: WorkloadComponent) -> BTreeMap<String, String> {
     [
         (NAME, "raft-log-replicator"),
         (INSTANCE, &owner.name_any()),
@@ -92,13 +92,13 @@ pub fn selector(owner: &impl Resource, component: Component) -> BTreeMap<String,
 }
 
 /// Metadata of a pod template: the labels that select it, and for nodes and the archiver the labels and annotations of the spec.
-pub fn pod_metadata(cluster: &RaftCluster, component: Component) -> Value {
+pub fn pod_metadata(cluster: &RaftCluster, component: WorkloadComponent) -> Value {
     let mut labels = cluster.spec.pod_labels.clone();
     match component {
-        Component::Node => {}
+        WorkloadComponent::Node => {}
         // Anti-affinity works both ways: with such a label, the archiver would need a Kubernetes node of its own.
-        Component::Archive => labels.retain(|key, _| !separates_nodes(cluster, key)),
-        Component::Client | Component::Console | Component::Consumer => {
+        WorkloadComponent::Archive => labels.retain(|key, _| !separates_nodes(cluster, key)),
+        WorkloadComponent::Client | WorkloadComponent::Console | WorkloadComponent::Consumer => {
             return json!({"labels": selector(cluster, component)});
         }
     }
@@ -109,7 +109,7 @@ pub fn pod_metadata(cluster: &RaftCluster, component: Component) -> Value {
 /// component at a Service or a NetworkPolicy.
 pub(super) fn template_metadata(
     owner: &impl Resource,
-    component: Component,
+    component: WorkloadComponent,
     mut labels: BTreeMap<String, String>,
     annotations: &BTreeMap<String, String>,
 ) -> Value {
@@ -145,7 +145,7 @@ fn separates_nodes(cluster: &RaftCluster, key: &str) -> bool {
 }
 
 /// The labels that select pods, in the form of `kubectl --selector`.
-pub fn selector_text(owner: &impl Resource, component: Component) -> String {
+pub fn selector_text(owner: &impl Resource, component: WorkloadComponent) -> String {
     let pairs: Vec<String> = selector(owner, component)
         .into_iter()
         .map(|(key, value)| format!("{key}={value}"))
@@ -191,7 +191,7 @@ pub fn may_be_inherited(key: &str) -> bool {
 }
 
 /// Metadata of an object that the RaftCluster or RaftConsumer controls.
-pub fn metadata(owner: &impl Resource<DynamicType = ()>, component: Component, name: &str) -> Value {
+pub fn metadata(owner: &impl Resource<DynamicType = ()>, component: WorkloadComponent, name: &str) -> Value {
     let mut labels = inherited(owner);
     labels.extend(selector(owner, component));
     json!({
@@ -231,7 +231,7 @@ pub fn digest(body: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::record::Record;
+    use super::super::record::OperatorClusterRecord;
     use super::super::tests::{cluster, images};
     use super::super::{pod, stateful_set, supporting};
 
@@ -260,7 +260,7 @@ mod tests {
             3,
             &stateful_set::ClaimTemplate::of(&cluster),
         ));
-        objects.push(Record::default().resource(&cluster));
+        objects.push(OperatorClusterRecord::default().resource(&cluster));
         for object in objects {
             let body = object.body.as_ref().unwrap();
             for (key, expected) in given {

@@ -31,34 +31,34 @@ pub mod stopping;
 pub mod test_client;
 pub mod tls;
 
-pub use kind::Kind;
+pub use kind::KubeObjectKind;
 
 use std::fmt;
 
 use serde_json::Value;
 
 use crate::crd::RaftCluster;
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 use crate::own_namespace;
 
 /// An object that a cluster needs, or that must not exist.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Resource {
+pub struct DesiredKubeObject {
     /// Its kind.
-    pub kind: Kind,
+    pub kind: KubeObjectKind,
     /// Its name, in the cluster's namespace.
     pub name: String,
     /// The fields that the operator manages; none if it must not exist.
     pub body: Option<Value>,
 }
 
-impl Resource {
-    fn new(kind: Kind, name: String, body: Option<Value>) -> Self {
+impl DesiredKubeObject {
+    fn new(kind: KubeObjectKind, name: String, body: Option<Value>) -> Self {
         Self { kind, name, body }
     }
 }
 
-impl fmt::Display for Resource {
+impl fmt::Display for DesiredKubeObject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} {}", self.kind, self.name)
     }
@@ -66,7 +66,11 @@ impl fmt::Display for Resource {
 
 /// All objects except the StatefulSet and the record, which depend on the cluster's state. `publish_unready`: whether Services
 /// publish pods that are not ready. The operator's own namespace, which the NetworkPolicy refers to, is constant.
-pub fn supporting(cluster: &RaftCluster, images: &Images, publish_unready: bool) -> Vec<Resource> {
+pub fn supporting(
+    cluster: &RaftCluster,
+    images: &ClusterImages,
+    publish_unready: bool,
+) -> Vec<DesiredKubeObject> {
     let [peers, clients, leader] = services::all(cluster, publish_unready);
     let mut all = vec![
         service_account::build(cluster),
@@ -114,8 +118,8 @@ pub(crate) mod tests {
             .join(" ")
     }
 
-    pub(crate) fn images() -> Images {
-        Images {
+    pub(crate) fn images() -> ClusterImages {
+        ClusterImages {
             node: "raft-node:1".into(),
             replicator: "raft-replicator:1".into(),
         }
@@ -148,18 +152,18 @@ pub(crate) mod tests {
             3,
             &stateful_set::ClaimTemplate::of(&cluster),
         ));
-        all.push(record::Record::default().resource(&cluster));
+        all.push(record::OperatorClusterRecord::default().resource(&cluster));
         assert_eq!(all.len(), 15);
         for resource in all {
             let body = resource.body.expect("the spec enables all objects");
             let known = match resource.kind {
-                Kind::ServiceAccount => round_trip::<ServiceAccount>(&body),
-                Kind::Service => round_trip::<Service>(&body),
-                Kind::PodDisruptionBudget => round_trip::<PodDisruptionBudget>(&body),
-                Kind::NetworkPolicy => round_trip::<NetworkPolicy>(&body),
-                Kind::ConfigMap => round_trip::<ConfigMap>(&body),
-                Kind::StatefulSet => round_trip::<StatefulSet>(&body),
-                Kind::Deployment => round_trip::<Deployment>(&body),
+                KubeObjectKind::ServiceAccount => round_trip::<ServiceAccount>(&body),
+                KubeObjectKind::Service => round_trip::<Service>(&body),
+                KubeObjectKind::PodDisruptionBudget => round_trip::<PodDisruptionBudget>(&body),
+                KubeObjectKind::NetworkPolicy => round_trip::<NetworkPolicy>(&body),
+                KubeObjectKind::ConfigMap => round_trip::<ConfigMap>(&body),
+                KubeObjectKind::StatefulSet => round_trip::<StatefulSet>(&body),
+                KubeObjectKind::Deployment => round_trip::<Deployment>(&body),
             };
             assert_eq!(known, body, "{:?} {}", resource.kind, resource.name);
             let owner = &body["metadata"]["ownerReferences"][0];
@@ -172,7 +176,7 @@ pub(crate) mod tests {
     #[test]
     fn disabled_objects_have_no_body() {
         let cluster = cluster("replicas: 1");
-        let absent: Vec<Kind> = supporting(&cluster, &images(), false)
+        let absent: Vec<KubeObjectKind> = supporting(&cluster, &images(), false)
             .into_iter()
             .filter(|resource| resource.body.is_none())
             .map(|resource| resource.kind)
@@ -180,15 +184,15 @@ pub(crate) mod tests {
         assert_eq!(
             absent,
             [
-                Kind::PodDisruptionBudget,
-                Kind::NetworkPolicy,
-                Kind::Deployment,
-                Kind::ServiceAccount,
-                Kind::Service,
-                Kind::Deployment,
-                Kind::ServiceAccount,
-                Kind::Service,
-                Kind::Deployment,
+                KubeObjectKind::PodDisruptionBudget,
+                KubeObjectKind::NetworkPolicy,
+                KubeObjectKind::Deployment,
+                KubeObjectKind::ServiceAccount,
+                KubeObjectKind::Service,
+                KubeObjectKind::Deployment,
+                KubeObjectKind::ServiceAccount,
+                KubeObjectKind::Service,
+                KubeObjectKind::Deployment,
             ]
         );
     }

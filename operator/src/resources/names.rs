@@ -18,7 +18,7 @@ pub const REPLICATOR_HTTP_PORT: u16 = 9001;
 pub const ARCHIVE_PORT: u16 = 8080;
 /// Port of the workers of a RaftConsumer for health, status and metrics.
 pub const CONSUMER_PORT: u16 = 8080;
-/// Port of the web page that shows the cluster.
+/// Port of the web UI.
 pub const CONSOLE_PORT: u16 = 8080;
 /// Name of a pod's volume in its template.
 pub const VOLUME: &str = "data";
@@ -40,7 +40,7 @@ pub fn client(cluster: &str) -> String {
     format!("{cluster}-client")
 }
 
-/// The web page that shows the cluster: Deployment, Service and ServiceAccount.
+/// The web UI: Deployment, Service and ServiceAccount.
 pub fn console(cluster: &str) -> String {
     format!("{cluster}-console")
 }
@@ -65,7 +65,7 @@ pub fn record(cluster: &str) -> String {
     format!("{cluster}-record")
 }
 
-/// The ConfigMap with what the operator remembers of the spec's fields.
+/// The ConfigMap with the operator's record of the spec's fields.
 pub fn fields(cluster: &str) -> String {
     format!("{cluster}-fields")
 }

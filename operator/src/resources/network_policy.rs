@@ -6,9 +6,9 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::access::anonymous;
-use super::meta::{Component, MANAGER, metadata, selector};
+use super::meta::{MANAGER, WorkloadComponent, metadata, selector};
 use super::names::{CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT};
-use super::{Kind, Resource};
+use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
 use crate::crd::spec::ServiceType;
 
@@ -18,21 +18,21 @@ const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 /// NetworkPolicy `demo`: only the cluster's own pods and the operator may connect to the peer port. The ports for clients are open, unless
 /// access rules admit `ServiceAccounts` only: then pods of other namespaces need no connection. Ports for health and metrics are open. An
 /// operator that runs outside of Kubernetes has no namespace, and no policy can admit it.
-pub fn build(cluster: &RaftCluster, operator_namespace: Option<&str>) -> Resource {
+pub fn build(cluster: &RaftCluster, operator_namespace: Option<&str>) -> DesiredKubeObject {
     let name = cluster.name_any();
-    let pods = selector(cluster, Component::Node);
+    let pods = selector(cluster, WorkloadComponent::Node);
     let mut peers = vec![json!({"podSelector": {"matchLabels": pods}})];
     peers.extend(operator_namespace.map(operator));
     if cluster.spec.archive.is_some() {
         // Nodes serve snapshots at the port for peers.
-        peers.push(json!({"podSelector": {"matchLabels": selector(cluster, Component::Archive)}}));
+        peers.push(json!({"podSelector": {"matchLabels": selector(cluster, WorkloadComponent::Archive)}}));
     }
     let mut ingress = match client_namespaces(cluster) {
         None => vec![
             json!({"ports": ports(&[CLIENT_PORT, REPLICATOR_PORT, NODE_HTTP_PORT, REPLICATOR_HTTP_PORT])}),
         ],
         Some(namespaces) => {
-            let own = [Component::Client, Component::Console];
+            let own = [WorkloadComponent::Client, WorkloadComponent::Console];
             let mut clients = peers.clone();
             clients.extend(
                 own.map(|component| json!({"podSelector": {"matchLabels": selector(cluster, component)}})),
@@ -53,7 +53,7 @@ pub fn build(cluster: &RaftCluster, operator_namespace: Option<&str>) -> Resourc
         json!({
             "apiVersion": "networking.k8s.io/v1",
             "kind": "NetworkPolicy",
-            "metadata": metadata(cluster, Component::Node, &name),
+            "metadata": metadata(cluster, WorkloadComponent::Node, &name),
             "spec": {
                 "podSelector": {"matchLabels": pods},
                 "policyTypes": ["Ingress"],
@@ -61,7 +61,7 @@ pub fn build(cluster: &RaftCluster, operator_namespace: Option<&str>) -> Resourc
             },
         })
     });
-    Resource::new(Kind::NetworkPolicy, name, body)
+    DesiredKubeObject::new(KubeObjectKind::NetworkPolicy, name, body)
 }
 
 fn ports(numbers: &[u16]) -> Vec<Value> {

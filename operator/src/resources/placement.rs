@@ -9,14 +9,14 @@ use crate::crd::RaftCluster;
 
 /// The settings that decide where a pod runs.
 #[derive(Debug)]
-pub(super) struct Placement<'a> {
+pub(super) struct PodPlacement<'a> {
     pub(super) affinity: Option<&'a Affinity>,
     pub(super) tolerations: &'a [Toleration],
     pub(super) node_selector: &'a BTreeMap<String, String>,
     pub(super) priority_class_name: Option<&'a str>,
 }
 
-impl<'a> Placement<'a> {
+impl<'a> PodPlacement<'a> {
     pub(super) fn of_nodes(cluster: &'a RaftCluster) -> Self {
         let spec = &cluster.spec;
         Self {
@@ -73,7 +73,7 @@ mod tests {
                 }),
             ),
         ] {
-            let fields = Placement::of_nodes(&cluster(spec)).fields();
+            let fields = PodPlacement::of_nodes(&cluster(spec)).fields();
             assert_eq!(Value::Object(fields), expected, "{spec}");
         }
     }

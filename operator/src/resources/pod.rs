@@ -4,18 +4,18 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Map, Value, json};
 
 use super::container::{RUN, container_security, flag_bytes, variable};
-use super::meta::{Component, REVISION, digest, pod_metadata, selector};
+use super::meta::{REVISION, WorkloadComponent, digest, pod_metadata, selector};
 use super::names::{
     self, CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT, VOLUME,
 };
-use super::placement::Placement;
+use super::placement::PodPlacement;
 use super::pod_defaults::PodDefaults;
-use super::requests::{self, Requests};
-use super::stopping::{grace_seconds, machine_grace_seconds, replicator_lingers_seconds};
+use super::requests::{self, ResourceRequests};
+use super::stopping::{grace_seconds, replicator_lingers_seconds, state_machine_grace_seconds};
 use super::{bootstrap, executor, extras, http_api, state_machine, tls};
 use crate::crd::RaftCluster;
 use crate::crd::spec::RaftSpec;
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 
 /// User and group of the images.
 const USER: i64 = 65_532;
@@ -31,20 +31,20 @@ const REPLICATOR_RETAIN_ALL: &str = "REPLICATOR_RETAIN_ALL";
 
 /// The settings of a template that a cluster keeps as they are, because a change would restart its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PinnedSettings {
+pub struct PinnedPodSettings {
     /// The defaults that the cluster was created with.
     pub defaults: PodDefaults,
     /// Whether its pods read certificates.
     pub certificates: bool,
-    /// Their part in a restore.
-    pub restore: bootstrap::Stage,
+    /// The stage of the restore, which decides whether pods have its container.
+    pub restore: bootstrap::RestoreContainerStage,
     /// Whether its nodes get the settings of the HTTP API even without `spec.httpApi`.
     pub http_api: bool,
     /// Whether its pods are told to forget `--retain-all` if the spec drops operations.
     pub ends_retain_all: bool,
 }
 
-impl PinnedSettings {
+impl PinnedPodSettings {
     fn listen(self) -> &'static str {
         if self.defaults >= PodDefaults::SECOND {
             "[::]"
@@ -55,21 +55,21 @@ impl PinnedSettings {
 }
 
 /// The template of all pods. It does not depend on the number of replicas.
-pub fn template(cluster: &RaftCluster, images: &Images) -> Value {
+pub fn template(cluster: &RaftCluster, images: &ClusterImages) -> Value {
     default_template(cluster, images, PodDefaults::LATEST)
 }
 
 /// The template with the defaults of the first release.
 #[cfg(test)]
-pub fn first_template(cluster: &RaftCluster, images: &Images) -> Value {
+pub fn first_template(cluster: &RaftCluster, images: &ClusterImages) -> Value {
     default_template(cluster, images, PodDefaults::FIRST)
 }
 
-fn default_template(cluster: &RaftCluster, images: &Images, defaults: PodDefaults) -> Value {
-    let kept = PinnedSettings {
+fn default_template(cluster: &RaftCluster, images: &ClusterImages, defaults: PodDefaults) -> Value {
+    let kept = PinnedPodSettings {
         defaults,
         certificates: tls::is_wanted(cluster),
-        restore: bootstrap::Stage::Due,
+        restore: bootstrap::RestoreContainerStage::Due,
         http_api: defaults != PodDefaults::FIRST,
         ends_retain_all: defaults != PodDefaults::FIRST,
     };
@@ -77,9 +77,9 @@ fn default_template(cluster: &RaftCluster, images: &Images, defaults: PodDefault
 }
 
 /// The template with these properties.
-pub fn template_with(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
+pub fn template_with(cluster: &RaftCluster, images: &ClusterImages, kept: PinnedPodSettings) -> Value {
     let mut template = json!({
-        "metadata": pod_metadata(cluster, Component::Node),
+        "metadata": pod_metadata(cluster, WorkloadComponent::Node),
         "spec": pod(cluster, images, kept),
     });
     let revision = digest(&template);
@@ -97,21 +97,21 @@ pub fn revision(template: &Value) -> Option<&str> {
 }
 
 /// The images of a template.
-pub fn images_of(template: &Value) -> Images {
+pub fn images_of(template: &Value) -> ClusterImages {
     let containers = template.pointer("/spec/containers").and_then(Value::as_array);
     let image = |name: &str| {
         let container = containers?.iter().find(|container| container["name"] == name)?;
         container["image"].as_str().map(str::to_owned)
     };
-    Images {
+    ClusterImages {
         node: image("node").unwrap_or_default(),
         replicator: image("replicator").unwrap_or_default(),
     }
 }
 
-fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
+fn pod(cluster: &RaftCluster, images: &ClusterImages, kept: PinnedPodSettings) -> Value {
     let spec = &cluster.spec;
-    let or_none = |requests: Requests| {
+    let or_none = |requests: ResourceRequests| {
         if kept.defaults >= PodDefaults::SECOND {
             requests
         } else {
@@ -142,7 +142,7 @@ fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
             &machine.resources.or_request(or_none(requests::OTHERS)),
         ));
         volumes.push(state_machine::volume());
-        grace = machine_grace_seconds(&spec.raft);
+        grace = state_machine_grace_seconds(&spec.raft);
     }
     if kept.certificates {
         volumes.extend(tls::volumes(cluster));
@@ -158,7 +158,7 @@ fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
     if let Some(secrets) = pull_secrets(cluster) {
         put("imagePullSecrets", secrets);
     }
-    pod.extend(Placement::of_nodes(cluster).fields());
+    pod.extend(PodPlacement::of_nodes(cluster).fields());
     Value::Object(pod)
 }
 
@@ -200,7 +200,7 @@ fn spread(cluster: &RaftCluster) -> Value {
             "maxSkew": 1,
             "whenUnsatisfiable": "ScheduleAnyway",
             "nodeTaintsPolicy": "Honor",
-            "labelSelector": {"matchLabels": selector(cluster, Component::Node)},
+            "labelSelector": {"matchLabels": selector(cluster, WorkloadComponent::Node)},
         })
     };
     json!([
@@ -209,7 +209,12 @@ fn spread(cluster: &RaftCluster) -> Value {
     ])
 }
 
-fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: PinnedSettings) -> Value {
+fn node(
+    cluster: &RaftCluster,
+    images: &ClusterImages,
+    requests: ResourceRequests,
+    kept: PinnedPodSettings,
+) -> Value {
     let spec = &cluster.spec;
     let mut environment = node_environment(cluster, kept.listen());
     if kept.http_api || spec.http_api.is_some() {
@@ -217,7 +222,7 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
     }
     environment.extend(end_of_retain_all(cluster, kept, NODE_RETAIN_ALL));
     if spec.allows_erasure() {
-        // Images before 0.4.0 ignore the variable, and cannot erase. They would refuse a flag.
+        // Images before 0.4.0 ignore the variable, and cannot erase. They would reject a flag.
         environment.push(variable("RAFT_ALLOW_ERASURE", "true"));
     }
     let mut volume_mounts = mounts(cluster, "node");
@@ -245,7 +250,7 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
 /// The variable that ends `--retain-all`, if the spec drops operations. Nodes and replicators remember that setting until they are told
 /// that it is false. Only the variable can say so, because the flag of version 0.2.0 has no value. If `spec.env` has the variable, that
 /// decides.
-fn end_of_retain_all(cluster: &RaftCluster, kept: PinnedSettings, name: &str) -> Option<Value> {
+fn end_of_retain_all(cluster: &RaftCluster, kept: PinnedPodSettings, name: &str) -> Option<Value> {
     let spec = &cluster.spec;
     let is_given = spec.env.iter().any(|given| given.name == name);
     (kept.ends_retain_all && spec.replicator.retention.drops() && !is_given).then(|| variable(name, "false"))
@@ -257,7 +262,7 @@ fn set_arguments(container: &mut Value, cluster: &RaftCluster, mut flags: Vec<St
         flags.push("--retain-all".into());
     }
     if !flags.is_empty() {
-        // With this policy, the operator can report why a container refuses its flags. Pods without flags stay as earlier versions created
+        // With this policy, the operator can report why a container rejects its flags. Pods without flags stay as earlier versions created
         // them.
         container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
     }
@@ -265,7 +270,12 @@ fn set_arguments(container: &mut Value, cluster: &RaftCluster, mut flags: Vec<St
     container["args"] = json!(flags);
 }
 
-fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: PinnedSettings) -> Value {
+fn replicator(
+    cluster: &RaftCluster,
+    images: &ClusterImages,
+    requests: ResourceRequests,
+    kept: PinnedPodSettings,
+) -> Value {
     let spec = &cluster.spec;
     let listen = kept.listen();
     let mut environment = vec![

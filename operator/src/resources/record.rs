@@ -9,12 +9,12 @@ use raftlog_tls::TlsMode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::feature_levels::FeatureLevels;
-use super::meta::{Component, metadata};
+use super::feature_levels::KnownFeatureLevels;
+use super::meta::{WorkloadComponent, metadata};
 use super::pod_defaults::PodDefaults;
-use super::{Kind, Resource, names};
+use super::{DesiredKubeObject, KubeObjectKind, names};
 use crate::crd::RaftCluster;
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 
 /// The key with the record.
 const KEY: &str = "record.json";
@@ -27,23 +27,23 @@ const TEMPLATE_BYTES_MAX: usize = 1_000_000;
 /// The formation of a cluster. It is recorded before the first Bootstrap call, so that a restarted operator continues with it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Formation {
+pub struct ClusterFormationRecord {
     /// 16 hex digits.
     pub cluster_id: String,
     /// Member ID by node number, 16 hex digits each.
     pub members: BTreeMap<u32, String>,
 }
 
-/// The record.
+/// The state that the operator persists for a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Record {
+pub struct OperatorClusterRecord {
     /// The default images at the cluster's creation. They stay when the operator's defaults change.
     #[serde(default)]
-    pub default_images: Images,
+    pub default_images: ClusterImages,
     /// The ID and the members with which the cluster is formed; none before that is decided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub formation: Option<Formation>,
+    pub formation: Option<ClusterFormationRecord>,
     /// The last template with which all pods became ready; none if it is too large, and then a failed rollout cannot be undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub good_template: Option<Value>,
@@ -65,7 +65,7 @@ pub struct Record {
     pub has_class_changed: bool,
     /// The state of the restore of `spec.bootstrap`; none without it, or if that was not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restore: Option<Restore>,
+    pub restore: Option<BootstrapRestoreState>,
     /// The TLS mode between nodes; none for a cluster without certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_tls: Option<TlsMode>,
@@ -73,18 +73,18 @@ pub struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_defaults: Option<PodDefaults>,
     /// The feature levels of the cluster and of its images.
-    #[serde(default, skip_serializing_if = "FeatureLevels::is_empty")]
-    pub feature_levels: FeatureLevels,
+    #[serde(default, skip_serializing_if = "KnownFeatureLevels::is_empty")]
+    pub feature_levels: KnownFeatureLevels,
 }
 
 /// The state of the restore of the archive that a cluster was to begin with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "camelCase")]
-pub enum Restore {
+pub enum BootstrapRestoreState {
     /// The first pod has yet to restore it.
     Due,
     /// The cluster began with it.
-    Done(Restored),
+    Done(BootstrapRestoreReport),
     /// Volumes had data already.
     Skipped,
 }
@@ -92,7 +92,7 @@ pub enum Restore {
 /// The report of `raftctl archive restore --first-start`. Older images report less, or nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Restored {
+pub struct BootstrapRestoreReport {
     /// The last restored operation.
     pub index: Option<u64>,
     /// The delivery state of the executor `http` or `exec`, in one line for people.
@@ -107,7 +107,7 @@ pub struct Restored {
 }
 
 #[cfg(test)]
-impl Restored {
+impl BootstrapRestoreReport {
     pub(crate) fn up_to(index: u64) -> Self {
         Self {
             index: Some(index),
@@ -130,7 +130,7 @@ pub fn if_it_fits(template: Value) -> Option<Value> {
     (template.to_string().len() <= TEMPLATE_BYTES_MAX).then_some(template)
 }
 
-impl Record {
+impl OperatorClusterRecord {
     /// Parses the ConfigMap. A corrupt record is an error: without it, the operator could form a second cluster.
     pub fn parse(config_map: &Value) -> anyhow::Result<Self> {
         let text = config_map.get("data").and_then(|data| data.get(KEY));
@@ -141,35 +141,35 @@ impl Record {
     }
 
     /// ConfigMap `demo-record`.
-    pub fn resource(&self, cluster: &RaftCluster) -> Resource {
+    pub fn resource(&self, cluster: &RaftCluster) -> DesiredKubeObject {
         let name = names::record(&cluster.name_any());
         let mut body = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": metadata(cluster, Component::Node, &name),
+            "metadata": metadata(cluster, WorkloadComponent::Node, &name),
             "data": {KEY: json!(self).to_string()},
         });
         if self.is_restored {
             body["data"][FORMED] = json!("true");
         }
-        Resource::new(Kind::ConfigMap, name, Some(body))
+        DesiredKubeObject::new(KubeObjectKind::ConfigMap, name, Some(body))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::feature_levels::Container;
+    use super::super::feature_levels::MemberContainer;
     use super::super::tests::cluster;
     use super::*;
 
     #[test]
     fn a_record_is_parsed_as_it_was_written() {
-        let mut feature_levels = FeatureLevels::default();
+        let mut feature_levels = KnownFeatureLevels::default();
         feature_levels.level = 3;
-        feature_levels.note(Container::Replicator, "raft-replicator:2", 3);
-        let record = Record {
-            default_images: Images::default(),
-            formation: Some(Formation {
+        feature_levels.record(MemberContainer::Replicator, "raft-replicator:2", 3);
+        let record = OperatorClusterRecord {
+            default_images: ClusterImages::default(),
+            formation: Some(ClusterFormationRecord {
                 cluster_id: "00000000000000ab".into(),
                 members: BTreeMap::from([(1, "0000000000000001".into())]),
             }),
@@ -179,20 +179,25 @@ mod tests {
             ignored_restart: Some("2026-01-01T00:00:00Z".into()),
             is_restored: true,
             has_class_changed: true,
-            restore: Some(Restore::Done(Restored::up_to(3))),
+            restore: Some(BootstrapRestoreState::Done(BootstrapRestoreReport::up_to(3))),
             peer_tls: Some(TlsMode::Prefer),
             pod_defaults: Some(PodDefaults::FIRST),
             feature_levels,
         };
         let body = record.resource(&cluster("replicas: 1")).body.unwrap();
-        assert_eq!(Record::parse(&body).unwrap(), record);
+        assert_eq!(OperatorClusterRecord::parse(&body).unwrap(), record);
         let released = json!({"state": "done", "index": 3});
         assert_eq!(json!(record.restore), released);
         for (body, part) in [
             (json!({}), "data.record.json is missing"),
             (json!({"data": {"record.json": "{"}}), "cannot be parsed"),
         ] {
-            assert!(Record::parse(&body).unwrap_err().to_string().contains(part));
+            assert!(
+                OperatorClusterRecord::parse(&body)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(part)
+            );
         }
     }
 }

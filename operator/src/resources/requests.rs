@@ -1,5 +1,5 @@
 //! CPU and memory that containers request if `spec.resources` does not say. Pods without requests are the first that a Kubernetes node
-//! without memory ends, and a namespace with a quota refuses them.
+//! without memory ends, and a namespace with a quota rejects them.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -8,27 +8,27 @@ use crate::crd::resources::ComputeResources;
 use crate::quantity::cores;
 
 /// Resources with their amounts.
-pub(super) type Requests = &'static [(&'static str, &'static str)];
+pub(super) type ResourceRequests = &'static [(&'static str, &'static str)];
 
 /// The requests of a node. They are enough for an idle cluster, so that a small Kubernetes node has capacity for all pods.
-pub(super) const NODE: Requests = &[("cpu", "20m"), ("memory", "32Mi")];
+pub(super) const NODE: ResourceRequests = &[("cpu", "20m"), ("memory", "32Mi")];
 /// The requests of a replicator, and of a state machine.
-pub(super) const OTHERS: Requests = &[("cpu", "10m"), ("memory", "32Mi")];
+pub(super) const OTHERS: ResourceRequests = &[("cpu", "10m"), ("memory", "32Mi")];
 /// The requests of all containers in clusters that the first release created.
-pub(super) const NONE: Requests = &[];
+pub(super) const NONE: ResourceRequests = &[];
 
 /// The default resources of a workload next to the cluster.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Defaults {
+pub(super) struct DefaultResources {
     pub(super) memory_request: &'static str,
     pub(super) memory_limit: &'static str,
     pub(super) cpu_limit: &'static str,
 }
 
-impl Defaults {
+impl DefaultResources {
     /// The resources that the spec gives, or else these defaults. If nodes have a CPU limit, the defaults have one too, because a quota of
     /// limits needs one in every container. It is never above the limit of nodes, which a `LimitRange` is known to accept.
-    pub(super) fn unless(self, given: Option<&ComputeResources>, cluster: &RaftCluster) -> ComputeResources {
+    pub(super) fn resolve(self, given: Option<&ComputeResources>, cluster: &RaftCluster) -> ComputeResources {
         let requests = [("cpu", "10m"), ("memory", self.memory_request)];
         if let Some(given) = given {
             return given.or_request(&requests);

@@ -3,17 +3,17 @@
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::meta::{Component, metadata};
-use super::{Kind, Resource};
+use super::meta::{WorkloadComponent, metadata};
+use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
 
 /// ServiceAccount `demo`. Pods get no token.
-pub fn build(cluster: &RaftCluster) -> Resource {
-    annotated(cluster, Component::Node, &cluster.name_any())
+pub fn build(cluster: &RaftCluster) -> DesiredKubeObject {
+    annotated(cluster, WorkloadComponent::Node, &cluster.name_any())
 }
 
 /// A ServiceAccount with the annotations of the spec, which may give it a cloud identity.
-pub fn annotated(cluster: &RaftCluster, component: Component, name: &str) -> Resource {
+pub fn annotated(cluster: &RaftCluster, component: WorkloadComponent, name: &str) -> DesiredKubeObject {
     let mut account = for_component(cluster, component, name);
     if let Some((body, spec)) = account.body.as_mut().zip(cluster.spec.service_account.as_ref()) {
         body["metadata"]["annotations"] = json!(spec.annotations);
@@ -22,12 +22,12 @@ pub fn annotated(cluster: &RaftCluster, component: Component, name: &str) -> Res
 }
 
 /// A ServiceAccount without permissions. Access rules may name it.
-pub fn for_component(cluster: &RaftCluster, component: Component, name: &str) -> Resource {
+pub fn for_component(cluster: &RaftCluster, component: WorkloadComponent, name: &str) -> DesiredKubeObject {
     let body = json!({
         "apiVersion": "v1",
         "kind": "ServiceAccount",
         "metadata": metadata(cluster, component, name),
         "automountServiceAccountToken": false,
     });
-    Resource::new(Kind::ServiceAccount, name.to_owned(), Some(body))
+    DesiredKubeObject::new(KubeObjectKind::ServiceAccount, name.to_owned(), Some(body))
 }

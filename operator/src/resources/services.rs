@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::meta::{Component, LEADER, ROLE, metadata, selector};
+use super::meta::{LEADER, ROLE, WorkloadComponent, metadata, selector};
 use super::names::{self, CLIENT_PORT, PEER_PORT, REPLICATOR_PORT};
-use super::{Kind, Resource};
+use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
 
 /// `demo-peers` for nodes, `demo` for clients, and `demo-leader` for clients that prefer the leader; any pod forwards requests. The latter
 /// two publish ready pods only, unless `publish_unready`.
-pub fn all(cluster: &RaftCluster, publish_unready: bool) -> [Resource; 3] {
+pub fn all(cluster: &RaftCluster, publish_unready: bool) -> [DesiredKubeObject; 3] {
     let name = cluster.name_any();
     let mut services = [
         service(cluster, names::peers(&name), &peers_spec(cluster)),
@@ -27,20 +27,20 @@ pub fn all(cluster: &RaftCluster, publish_unready: bool) -> [Resource; 3] {
     services
 }
 
-fn service(cluster: &RaftCluster, name: String, spec: &Value) -> Resource {
+fn service(cluster: &RaftCluster, name: String, spec: &Value) -> DesiredKubeObject {
     let body = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": metadata(cluster, Component::Node, &name),
+        "metadata": metadata(cluster, WorkloadComponent::Node, &name),
         "spec": spec,
     });
-    Resource::new(Kind::Service, name, Some(body))
+    DesiredKubeObject::new(KubeObjectKind::Service, name, Some(body))
 }
 
-fn clients(cluster: &RaftCluster, name: String) -> Resource {
+fn clients(cluster: &RaftCluster, name: String) -> DesiredKubeObject {
     let spec = json!({
         "type": cluster.spec.service.kind.name(),
-        "selector": selector(cluster, Component::Node),
+        "selector": selector(cluster, WorkloadComponent::Node),
         "ports": [port("client", CLIENT_PORT), port("replicator", REPLICATOR_PORT)],
     });
     let mut service = service(cluster, name, &spec);
@@ -59,13 +59,13 @@ fn peers_spec(cluster: &RaftCluster) -> Value {
         "type": "ClusterIP",
         "clusterIP": "None",
         "publishNotReadyAddresses": true,
-        "selector": selector(cluster, Component::Node),
+        "selector": selector(cluster, WorkloadComponent::Node),
         "ports": [port("client", CLIENT_PORT), port("peer", PEER_PORT), port("replicator", REPLICATOR_PORT)],
     })
 }
 
 fn leader_spec(cluster: &RaftCluster) -> Value {
-    let mut labels = selector(cluster, Component::Node);
+    let mut labels = selector(cluster, WorkloadComponent::Node);
     labels.insert(ROLE.into(), LEADER.into());
     json!({
         "type": "ClusterIP",

@@ -9,10 +9,10 @@ use serde_json::{Map, Value, json};
 use super::container::{RUN, container_security, variable};
 use super::extras;
 use super::names::VOLUME;
-use super::stopping::machine_lingers_seconds;
+use super::stopping::state_machine_lingers_seconds;
 use crate::crd::RaftCluster;
 use crate::crd::resources::ComputeResources;
-use crate::crd::state_machine::StateMachine;
+use crate::crd::state_machine::StateMachineSpec;
 
 /// The container's name.
 pub const NAME: &str = "state-machine";
@@ -29,7 +29,7 @@ const TEMPORARY_VOLUME: &str = "tmp";
 const TEMPORARY_SIZE: &str = "64Mi";
 
 /// The URL at which the replicator connects to it.
-pub(super) fn url(machine: &StateMachine) -> String {
+pub(super) fn url(machine: &StateMachineSpec) -> String {
     match machine.port {
         Some(port) => format!("http://127.0.0.1:{port}"),
         None => socket(),
@@ -37,7 +37,7 @@ pub(super) fn url(machine: &StateMachine) -> String {
 }
 
 /// The address at which it listens.
-fn listen(machine: &StateMachine) -> String {
+fn listen(machine: &StateMachineSpec) -> String {
     match machine.port {
         // Only containers of the same pod can connect to a loopback address.
         Some(port) => format!("127.0.0.1:{port}"),
@@ -56,7 +56,7 @@ pub(super) fn volume() -> Value {
 
 pub(super) fn container(
     cluster: &RaftCluster,
-    machine: &StateMachine,
+    machine: &StateMachineSpec,
     resources: &ComputeResources,
 ) -> Value {
     let spec = &cluster.spec;
@@ -86,7 +86,7 @@ pub(super) fn container(
     put("securityContext", container_security());
     put(
         "lifecycle",
-        json!({"preStop": {"sleep": {"seconds": machine_lingers_seconds(&spec.raft)}}}),
+        json!({"preStop": {"sleep": {"seconds": state_machine_lingers_seconds(&spec.raft)}}}),
     );
     // The operator reports the last log lines of a crashed container.
     put("terminationMessagePolicy", json!("FallbackToLogsOnError"));

@@ -5,11 +5,11 @@ use std::fmt;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::meta::{Component, metadata, selector};
+use super::meta::{WorkloadComponent, metadata, selector};
 use super::names::{self, VOLUME};
-use super::{Kind, Resource};
+use super::{DesiredKubeObject, KubeObjectKind};
 use crate::crd::RaftCluster;
-use crate::crd::spec::Retention;
+use crate::crd::spec::VolumeRetentionPolicy;
 use crate::quantity::bytes;
 
 /// The volume that new PVCs request. It is immutable in a StatefulSet, so the operator resizes each PVC by itself.
@@ -58,13 +58,18 @@ impl fmt::Display for ClaimTemplate {
 }
 
 /// StatefulSet `demo`.
-pub fn build(cluster: &RaftCluster, template: &Value, replicas: u32, claims: &ClaimTemplate) -> Resource {
+pub fn build(
+    cluster: &RaftCluster,
+    template: &Value,
+    replicas: u32,
+    claims: &ClaimTemplate,
+) -> DesiredKubeObject {
     let name = cluster.name_any();
-    let labels = selector(cluster, Component::Node);
+    let labels = selector(cluster, WorkloadComponent::Node);
     let body = json!({
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",
-        "metadata": metadata(cluster, Component::Node, &name),
+        "metadata": metadata(cluster, WorkloadComponent::Node, &name),
         "spec": {
             "replicas": replicas,
             "serviceName": names::peers(&name),
@@ -77,14 +82,14 @@ pub fn build(cluster: &RaftCluster, template: &Value, replicas: u32, claims: &Cl
             // With Delete, `kubectl delete statefulset` or `kubectl scale statefulset --replicas=0` would delete all volumes. The
             // RaftCluster owns the PVCs that are deleted with it, and the operator deletes those of removed members.
             "persistentVolumeClaimRetentionPolicy": {
-                "whenDeleted": Retention::Retain.name(),
-                "whenScaled": Retention::Retain.name(),
+                "whenDeleted": VolumeRetentionPolicy::Retain.name(),
+                "whenScaled": VolumeRetentionPolicy::Retain.name(),
             },
             "template": template,
             "volumeClaimTemplates": [claim(cluster, claims)],
         },
     });
-    Resource::new(Kind::StatefulSet, name, Some(body))
+    DesiredKubeObject::new(KubeObjectKind::StatefulSet, name, Some(body))
 }
 
 fn claim(cluster: &RaftCluster, claims: &ClaimTemplate) -> Value {
@@ -99,7 +104,7 @@ fn claim(cluster: &RaftCluster, claims: &ClaimTemplate) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
-        "metadata": {"name": VOLUME, "labels": selector(cluster, Component::Node)},
+        "metadata": {"name": VOLUME, "labels": selector(cluster, WorkloadComponent::Node)},
         "spec": spec,
     })
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use crate::crd::spec::RaftSpec;
 
 /// A node forwards requests for this time after SIGTERM.
-const FORWARDS: Duration = Duration::from_secs(2);
+const FORWARDING_PERIOD: Duration = Duration::from_secs(2);
 /// Additional time for requests in progress.
-const DRAINS: Duration = Duration::from_secs(1);
+const DRAIN_PERIOD: Duration = Duration::from_secs(1);
 /// Time for the replicator to stop after its node.
-const STOPS_SECONDS: u64 = 15;
+const REPLICATOR_STOP_SECONDS: u64 = 15;
 /// The replicator needs its state machine for this time after SIGTERM.
-const LETS_GO_SECONDS: u64 = 1;
+const STATE_MACHINE_RELEASE_SECONDS: u64 = 1;
 /// The shortest grace period: disks may be slow.
 const GRACE_MIN_SECONDS: u64 = 30;
 
@@ -20,13 +20,13 @@ const GRACE_MIN_SECONDS: u64 = 30;
 pub fn replicator_lingers_seconds(raft: &RaftSpec) -> u64 {
     // A node refuses to start with an invalid duration, and then has no leadership to transfer.
     let transfer = raft.election_timeout.min.parse().unwrap_or_default();
-    whole_seconds(transfer.max(FORWARDS).saturating_add(DRAINS))
+    whole_seconds(transfer.max(FORWARDING_PERIOD).saturating_add(DRAIN_PERIOD))
 }
 
 /// The time for which a state machine continues to serve its replicator, so that pending operations are applied. An application may exit
 /// immediately on SIGTERM, so the signal has to be delayed.
-pub fn machine_lingers_seconds(raft: &RaftSpec) -> u64 {
-    replicator_lingers_seconds(raft).saturating_add(LETS_GO_SECONDS)
+pub fn state_machine_lingers_seconds(raft: &RaftSpec) -> u64 {
+    replicator_lingers_seconds(raft).saturating_add(STATE_MACHINE_RELEASE_SECONDS)
 }
 
 /// The grace period of a pod without a state machine.
@@ -35,12 +35,14 @@ pub fn grace_seconds(raft: &RaftSpec) -> u64 {
 }
 
 /// The grace period of a pod with a state machine, which has the same time to stop as the replicator.
-pub fn machine_grace_seconds(raft: &RaftSpec) -> u64 {
-    stops_within(machine_lingers_seconds(raft))
+pub fn state_machine_grace_seconds(raft: &RaftSpec) -> u64 {
+    stops_within(state_machine_lingers_seconds(raft))
 }
 
 fn stops_within(lingers: u64) -> u64 {
-    lingers.saturating_add(STOPS_SECONDS).max(GRACE_MIN_SECONDS)
+    lingers
+        .saturating_add(REPLICATOR_STOP_SECONDS)
+        .max(GRACE_MIN_SECONDS)
 }
 
 /// The duration in seconds, rounded up.
@@ -71,7 +73,10 @@ mod tests {
             let raft = cluster(&spec).spec.raft;
             let times = (replicator_lingers_seconds(&raft), grace_seconds(&raft));
             assert_eq!(times, (lingers, grace), "{min}");
-            let with_machine = (machine_lingers_seconds(&raft), machine_grace_seconds(&raft));
+            let with_machine = (
+                state_machine_lingers_seconds(&raft),
+                state_machine_grace_seconds(&raft),
+            );
             assert_eq!(with_machine, (lingers + 1, (lingers + 16).max(30)), "{min}");
         }
     }

@@ -3,28 +3,28 @@
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::client_pod::Client;
+use super::client_pod::ClientWorkload;
 use super::container::variable;
-use super::meta::Component;
-use super::requests::Defaults;
-use super::{Kind, Resource, access, names};
+use super::meta::WorkloadComponent;
+use super::requests::DefaultResources;
+use super::{DesiredKubeObject, KubeObjectKind, access, names};
 use crate::crd::RaftCluster;
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 
-const RESOURCES: Defaults = Defaults {
+const RESOURCES: DefaultResources = DefaultResources {
     memory_request: "16Mi",
     memory_limit: "64Mi",
     cpu_limit: "100m",
 };
 
 /// Deployment `demo-client`: one pod with `raftctl client`.
-pub fn build(cluster: &RaftCluster, images: &Images) -> Resource {
+pub fn build(cluster: &RaftCluster, images: &ClusterImages) -> DesiredKubeObject {
     let name = names::client(&cluster.name_any());
     if !cluster.spec.test_client.enabled {
-        return Resource::new(Kind::Deployment, name, None);
+        return DesiredKubeObject::new(KubeObjectKind::Deployment, name, None);
     }
-    let client = Client {
-        component: Component::Client,
+    let client = ClientWorkload {
+        component: WorkloadComponent::Client,
         name,
         account: cluster.name_any(),
         has_token: access::test_client_needs_token(cluster),
@@ -34,7 +34,7 @@ pub fn build(cluster: &RaftCluster, images: &Images) -> Resource {
             "name": "client",
             "args": ["client"],
             "env": [variable("RAFTCTL_INTERVAL", cluster.spec.test_client.interval.as_str())],
-            "resources": RESOURCES.unless(cluster.spec.resources.test_client.as_ref(), cluster),
+            "resources": RESOURCES.resolve(cluster.spec.resources.test_client.as_ref(), cluster),
         }),
     };
     client.deployment(cluster, images)

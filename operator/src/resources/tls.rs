@@ -6,8 +6,8 @@ use raftlog_tls::TlsMode;
 use serde_json::{Value, json};
 
 use super::container::variable;
-use super::meta::{Component, metadata};
-use super::{Kind, Resource, access, names};
+use super::meta::{WorkloadComponent, metadata};
+use super::{DesiredKubeObject, KubeObjectKind, access, names};
 use crate::crd::RaftCluster;
 
 /// The directory of the peer certificate, which only the container `node` has.
@@ -19,8 +19,8 @@ const PEER_CA: &str = "peers/ca.crt";
 const CLIENT_CA: &str = "clients/ca.crt";
 const ACCESS: &str = "access.yaml";
 const REPLICATOR_ACCESS: &str = "replicator.yaml";
-/// Key next to the access files: why the console may not read operations; empty if it may.
-pub(super) const CONSOLE_REFUSAL: &str = "console-refusal";
+/// Key next to the access files: why the web UI may not read operations; empty if it may.
+pub(super) const CONSOLE_REJECTION: &str = "console-refusal";
 /// The directory with the certificate of the spec, within [`DIRECTORY`].
 const OWN: &str = "own";
 /// Keys of Secrets with a certificate, as cert-manager calls them.
@@ -64,13 +64,13 @@ fn projects(template: &Value, kind: &str, path: &str) -> bool {
 }
 
 /// The names of the volumes. They are chosen to differ from the names of the volumes in the spec.
-struct Volumes {
+struct TlsVolumeNames {
     peer: String,
     files: String,
     token: String,
 }
 
-impl Volumes {
+impl TlsVolumeNames {
     fn of(cluster: &RaftCluster) -> Self {
         let free = |name: &str| {
             let mut name = name.to_owned();
@@ -88,7 +88,7 @@ impl Volumes {
 }
 
 pub(super) fn volumes(cluster: &RaftCluster) -> Vec<Value> {
-    let names = Volumes::of(cluster);
+    let names = TlsVolumeNames::of(cluster);
     let mut volumes = vec![
         json!({"name": names.peer, "secret": {
             "secretName": names::peer_certificate(&cluster.name_any()),
@@ -134,13 +134,13 @@ fn config_map(name: &str, key: &str, path: &str) -> Value {
 }
 
 pub(super) fn node_mounts(cluster: &RaftCluster) -> Vec<Value> {
-    let peer = mount(&Volumes::of(cluster).peer, PEER_DIRECTORY);
+    let peer = mount(&TlsVolumeNames::of(cluster).peer, PEER_DIRECTORY);
     std::iter::once(peer).chain(mounts(cluster)).collect()
 }
 
 /// The mounts of the container `replicator`. The executor `exec` runs arbitrary commands there, so it has no peer certificate.
 pub(super) fn mounts(cluster: &RaftCluster) -> Vec<Value> {
-    let files = mount(&Volumes::of(cluster).files, DIRECTORY);
+    let files = mount(&TlsVolumeNames::of(cluster).files, DIRECTORY);
     std::iter::once(files).chain(token_mount(cluster)).collect()
 }
 
@@ -148,7 +148,7 @@ pub(super) fn mounts(cluster: &RaftCluster) -> Vec<Value> {
 fn token_mount(cluster: &RaftCluster) -> Option<Value> {
     let mut volumes = cluster.spec.volumes.iter();
     let is_free = volumes.all(|volume| volume.mount_path != TOKEN_DIRECTORY);
-    is_free.then(|| mount(&Volumes::of(cluster).token, TOKEN_DIRECTORY))
+    is_free.then(|| mount(&TlsVolumeNames::of(cluster).token, TOKEN_DIRECTORY))
 }
 
 fn mount(volume: &str, directory: &str) -> Value {
@@ -244,24 +244,24 @@ fn local() -> [String; 3] {
 }
 
 /// ConfigMap `demo-peer-trust`: the CAs that nodes trust as signers of peer certificates.
-pub fn peer_trust(cluster: &RaftCluster, cas: &[String]) -> Resource {
+pub fn peer_trust(cluster: &RaftCluster, cas: &[String]) -> DesiredKubeObject {
     ca_map(cluster, names::peer_trust(&cluster.name_any()), cas)
 }
 
 /// ConfigMap `demo-ca`: the CAs that clients have to trust.
-pub fn ca(cluster: &RaftCluster, cas: &[String]) -> Resource {
+pub fn ca(cluster: &RaftCluster, cas: &[String]) -> DesiredKubeObject {
     ca_map(cluster, names::ca(&cluster.name_any()), cas)
 }
 
-fn ca_map(cluster: &RaftCluster, name: String, cas: &[String]) -> Resource {
+fn ca_map(cluster: &RaftCluster, name: String, cas: &[String]) -> DesiredKubeObject {
     config(cluster, name, &json!({CA: cas.concat()}))
 }
 
 /// ConfigMap `demo-access`: the access files, with the present mode between nodes, for the cluster's feature level.
-pub fn access(cluster: &RaftCluster, peers: TlsMode, level: u32) -> Resource {
+pub fn access(cluster: &RaftCluster, peers: TlsMode, level: u32) -> DesiredKubeObject {
     let mut files = json!({ACCESS: access::file(cluster, Some(peers), level), REPLICATOR_ACCESS: access::file(cluster, None, level)});
     // Empty and not absent: server-side apply cannot remove a key that the ConfigMap was created with.
-    files[CONSOLE_REFUSAL] = json!(access::console_refusal(cluster).unwrap_or_default());
+    files[CONSOLE_REJECTION] = json!(access::console_rejection(cluster).unwrap_or_default());
     config(cluster, names::access(&cluster.name_any()), &files)
 }
 
@@ -270,14 +270,14 @@ pub fn access_file_of(config_map: &Value) -> Option<Value> {
     serde_json::from_str(config_map.get("data")?.get(ACCESS)?.as_str()?).ok()
 }
 
-fn config(cluster: &RaftCluster, name: String, data: &Value) -> Resource {
+fn config(cluster: &RaftCluster, name: String, data: &Value) -> DesiredKubeObject {
     let body = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": metadata(cluster, Component::Node, &name),
+        "metadata": metadata(cluster, WorkloadComponent::Node, &name),
         "data": data,
     });
-    Resource::new(Kind::ConfigMap, name, Some(body))
+    DesiredKubeObject::new(KubeObjectKind::ConfigMap, name, Some(body))
 }
 
 /// The CAs in such a ConfigMap, one text for each.
@@ -297,15 +297,15 @@ pub fn cas_of(config_map: &Value) -> Vec<String> {
 mod tests {
     use raftlog_tls::ca::CertificatePurpose;
 
-    use super::super::pod::{self, PinnedSettings};
+    use super::super::pod::{self, PinnedPodSettings};
     use super::super::pod_defaults::PodDefaults;
     use super::super::tests::{cluster, images};
     use super::*;
-    use crate::ca::Certified;
+    use crate::ca::CertificateWithKey;
 
     fn template(spec: &str) -> Value {
-        let kept = PinnedSettings {
-            restore: super::super::bootstrap::Stage::Over,
+        let kept = PinnedPodSettings {
+            restore: super::super::bootstrap::RestoreContainerStage::Finished,
             defaults: PodDefaults::LATEST,
             certificates: true,
             http_api: true,
@@ -449,7 +449,7 @@ mod tests {
         ] {
             assert!(names.contains(&name.to_owned()), "{name}");
         }
-        let ca = Certified::new_ca("demo", 0).unwrap();
+        let ca = CertificateWithKey::new_ca("demo", 0).unwrap();
         let issued = ca.issue(CertificatePurpose::Server, "demo", &names, 0).unwrap();
         assert!(issued.has_names(&names));
     }

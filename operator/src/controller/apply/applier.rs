@@ -1,4 +1,4 @@
-//! Carries out steps: with the API server, and by gRPC with nodes.
+//! Applies steps, by calls to the API server and gRPC calls to nodes.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -13,35 +13,35 @@ use kube::{Api, Client};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::drift::Applied;
-use super::error::StepError;
-use super::expectations::{Expectations, Seen, Target};
+use super::drift::AppliedDigests;
+use super::error::ReconcileStepError;
+use super::expectations::{CacheExpectations, CachedObjectState, WrittenObjectKey};
 use super::membership;
-use super::repairs::Repairs;
-use crate::api::{CallError, call};
-use crate::controller::observe::cache::Cache;
-use crate::controller::observe::dialer::Dialer;
-use crate::controller::plan::step::Step;
-use crate::resources::Kind;
+use super::repairs::DriftRepairCounter;
+use crate::api::{KubeApiError, call};
+use crate::controller::observe::cache::KubeObjectCache;
+use crate::controller::observe::dialer::PodDialer;
+use crate::controller::plan::step::ReconcileStep;
+use crate::resources::KubeObjectKind;
 use crate::resources::meta::{CLUSTER_ID, FILES, HOME, KEPT, LARGEST_REQUEST, MANAGER, ROLE};
 use crate::resources::stateful_set::ClaimTemplate;
 
-/// Carries out the steps of one RaftCluster or RaftConsumer.
-pub struct Applier {
+/// Applies the steps of one RaftCluster or RaftConsumer.
+pub struct StepApplier {
     pub(super) client: Client,
     pub(super) namespace: String,
     pub(super) owner: String,
-    pub(super) applied: BTreeMap<(Kind, String), Applied>,
-    pub(super) repairs: Repairs,
+    pub(super) applied: BTreeMap<(KubeObjectKind, String), AppliedDigests>,
+    pub(super) repairs: DriftRepairCounter,
     /// The PVC template for which the StatefulSet was replaced last.
     pub(super) replaced_for: Option<ClaimTemplate>,
     /// Connects to nodes.
-    pub dialer: Dialer,
+    pub dialer: PodDialer,
     /// Writes that the cache does not show yet.
-    pub expectations: Expectations,
+    pub expectations: CacheExpectations,
 }
 
-impl Applier {
+impl StepApplier {
     /// Creates the applier of the resource with the UID `owner`.
     pub fn new(client: Client, namespace: String, owner: String) -> Self {
         Self {
@@ -49,10 +49,10 @@ impl Applier {
             namespace,
             owner,
             applied: BTreeMap::new(),
-            repairs: Repairs::default(),
+            repairs: DriftRepairCounter::default(),
             replaced_for: None,
-            dialer: Dialer::default(),
-            expectations: Expectations::default(),
+            dialer: PodDialer::default(),
+            expectations: CacheExpectations::default(),
         }
     }
 
@@ -62,46 +62,52 @@ impl Applier {
     }
 
     /// Whether the cache shows all writes so far. A decision on an older view could repeat a step.
-    pub fn sees_own_writes(&mut self, cache: &Cache) -> bool {
+    pub fn sees_own_writes(&mut self, cache: &KubeObjectCache) -> bool {
         let namespace = &self.namespace;
         self.expectations.are_met(Instant::now(), |target| match target {
-            Target::Object(kind, name) => cache
+            WrittenObjectKey::Object(kind, name) => cache
                 .object(*kind, namespace, name)
-                .map(|object| Seen::new(&object.metadata)),
-            Target::Pod(name) => cache.pod(namespace, name).map(|pod| Seen::new(&pod.metadata)),
-            Target::Claim(name) => cache
+                .map(|object| CachedObjectState::new(&object.metadata)),
+            WrittenObjectKey::Pod(name) => cache
+                .pod(namespace, name)
+                .map(|pod| CachedObjectState::new(&pod.metadata)),
+            WrittenObjectKey::Claim(name) => cache
                 .claim(namespace, name)
-                .map(|claim| Seen::new(&claim.metadata)),
+                .map(|claim| CachedObjectState::new(&claim.metadata)),
         })
     }
 
-    /// Carries out the step. `ips` are the addresses of pods by node number.
-    pub async fn carry_out(&mut self, step: &Step, ips: &BTreeMap<u32, String>) -> Result<(), StepError> {
+    /// Applies the step. `ips` are the addresses of pods by node number.
+    pub async fn apply_step(
+        &mut self,
+        step: &ReconcileStep,
+        ips: &BTreeMap<u32, String>,
+    ) -> Result<(), ReconcileStepError> {
         let action = step.subject();
-        let failed = |source| StepError::Call {
+        let failed = |source| ReconcileStepError::Call {
             action: action.clone(),
             source,
         };
-        let refused = |error: anyhow::Error| StepError::Node {
+        let rejected = |error: anyhow::Error| ReconcileStepError::Node {
             action: action.clone(),
             message: format!("{error:#}"),
         };
         let ip = |node: &u32| {
-            ips.get(node).ok_or_else(|| StepError::NoAddress {
+            ips.get(node).ok_or_else(|| ReconcileStepError::NoAddress {
                 action: action.clone(),
             })
         };
         match step {
-            Step::Label {
+            ReconcileStep::Label {
                 pod,
                 uid,
                 role,
                 selector,
             } => self.label(pod, uid, role, selector).await.map_err(failed),
-            Step::RefreshFiles { pod, uid, annotation } => {
+            ReconcileStep::RefreshFiles { pod, uid, annotation } => {
                 self.annotate_files(pod, uid, annotation).await.map_err(failed)
             }
-            Step::AnnotateClaim {
+            ReconcileStep::AnnotateClaim {
                 claim,
                 uid,
                 cluster_id,
@@ -109,44 +115,44 @@ impl Applier {
                 let change = json!({"metadata": {"uid": uid, "annotations": {CLUSTER_ID: cluster_id}}});
                 self.patch_claim(claim, &change).await.map_err(failed)
             }
-            Step::AnnotateHome { claim, uid, home } => {
+            ReconcileStep::AnnotateHome { claim, uid, home } => {
                 let change = json!({"metadata": {"uid": uid, "annotations": {HOME: home.to_string()}}});
                 self.patch_claim(claim, &change).await.map_err(failed)
             }
-            Step::AnnotateRequest { claim, uid, largest } => {
+            ReconcileStep::AnnotateRequest { claim, uid, largest } => {
                 let value = json!(largest).to_string();
                 let change = json!({"metadata": {"uid": uid, "annotations": {LARGEST_REQUEST: value}}});
                 self.patch_claim(claim, &change).await.map_err(failed)
             }
-            Step::KeepClaim { claim, uid, kept } => {
+            ReconcileStep::KeepClaim { claim, uid, kept } => {
                 let value = kept.then_some("true");
                 let change = json!({"metadata": {"uid": uid, "annotations": {KEPT: value}}});
                 self.patch_claim(claim, &change).await.map_err(failed)
             }
-            Step::OwnClaim { claim, uid, owner } => {
+            ReconcileStep::OwnClaim { claim, uid, owner } => {
                 self.own_claim(claim, uid, owner.as_ref()).await.map_err(failed)
             }
-            Step::GrowClaim { claim, uid, size } => {
+            ReconcileStep::GrowClaim { claim, uid, size } => {
                 let change = json!({
                     "metadata": {"uid": uid},
                     "spec": {"resources": {"requests": {"storage": size}}},
                 });
                 self.patch_claim(claim, &change).await.map_err(failed)
             }
-            Step::ReplaceStatefulSet {
+            ReconcileStep::ReplaceStatefulSet {
                 name,
                 uid,
                 claims,
                 successor,
             } => {
                 self.check_successor(successor, claims).await?;
-                let target = Target::Object(Kind::StatefulSet, name.clone());
+                let target = WrittenObjectKey::Object(KubeObjectKind::StatefulSet, name.clone());
                 let deleted = self.delete::<StatefulSet>(name, uid, target, DeleteParams::orphan());
                 deleted.await.map_err(failed)?;
                 self.replaced_for = Some(claims.clone());
                 Ok(())
             }
-            Step::ReplaceVolume {
+            ReconcileStep::ReplaceVolume {
                 claim,
                 claim_uid,
                 pod,
@@ -154,7 +160,7 @@ impl Applier {
                 force,
                 ..
             } => {
-                let target = Target::Claim(claim.clone());
+                let target = WrittenObjectKey::Claim(claim.clone());
                 let parameters = DeleteParams::default();
                 let deleted = self.delete::<PersistentVolumeClaim>(claim, claim_uid, target, parameters);
                 match deleted.await {
@@ -167,34 +173,40 @@ impl Applier {
                 } else {
                     DeleteParams::default()
                 };
-                self.delete::<Pod>(pod, pod_uid, Target::Pod(pod.clone()), parameters)
+                self.delete::<Pod>(pod, pod_uid, WrittenObjectKey::Pod(pod.clone()), parameters)
                     .await
                     .map_err(failed)
             }
-            Step::DeleteClaim { claim, uid } => {
-                let target = Target::Claim(claim.clone());
+            ReconcileStep::DeleteClaim { claim, uid } => {
+                let target = WrittenObjectKey::Claim(claim.clone());
                 self.delete::<PersistentVolumeClaim>(claim, uid, target, DeleteParams::default())
                     .await
                     .map_err(failed)
             }
-            Step::DeletePod { pod, uid, .. } => {
-                let target = Target::Pod(pod.clone());
+            ReconcileStep::DeletePod { pod, uid, .. } => {
+                let target = WrittenObjectKey::Pod(pod.clone());
                 self.delete::<Pod>(pod, uid, target, DeleteParams::default())
                     .await
                     .map_err(failed)
             }
-            Step::EvictPod { budget, pod, uid, .. } => self.evict_pod(budget, pod, uid).await.map_err(failed),
-            Step::Bootstrap { node, request } => membership::bootstrap(&self.dialer, ip(node)?, request)
-                .await
-                .map_err(refused),
-            Step::ChangeMembership { leader, request, .. } => {
+            ReconcileStep::EvictPod { budget, pod, uid, .. } => {
+                self.evict_pod(budget, pod, uid).await.map_err(failed)
+            }
+            ReconcileStep::Bootstrap { node, request } => {
+                membership::bootstrap(&self.dialer, ip(node)?, request)
+                    .await
+                    .map_err(rejected)
+            }
+            ReconcileStep::ChangeMembership { leader, request, .. } => {
                 membership::change(&self.dialer, ip(leader)?, request)
                     .await
-                    .map_err(refused)
+                    .map_err(rejected)
             }
-            Step::Transfer { leader, to, .. } => membership::transfer(&self.dialer, ip(leader)?, *to)
-                .await
-                .map_err(refused),
+            ReconcileStep::TransferLeadership { leader, to, .. } => {
+                membership::transfer(&self.dialer, ip(leader)?, *to)
+                    .await
+                    .map_err(rejected)
+            }
         }
     }
 
@@ -204,38 +216,43 @@ impl Applier {
         uid: &str,
         role: &str,
         selector: &BTreeMap<String, String>,
-    ) -> Result<(), CallError> {
+    ) -> Result<(), KubeApiError> {
         let mut body = json!({
             "apiVersion": "v1",
             "kind": "Pod",
             "metadata": {"name": pod, "uid": uid, "labels": selector},
         });
         body["metadata"]["labels"][ROLE] = json!(role);
-        let target = Target::Pod(pod.to_owned());
+        let target = WrittenObjectKey::Pod(pod.to_owned());
         self.patch::<Pod>(pod, target, &forced_apply(), &Patch::Apply(&body))
             .await
     }
 
-    async fn annotate_files(&mut self, pod: &str, uid: &str, annotation: &str) -> Result<(), CallError> {
+    async fn annotate_files(&mut self, pod: &str, uid: &str, annotation: &str) -> Result<(), KubeApiError> {
         let change = json!({"metadata": {"uid": uid, "annotations": {FILES: annotation}}});
-        self.patch::<Pod>(pod, Target::Pod(pod.to_owned()), &merge(), &Patch::Merge(&change))
-            .await
+        self.patch::<Pod>(
+            pod,
+            WrittenObjectKey::Pod(pod.to_owned()),
+            &merge(),
+            &Patch::Merge(&change),
+        )
+        .await
     }
 
     /// Server-side apply replaces only the operator's own entry in the list of owners.
-    async fn own_claim(&mut self, claim: &str, uid: &str, owner: Option<&Value>) -> Result<(), CallError> {
+    async fn own_claim(&mut self, claim: &str, uid: &str, owner: Option<&Value>) -> Result<(), KubeApiError> {
         let body = json!({
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
             "metadata": {"name": claim, "uid": uid, "ownerReferences": owner.into_iter().collect::<Vec<_>>()},
         });
-        let target = Target::Claim(claim.to_owned());
+        let target = WrittenObjectKey::Claim(claim.to_owned());
         self.patch::<PersistentVolumeClaim>(claim, target, &forced_apply(), &Patch::Apply(&body))
             .await
     }
 
-    async fn patch_claim(&mut self, claim: &str, change: &Value) -> Result<(), CallError> {
-        let target = Target::Claim(claim.to_owned());
+    async fn patch_claim(&mut self, claim: &str, change: &Value) -> Result<(), KubeApiError> {
+        let target = WrittenObjectKey::Claim(claim.to_owned());
         self.patch::<PersistentVolumeClaim>(claim, target, &merge(), &Patch::Merge(change))
             .await
     }
@@ -243,10 +260,10 @@ impl Applier {
     async fn patch<K>(
         &mut self,
         name: &str,
-        target: Target,
+        target: WrittenObjectKey,
         parameters: &PatchParams,
         patch: &Patch<&Value>,
-    ) -> Result<(), CallError>
+    ) -> Result<(), KubeApiError>
     where
         K: kube::Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone
@@ -264,9 +281,9 @@ impl Applier {
         &mut self,
         name: &str,
         uid: &str,
-        target: Target,
+        target: WrittenObjectKey,
         parameters: DeleteParams,
-    ) -> Result<(), CallError>
+    ) -> Result<(), KubeApiError>
     where
         K: kube::Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone
@@ -279,13 +296,13 @@ impl Applier {
         Ok(())
     }
 
-    async fn evict_pod(&mut self, budget: &str, pod: &str, uid: &str) -> Result<(), CallError> {
+    async fn evict_pod(&mut self, budget: &str, pod: &str, uid: &str) -> Result<(), KubeApiError> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.namespace);
         let parameters = EvictParams {
             delete_options: Some(DeleteParams::default().preconditions(same_uid(uid))),
             ..EvictParams::default()
         };
-        let target = Target::Pod(pod.to_owned());
+        let target = WrittenObjectKey::Pod(pod.to_owned());
         match call(api.evict(pod, &parameters)).await {
             Ok(_) => self.expectations.deleted(target, uid, Instant::now()),
             Err(error) if error.code() == Some(429) && self.is_eviction_admitted(budget, pod).await? => {
@@ -298,9 +315,9 @@ impl Applier {
     }
 
     /// Whether the PodDisruptionBudget already counts the pod as evicted. The API server first charges the budget and then deletes the pod.
-    /// If the operator ends in between, the request is cancelled, and the budget refuses every eviction for two minutes, even of the same
+    /// If the operator ends in between, the request is cancelled, and the budget rejects every eviction for two minutes, even of the same
     /// pod.
-    async fn is_eviction_admitted(&self, budget: &str, pod: &str) -> Result<bool, CallError> {
+    async fn is_eviction_admitted(&self, budget: &str, pod: &str) -> Result<bool, KubeApiError> {
         let api: Api<PodDisruptionBudget> = Api::namespaced(self.client.clone(), &self.namespace);
         let budget = call(api.get_opt(budget)).await?;
         let disrupted = budget.and_then(|budget| budget.status?.disrupted_pods);

@@ -12,50 +12,51 @@ use raftlog_tls::{TlsClient, TlsMode};
 use serde_json::{Value, json};
 
 use super::applier::merge;
-use super::certificate_news::{self, NOTICE, News, Verifier};
-use super::error::StepError;
-use crate::api::{CallError, call};
+use super::certificate_events::{self, CA_NOTICE_PERIOD, CertificateEvent, CertificateVerifier};
+use super::error::ReconcileStepError;
+use crate::api::{KubeApiError, call};
 use crate::ca::certificate::{DAY, YEAR, der, fingerprint, issued};
-use crate::ca::certificate_set::Facts;
-use crate::ca::trust::suffices;
-use crate::ca::{CertificateSet, Certified, Member, Reported, Seconds};
+use crate::ca::certificate_set::RotationInputs;
+use crate::ca::trust::has_enough_confirmations;
+use crate::ca::{CertificateSet, CertificateWithKey, MemberTlsState, NodeTlsReport, UnixSeconds};
 use crate::controller::observe::ownership;
-use crate::controller::view::tls::Certificates;
+use crate::controller::view::tls::ClusterCertificates;
 use crate::crd::RaftCluster;
-use crate::resources::meta::{Component, MANAGER, metadata};
+use crate::resources::meta::{MANAGER, WorkloadComponent, metadata};
 use crate::resources::{names, tls};
 
 /// The Secrets are read again at this interval, because others may have changed or deleted them.
 const READ_EVERY: Duration = Duration::from_mins(5);
-/// While the [`Inputs`] stay the same, the certificates are checked only at this interval, because verifying signatures takes time.
+/// While the [`CertificateInputs`] stay the same, the certificates are checked only at this interval, because verifying signatures takes
+/// time.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
 /// After a revocation, the old CA of peers is withdrawn when their new certificate has this age, even if no node has confirmed it. The
 /// kubelet updates mounted Secrets in less time.
-const REVOKED_WITHIN: Seconds = 120;
+const REVOKED_WITHIN: UnixSeconds = 120;
 /// The age at which the CA for clients is replaced, which costs them an update.
-const SERVING_CA_AGE_MAX: Seconds = 9 * YEAR;
+const SERVING_CA_AGE_MAX: UnixSeconds = 9 * YEAR;
 
 /// Everything that certificates depend on, except for the Secrets.
 #[derive(Debug)]
-pub struct Circumstances<'a> {
+pub struct CertificateContext<'a> {
     /// The cluster.
     pub cluster: &'a RaftCluster,
     /// The time.
-    pub now: Seconds,
-    /// The facts that come from the spec, from published objects and from the nodes.
-    pub facts: Inputs,
+    pub now: UnixSeconds,
+    /// The inputs that come from the spec, from published objects and from the nodes.
+    pub inputs: CertificateInputs,
 }
 
 /// The contents of spec and published objects, and the reports of nodes. While they are the same, certificates are checked only now and
 /// then.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Inputs {
+pub struct CertificateInputs {
     /// The generation of the spec.
     pub generation: Option<i64>,
     /// Certificates that are older than this time are renewed.
-    pub renew_before: Option<Seconds>,
+    pub renew_before: Option<UnixSeconds>,
     /// CAs for clients that are older than this time are replaced without notice.
-    pub revoke_before: Option<Seconds>,
+    pub revoke_before: Option<UnixSeconds>,
     /// Whether the cluster continues the data of an earlier cluster, whose clients trust another CA.
     pub has_predecessor: bool,
     /// The published CAs of peers.
@@ -63,45 +64,46 @@ pub struct Inputs {
     /// The published CAs for clients.
     pub cas: Vec<String>,
     /// The nodes with their reports.
-    pub members: Vec<Member>,
+    pub members: Vec<MemberTlsState>,
     /// The mode between nodes; none if it is unknown.
     pub mode: Option<TlsMode>,
 }
 
-impl Circumstances<'_> {
+impl CertificateContext<'_> {
     /// Whether enough nodes confirm a change that was made at the time `since`. Without mTLS between nodes, no confirmation is needed,
     /// because no node depends on the CA of another.
-    fn nodes_confirm(&self, confirms: impl Fn(&Reported) -> bool, since: Seconds) -> bool {
+    fn nodes_confirm(&self, confirms: impl Fn(&NodeTlsReport) -> bool, since: UnixSeconds) -> bool {
         let waited = self.now.saturating_sub(since);
-        self.facts.mode == Some(TlsMode::Off) || suffices(&self.facts.members, confirms, waited)
+        self.inputs.mode == Some(TlsMode::Off)
+            || has_enough_confirmations(&self.inputs.members, confirms, waited)
     }
 
     /// The next set of peer certificates.
     fn advance_peers(&self, set: &CertificateSet) -> anyhow::Result<CertificateSet> {
-        let trust = |next: &Certified| {
+        let trust = |next: &CertificateWithKey| {
             let own = fingerprint(next.certificate());
             let trusts = |fingerprint: &String| Some(fingerprint) == own.as_ref();
             self.nodes_confirm(|tls| tls.trusts.iter().any(trusts), next.issued())
         };
         // A node reports only the earliest expiry among its certificates. That is the expiry of the peer certificate, because the
         // certificate for clients is never older, unless the user provides it.
-        let use_it = |certificate: &Certified| {
+        let use_it = |certificate: &CertificateWithKey| {
             self.nodes_confirm(
                 |tls| tls.expires == Some(certificate.expires()),
                 certificate.issued(),
             )
         };
-        let patience = if self.is_revoked(set) { REVOKED_WITHIN } else { DAY };
-        set.advance(&Facts {
+        let timeout = if self.is_revoked(set) { REVOKED_WITHIN } else { DAY };
+        set.advance(&RotationInputs {
             name: &self.title("peers"),
             purpose: CertificatePurpose::Member,
             names: &tls::peer_names(self.cluster),
             now: self.now,
-            renew_before: self.facts.renew_before,
+            renew_before: self.inputs.renew_before,
             issued_since: None,
             ca_age_max: YEAR,
             may_sign: &trust,
-            is_used: &|certificate| self.has_aged(certificate, patience) || use_it(certificate),
+            is_used: &|certificate| self.has_aged(certificate, timeout) || use_it(certificate),
         })
     }
 
@@ -112,15 +114,15 @@ impl Circumstances<'_> {
         peers: &CertificateSet,
     ) -> anyhow::Result<CertificateSet> {
         let is_urgent = self.is_revoked(set);
-        set.advance(&Facts {
+        set.advance(&RotationInputs {
             name: &self.title("servers"),
             purpose: CertificatePurpose::Server,
             names: &tls::serving_names(self.cluster),
             now: self.now,
-            renew_before: self.facts.renew_before,
-            issued_since: peers.certificate.as_ref().map(Certified::issued),
+            renew_before: self.inputs.renew_before,
+            issued_since: peers.certificate.as_ref().map(CertificateWithKey::issued),
             ca_age_max: SERVING_CA_AGE_MAX,
-            may_sign: &|next| is_urgent || self.has_aged(next, NOTICE),
+            may_sign: &|next| is_urgent || self.has_aged(next, CA_NOTICE_PERIOD),
             is_used: &|certificate| is_urgent || self.has_aged(certificate, DAY),
         })
     }
@@ -128,12 +130,12 @@ impl Circumstances<'_> {
     /// Whether a CA that is still trusted has to be withdrawn.
     fn is_revoked(&self, set: &CertificateSet) -> bool {
         set.trusted.iter().any(|ca| {
-            let times = issued(ca).zip(self.facts.revoke_before);
+            let times = issued(ca).zip(self.inputs.revoke_before);
             times.is_some_and(|(issued, before)| issued < before)
         })
     }
 
-    fn has_aged(&self, certified: &Certified, age: Seconds) -> bool {
+    fn has_aged(&self, certified: &CertificateWithKey, age: UnixSeconds) -> bool {
         certified.issued().saturating_add(age) <= self.now
     }
 
@@ -142,8 +144,8 @@ impl Circumstances<'_> {
         format!("{namespace}/{} {of}", self.cluster.name_any())
     }
 
-    fn failed(&self, error: &anyhow::Error) -> StepError {
-        StepError::Certificate {
+    fn failed(&self, error: &anyhow::Error) -> ReconcileStepError {
+        ReconcileStepError::Certificate {
             cluster: self.cluster.name_any(),
             message: format!("{error:#}"),
         }
@@ -152,7 +154,7 @@ impl Circumstances<'_> {
 
 /// A Secret as it was read or written last.
 #[derive(Debug, Clone, Default)]
-struct Stored {
+struct CachedSecret {
     /// Whether the RaftCluster owns it: Kubernetes then deletes it with the RaftCluster.
     owned: bool,
     uid: Option<String>,
@@ -161,23 +163,23 @@ struct Stored {
 }
 
 /// Maintains the certificates of one RaftCluster.
-pub struct CertificateKeeper {
+pub struct CertificateManager {
     client: Client,
     namespace: String,
     owner: String,
-    stored: BTreeMap<String, Stored>,
+    stored: BTreeMap<String, CachedSecret>,
     read_at: Option<Instant>,
     /// The latest check that found nothing to do.
-    checked: Option<(Inputs, Instant)>,
-    certificates: Option<Certificates>,
+    checked: Option<(CertificateInputs, Instant)>,
+    certificates: Option<ClusterCertificates>,
     to_nodes: Option<TlsClient>,
     to_replicators: Option<TlsClient>,
     /// The changes of the latest update.
-    news: Vec<News>,
+    events: Vec<CertificateEvent>,
 }
 
-impl CertificateKeeper {
-    /// Creates the keeper for the RaftCluster with the UID `owner`.
+impl CertificateManager {
+    /// Creates the manager for the RaftCluster with the UID `owner`.
     pub fn new(client: Client, namespace: String, owner: String) -> Self {
         Self {
             client,
@@ -189,18 +191,18 @@ impl CertificateKeeper {
             certificates: None,
             to_nodes: None,
             to_replicators: None,
-            news: Vec::new(),
+            events: Vec::new(),
         }
     }
 
     /// The certificates that exist.
-    pub fn certificates(&self) -> Option<&Certificates> {
+    pub fn certificates(&self) -> Option<&ClusterCertificates> {
         self.certificates.as_ref()
     }
 
     /// The changes since the last call, for Events.
-    pub fn take_news(&mut self) -> Vec<News> {
-        std::mem::take(&mut self.news)
+    pub fn take_events(&mut self) -> Vec<CertificateEvent> {
+        std::mem::take(&mut self.events)
     }
 
     /// The TLS client with which the operator connects to nodes, as a member of the cluster.
@@ -214,14 +216,15 @@ impl CertificateKeeper {
     }
 
     /// Creates, renews and restores certificates; returns whether it wrote any. After a failure, it reads all Secrets again.
-    pub async fn update(&mut self, now: &Circumstances<'_>) -> Result<bool, StepError> {
-        let is_recent = |(facts, at): &(Inputs, Instant)| *facts == now.facts && at.elapsed() < CHECK_EVERY;
+    pub async fn update(&mut self, now: &CertificateContext<'_>) -> Result<bool, ReconcileStepError> {
+        let is_recent =
+            |(inputs, at): &(CertificateInputs, Instant)| *inputs == now.inputs && at.elapsed() < CHECK_EVERY;
         if self.checked.as_ref().is_some_and(is_recent) {
             return Ok(false);
         }
         let updated = self.try_update(now).await;
         let is_settled = matches!(updated, Ok(false)) && self.certificates.is_some();
-        self.checked = is_settled.then(|| (now.facts.clone(), Instant::now()));
+        self.checked = is_settled.then(|| (now.inputs.clone(), Instant::now()));
         if updated.is_err() {
             self.read_at = None;
         }
@@ -229,21 +232,21 @@ impl CertificateKeeper {
     }
 
     /// Reads existing certificates, but writes nothing: without them, the operator could not connect to the nodes.
-    pub async fn load(&mut self, now: &Circumstances<'_>) -> Result<(), StepError> {
+    pub async fn load(&mut self, now: &CertificateContext<'_>) -> Result<(), ReconcileStepError> {
         let [peers, serving] = secrets_of(now.cluster);
         if self.certificates.is_some() || !self.read_all(now.cluster).await? {
             return Ok(());
         }
-        let peers = self.stored(&peers, &now.facts.peer_cas);
+        let peers = self.stored(&peers, &now.inputs.peer_cas);
         if peers.certificate.is_some() {
-            let serving = self.stored(&serving, &now.facts.cas);
+            let serving = self.stored(&serving, &now.inputs.cas);
             self.use_certificates(now.cluster, &peers, &serving);
         }
         Ok(())
     }
 
     /// Reads the Secrets now and then; returns false if one of them belongs to an earlier RaftCluster of that name.
-    async fn read_all(&mut self, cluster: &RaftCluster) -> Result<bool, StepError> {
+    async fn read_all(&mut self, cluster: &RaftCluster) -> Result<bool, ReconcileStepError> {
         if self.read_at.is_some_and(|at| at.elapsed() < READ_EVERY) {
             return Ok(true);
         }
@@ -257,25 +260,33 @@ impl CertificateKeeper {
         Ok(true)
     }
 
-    async fn try_update(&mut self, now: &Circumstances<'_>) -> Result<bool, StepError> {
+    async fn try_update(&mut self, now: &CertificateContext<'_>) -> Result<bool, ReconcileStepError> {
         if !self.read_all(now.cluster).await? {
             return Ok(false);
         }
         let [peers, serving] = secrets_of(now.cluster);
-        let set = self.stored(&peers, &now.facts.peer_cas);
+        let set = self.stored(&peers, &now.inputs.peer_cas);
         let next_peers = now.advance_peers(&set).map_err(|error| now.failed(&error))?;
         let mut changed = self.store(now.cluster, &peers, &set, &next_peers).await?;
         let name = now.cluster.name_any();
-        self.news
-            .extend(certificate_news::of(Verifier::Peers, &name, &set, &next_peers));
-        let set = self.stored(&serving, &now.facts.cas);
+        self.events.extend(certificate_events::for_changes(
+            CertificateVerifier::Peers,
+            &name,
+            &set,
+            &next_peers,
+        ));
+        let set = self.stored(&serving, &now.inputs.cas);
         let next = now.advance_serving(&set, &next_peers);
         let next = next.map_err(|error| now.failed(&error))?;
         changed |= self.store(now.cluster, &serving, &set, &next).await?;
-        self.news
-            .extend(certificate_news::of(Verifier::Clients, &name, &set, &next));
-        if now.facts.has_predecessor && set == CertificateSet::default() {
-            self.news.push(certificate_news::other_ca(&name));
+        self.events.extend(certificate_events::for_changes(
+            CertificateVerifier::Clients,
+            &name,
+            &set,
+            &next,
+        ));
+        if now.inputs.has_predecessor && set == CertificateSet::default() {
+            self.events.push(certificate_events::ca_changed_warning(&name));
         }
         self.use_certificates(now.cluster, &next_peers, &next);
         Ok(changed)
@@ -284,7 +295,7 @@ impl CertificateKeeper {
     fn use_certificates(&mut self, cluster: &RaftCluster, peers: &CertificateSet, serving: &CertificateSet) {
         self.to_nodes = client(cluster, peers, &peers.trusted);
         self.to_replicators = client(cluster, peers, &serving.trusted);
-        self.certificates = Some(Certificates::new(peers, serving));
+        self.certificates = Some(ClusterCertificates::new(peers, serving));
     }
 
     fn stored(&self, [ca, certificate]: &[String; 2], trusted: &[String]) -> CertificateSet {
@@ -304,19 +315,25 @@ impl CertificateKeeper {
         [ca, certificate]: &[String; 2],
         set: &CertificateSet,
         next: &CertificateSet,
-    ) -> Result<bool, StepError> {
+    ) -> Result<bool, ReconcileStepError> {
         let mut changed = false;
         let is_orphan = |name| self.stored.get(name).is_some_and(|stored| !stored.owned);
         let [lost_ca, lost_certificate] = [ca, certificate].map(is_orphan);
         if lost_ca || (&set.current, &set.next) != (&next.current, &next.next) {
-            let current = next.current.iter().flat_map(|current| texts(current, CURRENT));
-            let following = next.next.iter().flat_map(|next| texts(next, NEXT));
+            let current = next
+                .current
+                .iter()
+                .flat_map(|current| secret_entries(current, CURRENT));
+            let following = next.next.iter().flat_map(|next| secret_entries(next, NEXT));
             let data = current.chain(following).collect();
             self.write(cluster, ca, "Opaque", data).await?;
             changed = true;
         }
         if lost_certificate || set.certificate != next.certificate {
-            let data = next.certificate.iter().flat_map(|own| texts(own, CERTIFICATE));
+            let data = next
+                .certificate
+                .iter()
+                .flat_map(|own| secret_entries(own, CERTIFICATE));
             self.write(cluster, certificate, "kubernetes.io/tls", data.collect())
                 .await?;
             changed = true;
@@ -329,7 +346,7 @@ impl CertificateKeeper {
     }
 
     /// Reads a Secret, and returns whether its name is free or it belongs to this RaftCluster. A Secret of another owner is an error.
-    async fn read(&mut self, cluster: &str, name: &str) -> Result<bool, StepError> {
+    async fn read(&mut self, cluster: &str, name: &str) -> Result<bool, ReconcileStepError> {
         let found = call(self.secrets().get_opt(name)).await;
         let Some(secret) = found.map_err(|source| failed("read", name, source))? else {
             self.stored.remove(name);
@@ -341,7 +358,7 @@ impl CertificateKeeper {
                 return Ok(false);
             }
             let object = format!("Secret {name}");
-            return Err(StepError::Foreign {
+            return Err(ReconcileStepError::Foreign {
                 object,
                 kind: "RaftCluster".into(),
             });
@@ -349,7 +366,7 @@ impl CertificateKeeper {
         let owned = is_owned(&secret);
         let data = secret.data.unwrap_or_default().into_iter();
         let texts = data.filter_map(|(key, value)| Some((key, String::from_utf8(value.0).ok()?)));
-        let stored = Stored {
+        let stored = CachedSecret {
             owned,
             uid: secret.metadata.uid,
             version: secret.metadata.resource_version,
@@ -366,20 +383,21 @@ impl CertificateKeeper {
         name: &str,
         kind: &str,
         data: BTreeMap<String, String>,
-    ) -> Result<(), StepError> {
+    ) -> Result<(), ReconcileStepError> {
         let written = if let Some(last) = self.stored.get(name) {
-            let change = change(last, &data, &metadata(cluster, Component::Node, name));
+            let change = secret_patch(last, &data, &metadata(cluster, WorkloadComponent::Node, name));
             call(self.secrets().patch(name, &merge(), &Patch::Merge(&change))).await
         } else {
             let body = json!({
-                "metadata": metadata(cluster, Component::Node, name),
+                "metadata": metadata(cluster, WorkloadComponent::Node, name),
                 "type": kind,
                 "stringData": data,
             });
-            let secret: Secret = serde_json::from_value(body).map_err(|error| StepError::Certificate {
-                cluster: cluster.name_any(),
-                message: error.to_string(),
-            })?;
+            let secret: Secret =
+                serde_json::from_value(body).map_err(|error| ReconcileStepError::Certificate {
+                    cluster: cluster.name_any(),
+                    message: error.to_string(),
+                })?;
             let parameters = PostParams {
                 field_manager: Some(MANAGER.into()),
                 ..PostParams::default()
@@ -387,7 +405,7 @@ impl CertificateKeeper {
             call(self.secrets().create(&parameters, &secret)).await
         };
         let written = written.map_err(|source| failed("write", name, source))?;
-        let stored = Stored {
+        let stored = CachedSecret {
             owned: is_owned(&written),
             uid: written.metadata.uid,
             version: written.metadata.resource_version,
@@ -420,7 +438,7 @@ fn is_owned(secret: &Secret) -> bool {
 }
 
 /// The patch that gives a Secret this data. If the Secret has no owner, the patch also gives it the owner in `metadata`.
-fn change(last: &Stored, data: &BTreeMap<String, String>, metadata: &Value) -> Value {
+fn secret_patch(last: &CachedSecret, data: &BTreeMap<String, String>, metadata: &Value) -> Value {
     let removed = last.data.keys().filter(|key| !data.contains_key(*key));
     let removed: BTreeMap<&String, Value> = removed.map(|key| (key, Value::Null)).collect();
     let mut change = json!({
@@ -434,7 +452,7 @@ fn change(last: &Stored, data: &BTreeMap<String, String>, metadata: &Value) -> V
     change
 }
 
-fn texts(certified: &Certified, part: &str) -> [(String, String); 2] {
+fn secret_entries(certified: &CertificateWithKey, part: &str) -> [(String, String); 2] {
     [
         (format!("{part}.crt"), certified.certificate().to_owned()),
         (format!("{part}.key"), certified.key().to_owned()),
@@ -443,13 +461,13 @@ fn texts(certified: &Certified, part: &str) -> [(String, String); 2] {
 
 /// Reads a certificate and its key from the data of a Secret. Returns `None` if either is missing or corrupt, so that both are replaced as
 /// if they were lost.
-fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<Certified> {
+fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<CertificateWithKey> {
     let text = |key: &str| data.get(&format!("{part}.{key}")).cloned();
     let pair = PemCertAndKey {
         certificate: text("crt")?,
         key: text("key")?,
     };
-    Certified::new(pair).ok()
+    CertificateWithKey::new(pair).ok()
 }
 
 /// A TLS client that presents the nodes' own certificate. The operator reaches pods by their IP addresses, so it expects a server name that
@@ -462,12 +480,12 @@ fn client(cluster: &RaftCluster, peers: &CertificateSet, trusted: &[String]) -> 
     client.with_server_name(&names::host(cluster, "operator")).ok()
 }
 
-fn failed(verb: &str, name: &str, source: CallError) -> StepError {
+fn failed(verb: &str, name: &str, source: KubeApiError) -> ReconcileStepError {
     let permission = match source.code() {
         Some(403) => " (the operator's chart grants this RBAC permission with tls.enabled: true)",
         _ => "",
     };
-    StepError::Call {
+    ReconcileStepError::Call {
         action: format!("cannot {verb} Secret {name}{permission}"),
         source,
     }
@@ -482,7 +500,7 @@ mod tests {
     #[test]
     fn a_certificate_is_read_as_it_was_written() {
         let written = ca(NOW);
-        let mut data: BTreeMap<String, String> = texts(&written, NEXT).into();
+        let mut data: BTreeMap<String, String> = secret_entries(&written, NEXT).into();
         assert_eq!(parse(&data, NEXT), Some(written));
         assert_eq!(parse(&data, CURRENT), None);
         data.insert("next.key".into(), "corrupt".into());
@@ -492,14 +510,14 @@ mod tests {
     #[test]
     fn a_change_restores_a_missing_owner() {
         let data = BTreeMap::from([("ca.crt".to_owned(), "new".to_owned())]);
-        let metadata = metadata(&cluster("replicas: 3"), Component::Node, "demo-peer-ca");
+        let metadata = metadata(&cluster("replicas: 3"), WorkloadComponent::Node, "demo-peer-ca");
         for owned in [true, false] {
-            let last = Stored {
+            let last = CachedSecret {
                 owned,
                 data: BTreeMap::from([("next.crt".to_owned(), "old".to_owned())]),
-                ..Stored::default()
+                ..CachedSecret::default()
             };
-            let change = change(&last, &data, &metadata);
+            let change = secret_patch(&last, &data, &metadata);
             assert_eq!(change["data"], json!({"next.crt": null}));
             assert_eq!(change["stringData"], json!({"ca.crt": "new"}));
             let owner = change.pointer("/metadata/ownerReferences/0/name");
@@ -515,20 +533,20 @@ mod tests {
             (Some(TlsMode::Allow), false),
             (None, false),
         ] {
-            let circumstances = Circumstances {
+            let circumstances = CertificateContext {
                 cluster: &cluster,
                 now: NOW,
-                facts: Inputs {
+                inputs: CertificateInputs {
                     generation: None,
                     renew_before: None,
                     revoke_before: None,
                     has_predecessor: false,
                     peer_cas: Vec::new(),
                     cas: Vec::new(),
-                    members: vec![Member {
+                    members: vec![MemberTlsState {
                         votes: true,
                         runs: true,
-                        ..Member::default()
+                        ..MemberTlsState::default()
                     }],
                     mode,
                 },
@@ -543,19 +561,19 @@ mod tests {
         let cluster = cluster("replicas: 3");
         let settled = |mut set: CertificateSet, now, revoke_before| {
             for _ in 0..6 {
-                let tls = Reported {
+                let tls = NodeTlsReport {
                     trusts: set.trusted.iter().filter_map(|it| fingerprint(it)).collect(),
                     expires: Some(NOW + DAY),
-                    ..Reported::default()
+                    ..NodeTlsReport::default()
                 };
-                let facts = Inputs {
+                let inputs = CertificateInputs {
                     generation: None,
                     renew_before: revoke_before,
                     revoke_before,
                     has_predecessor: false,
                     peer_cas: Vec::new(),
                     cas: Vec::new(),
-                    members: vec![Member {
+                    members: vec![MemberTlsState {
                         votes: true,
                         runs: true,
                         responds: true,
@@ -564,7 +582,9 @@ mod tests {
                     mode: None,
                 };
                 let cluster = &cluster;
-                set = Circumstances { cluster, now, facts }.advance_peers(&set).unwrap();
+                set = CertificateContext { cluster, now, inputs }
+                    .advance_peers(&set)
+                    .unwrap();
             }
             set
         };
@@ -580,7 +600,7 @@ mod tests {
     fn a_revocation_withdraws_the_ca_for_clients_at_once_and_a_renewal_does_not() {
         let cluster = cluster("replicas: 3");
         let settled = |mut set: CertificateSet, now, renew_before, revoke_before| {
-            let facts = Inputs {
+            let inputs = CertificateInputs {
                 generation: None,
                 renew_before,
                 revoke_before,
@@ -590,10 +610,10 @@ mod tests {
                 members: Vec::new(),
                 mode: None,
             };
-            let circumstances = Circumstances {
+            let circumstances = CertificateContext {
                 cluster: &cluster,
                 now,
-                facts,
+                inputs,
             };
             for _ in 0..6 {
                 set = circumstances

@@ -3,12 +3,12 @@
 use serde_json::Value;
 
 use crate::controller::observe::ownership::is_ours;
-use crate::resources::Resource;
+use crate::resources::DesiredKubeObject;
 use crate::resources::meta::{APPLIED, digest, may_be_inherited};
 
 /// The action for an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DriftAction {
     /// The object stays as it is.
     Keep,
     /// The object has to be written.
@@ -22,12 +22,12 @@ pub enum Verdict {
 /// Digests of the manifest that was applied last and of the resulting object. While both are unchanged, another apply would change
 /// nothing, even if the API server normalises a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Applied {
+pub struct AppliedDigests {
     desired: String,
     result: String,
 }
 
-impl Applied {
+impl AppliedDigests {
     /// `desired` is the manifest, `result` the object that the API server returned.
     pub fn new(desired: &Value, result: &Value) -> Self {
         Self {
@@ -37,31 +37,31 @@ impl Applied {
     }
 
     /// Whether this manifest was applied last.
-    pub fn is_of(&self, desired: &Value) -> bool {
+    pub fn matches_manifest(&self, desired: &Value) -> bool {
         self.desired == request_digest(desired)
     }
 }
 
 /// Returns the action for the observed object. `owner` is the UID of the RaftCluster.
-pub fn verdict(
-    resource: &Resource,
+pub fn drift_action(
+    resource: &DesiredKubeObject,
     observed: Option<&Value>,
     owner: &str,
-    applied: Option<&Applied>,
-) -> Verdict {
+    applied: Option<&AppliedDigests>,
+) -> DriftAction {
     match (&resource.body, observed) {
-        (Some(_), None) => Verdict::Apply,
-        (_, Some(observed)) if is_being_deleted(observed) => Verdict::Keep,
-        (None, Some(observed)) if is_ours(observed, owner) => Verdict::Remove,
-        (None, _) => Verdict::Keep,
-        (Some(_), Some(observed)) if !is_ours(observed, owner) => Verdict::Foreign,
+        (Some(_), None) => DriftAction::Apply,
+        (_, Some(observed)) if is_being_deleted(observed) => DriftAction::Keep,
+        (None, Some(observed)) if is_ours(observed, owner) => DriftAction::Remove,
+        (None, _) => DriftAction::Keep,
+        (Some(_), Some(observed)) if !is_ours(observed, owner) => DriftAction::Foreign,
         (Some(body), Some(observed)) => {
             let same_request = was_applied(body, observed);
-            let known = applied == Some(&Applied::new(body, observed));
+            let known = applied == Some(&AppliedDigests::new(body, observed));
             if known || (same_request && contains(&comparable(observed), &comparable(body))) {
-                Verdict::Keep
+                DriftAction::Keep
             } else {
-                Verdict::Apply
+                DriftAction::Apply
             }
         }
     }
@@ -151,9 +151,9 @@ mod tests {
 
     use super::*;
     use crate::resources::tests::cluster;
-    use crate::resources::{Kind, services};
+    use crate::resources::{KubeObjectKind, services};
 
-    fn applied(resource: &Resource) -> Value {
+    fn applied(resource: &DesiredKubeObject) -> Value {
         let mut observed = resource.body.clone().unwrap();
         observed["metadata"]["annotations"] =
             json!({APPLIED: request_digest(resource.body.as_ref().unwrap())});
@@ -172,45 +172,45 @@ mod tests {
             changed
         };
         for (observed, expected) in [
-            (None, Verdict::Apply),
-            (Some(good.clone()), Verdict::Keep),
+            (None, DriftAction::Apply),
+            (Some(good.clone()), DriftAction::Keep),
             (
                 Some(changed(|o| {
                     o.as_object_mut().unwrap().remove("kind");
                 })),
-                Verdict::Keep,
+                DriftAction::Keep,
             ),
             (
                 Some(changed(|o| o["spec"]["ports"][0]["port"] = json!(1))),
-                Verdict::Apply,
+                DriftAction::Apply,
             ),
             (
                 Some(changed(|o| o["metadata"]["labels"] = json!({}))),
-                Verdict::Apply,
+                DriftAction::Apply,
             ),
             (
                 Some(changed(|o| o["metadata"]["annotations"] = json!({}))),
-                Verdict::Apply,
+                DriftAction::Apply,
             ),
             (
                 Some(changed(|o| o["metadata"]["other"] = json!("x"))),
-                Verdict::Keep,
+                DriftAction::Keep,
             ),
             (
                 Some(changed(|o| {
                     o["metadata"]["ownerReferences"][0]["uid"] = json!("u-2");
                 })),
-                Verdict::Foreign,
+                DriftAction::Foreign,
             ),
             (
                 Some(changed(|o| {
                     o["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
                 })),
-                Verdict::Keep,
+                DriftAction::Keep,
             ),
         ] {
             assert_eq!(
-                verdict(&service, observed.as_ref(), "u-1", None),
+                drift_action(&service, observed.as_ref(), "u-1", None),
                 expected,
                 "{observed:?}"
             );
@@ -230,8 +230,8 @@ mod tests {
         let mut changed_by_other = applied(&service);
         changed_by_other["metadata"]["labels"]["team"] = json!("red");
         for observed in [applied(&plain), changed_by_other] {
-            let found = verdict(&service, Some(&observed), "u-1", None);
-            assert_eq!(found, Verdict::Keep, "{observed}");
+            let found = drift_action(&service, Some(&observed), "u-1", None);
+            assert_eq!(found, DriftAction::Keep, "{observed}");
         }
     }
 
@@ -240,33 +240,45 @@ mod tests {
         let [_, service, _] = services::all(&cluster("replicas: 3"), false);
         let mut observed = applied(&service);
         observed["spec"]["type"] = json!("cluster-ip");
-        let known = Applied::new(service.body.as_ref().unwrap(), &observed);
+        let known = AppliedDigests::new(service.body.as_ref().unwrap(), &observed);
         observed["metadata"]["resourceVersion"] = json!("6");
         assert_eq!(
-            verdict(&service, Some(&observed), "u-1", Some(&known)),
-            Verdict::Keep
+            drift_action(&service, Some(&observed), "u-1", Some(&known)),
+            DriftAction::Keep
         );
         observed["spec"]["type"] = json!("NodePort");
         assert_eq!(
-            verdict(&service, Some(&observed), "u-1", Some(&known)),
-            Verdict::Apply
+            drift_action(&service, Some(&observed), "u-1", Some(&known)),
+            DriftAction::Apply
         );
     }
 
     #[test]
     fn objects_of_other_owners_are_neither_removed_nor_written() {
-        let resource = Resource {
-            kind: Kind::Service,
+        let resource = DesiredKubeObject {
+            kind: KubeObjectKind::Service,
             name: "demo".into(),
             body: None,
         };
         let [_, service, _] = services::all(&cluster("replicas: 3"), false);
         let observed = applied(&service);
-        assert_eq!(verdict(&resource, Some(&observed), "u-1", None), Verdict::Remove);
-        assert_eq!(verdict(&resource, Some(&observed), "u-2", None), Verdict::Keep);
-        assert_eq!(verdict(&resource, None, "u-1", None), Verdict::Keep);
+        assert_eq!(
+            drift_action(&resource, Some(&observed), "u-1", None),
+            DriftAction::Remove
+        );
+        assert_eq!(
+            drift_action(&resource, Some(&observed), "u-2", None),
+            DriftAction::Keep
+        );
+        assert_eq!(drift_action(&resource, None, "u-1", None), DriftAction::Keep);
         let foreign = json!({"metadata": {"name": "demo"}});
-        assert_eq!(verdict(&resource, Some(&foreign), "u-1", None), Verdict::Keep);
-        assert_eq!(verdict(&service, Some(&foreign), "u-1", None), Verdict::Foreign);
+        assert_eq!(
+            drift_action(&resource, Some(&foreign), "u-1", None),
+            DriftAction::Keep
+        );
+        assert_eq!(
+            drift_action(&service, Some(&foreign), "u-1", None),
+            DriftAction::Foreign
+        );
     }
 }

@@ -2,26 +2,26 @@
 
 use thiserror::Error;
 
-use crate::api::CallError;
+use crate::api::KubeApiError;
 
-/// Reason of [`StepError::Contested`].
+/// Reason of [`ReconcileStepError::Contested`].
 pub const CONTESTED: &str = "Contested";
 pub(super) const FORBIDDEN: &str = "Forbidden";
-pub(super) const REFUSED: &str = "Refused";
+pub(super) const REJECTED: &str = "Refused";
 const NAME_TAKEN: &str = "NameTaken";
 /// The reasons of failures that persist until somebody removes their cause.
-pub const LASTING: [&str; 4] = [FORBIDDEN, REFUSED, NAME_TAKEN, CONTESTED];
+pub const PERMANENT_REASONS: [&str; 4] = [FORBIDDEN, REJECTED, NAME_TAKEN, CONTESTED];
 
 /// A step failed. Its text is one line: what failed, why, and what to do.
 #[derive(Debug, Error)]
-pub enum StepError {
+pub enum ReconcileStepError {
     /// A call to the API server failed.
     #[error("{action}: {source}")]
     Call {
         /// A description of the step.
         action: String,
         /// The cause.
-        source: CallError,
+        source: KubeApiError,
     },
     /// An object of the same name belongs to another owner.
     #[error(
@@ -89,14 +89,14 @@ pub enum StepError {
     },
 }
 
-impl StepError {
+impl ReconcileStepError {
     /// Reason in conditions and Events, and label in metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Call { source, .. } if source.is_stale() => "CallFailed",
             Self::Call { source, .. } => match source.code() {
                 Some(401 | 403) => FORBIDDEN,
-                Some(422 | 400) => REFUSED,
+                Some(422 | 400) => REJECTED,
                 Some(429) => "Postponed",
                 Some(_) => "CallFailed",
                 None => "Unreachable",

@@ -1,21 +1,21 @@
-//! Writes of this process that the cache does not show yet. Until it does, the view is stale, and no decision is made.
-//! Nothing here wakes the controller: it asks again after a short pause.
+//! Writes of this process that the cache does not show yet. Until it does, the view is stale, and no decision is made. Nothing here wakes
+//! the controller: it checks again after a short pause.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::resources::Kind;
+use crate::resources::KubeObjectKind;
 
 /// After this time a write is no longer expected: another client may have deleted the object at once.
-const EXPECTED_MAX: Duration = Duration::from_secs(10);
+const EXPECTATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The object of a write.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Target {
+pub enum WrittenObjectKey {
     /// An object that the operator creates.
-    Object(Kind, String),
+    Object(KubeObjectKind, String),
     /// A pod.
     Pod(String),
     /// A PersistentVolumeClaim.
@@ -24,7 +24,7 @@ pub enum Target {
 
 /// The state that the cache has to show.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Expected {
+enum ExpectedObjectState {
     /// This or a later version. Versions of one resource are ordered numbers (KEP-5504).
     Version(u64),
     /// The object with this UID is deleted or being deleted.
@@ -33,13 +33,13 @@ enum Expected {
 
 /// An object in the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct CachedObjectState {
     version: u64,
     uid: String,
     deleting: bool,
 }
 
-impl Seen {
+impl CachedObjectState {
     /// From the object's metadata.
     pub fn new(metadata: &ObjectMeta) -> Self {
         Self {
@@ -52,40 +52,45 @@ impl Seen {
 
 /// Expected states: at most one for each object. The task of each `RaftCluster` and of each `RaftConsumer` has its own expectations.
 #[derive(Debug, Clone, Default)]
-pub struct Expectations {
-    by_target: BTreeMap<Target, (Expected, Instant)>,
+pub struct CacheExpectations {
+    by_target: BTreeMap<WrittenObjectKey, (ExpectedObjectState, Instant)>,
 }
 
-impl Expectations {
+impl CacheExpectations {
     /// The API server returned that version after a write.
-    pub fn written(&mut self, target: Target, version: Option<&str>, now: Instant) {
+    pub fn written(&mut self, target: WrittenObjectKey, version: Option<&str>, now: Instant) {
         if let Some(version) = number(version) {
-            self.by_target.insert(target, (Expected::Version(version), now));
+            self.by_target
+                .insert(target, (ExpectedObjectState::Version(version), now));
         }
     }
 
     /// The object with that UID was deleted or evicted.
-    pub fn deleted(&mut self, target: Target, uid: &str, now: Instant) {
+    pub fn deleted(&mut self, target: WrittenObjectKey, uid: &str, now: Instant) {
         self.by_target
-            .insert(target, (Expected::Deleted(uid.to_owned()), now));
+            .insert(target, (ExpectedObjectState::Deleted(uid.to_owned()), now));
     }
 
     /// Whether the cache, read by `seen`, shows all expected states. The states that it shows are forgotten.
-    pub fn are_met(&mut self, now: Instant, seen: impl Fn(&Target) -> Option<Seen>) -> bool {
+    pub fn are_met(
+        &mut self,
+        now: Instant,
+        seen: impl Fn(&WrittenObjectKey) -> Option<CachedObjectState>,
+    ) -> bool {
         self.by_target.retain(|target, (expected, since)| {
             let met = is_met(expected, seen(target).as_ref());
-            !met && now.saturating_duration_since(*since) < EXPECTED_MAX
+            !met && now.saturating_duration_since(*since) < EXPECTATION_TIMEOUT
         });
         self.by_target.is_empty()
     }
 }
 
-fn is_met(expected: &Expected, seen: Option<&Seen>) -> bool {
+fn is_met(expected: &ExpectedObjectState, seen: Option<&CachedObjectState>) -> bool {
     match (expected, seen) {
-        (Expected::Version(version), Some(seen)) => seen.version >= *version,
-        (Expected::Version(_), None) => false,
-        (Expected::Deleted(uid), Some(seen)) => seen.deleting || seen.uid != *uid,
-        (Expected::Deleted(_), None) => true,
+        (ExpectedObjectState::Version(version), Some(seen)) => seen.version >= *version,
+        (ExpectedObjectState::Version(_), None) => false,
+        (ExpectedObjectState::Deleted(uid), Some(seen)) => seen.deleting || seen.uid != *uid,
+        (ExpectedObjectState::Deleted(_), None) => true,
     }
 }
 
@@ -97,8 +102,8 @@ fn number(version: Option<&str>) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn seen(version: u64, uid: &str, deleting: bool) -> Seen {
-        Seen {
+    fn seen(version: u64, uid: &str, deleting: bool) -> CachedObjectState {
+        CachedObjectState {
             version,
             uid: uid.to_owned(),
             deleting,
@@ -107,8 +112,8 @@ mod tests {
 
     #[test]
     fn a_view_is_stale_until_it_shows_the_latest_write() {
-        let version = Expected::Version(10);
-        let deleted = Expected::Deleted("u".into());
+        let version = ExpectedObjectState::Version(10);
+        let deleted = ExpectedObjectState::Deleted("u".into());
         for (expected, seen, met) in [
             (&version, None, false),
             (&version, Some(seen(9, "u", false)), false),
@@ -125,11 +130,11 @@ mod tests {
 
     #[test]
     fn expectations_expire() {
-        let mut expectations = Expectations::default();
+        let mut expectations = CacheExpectations::default();
         let now = Instant::now();
-        expectations.written(Target::Pod("demo-0".into()), Some("5"), now);
-        expectations.written(Target::Pod("demo-1".into()), Some("not a number"), now);
+        expectations.written(WrittenObjectKey::Pod("demo-0".into()), Some("5"), now);
+        expectations.written(WrittenObjectKey::Pod("demo-1".into()), Some("not a number"), now);
         assert!(!expectations.are_met(now, |_| None));
-        assert!(expectations.are_met(now + EXPECTED_MAX, |_| None));
+        assert!(expectations.are_met(now + EXPECTATION_TIMEOUT, |_| None));
     }
 }

@@ -4,25 +4,25 @@ use raftlog_time::ExponentialBackoff;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::error::{FORBIDDEN, REFUSED, StepError};
-use crate::controller::plan::step::Step;
-use crate::controller::view::claim::GrowthRefusal;
+use super::error::{FORBIDDEN, REJECTED, ReconcileStepError};
+use crate::controller::plan::step::ReconcileStep;
+use crate::controller::view::claim::VolumeGrowthRejection;
 
-/// The first pause between two attempts; it doubles with each further attempt.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_mins(5);
-/// The longest pause of calls to nodes: an election or the progress of a follower takes seconds.
-const PAUSE_MAX_NODES: Duration = Duration::from_secs(10);
-/// The longest pause of an eviction: the PodDisruptionBudget allows it as soon as the previous pod is ready.
-const PAUSE_MAX_EVICTION: Duration = Duration::from_secs(30);
-/// The longest pause of a request for a larger volume: disks may be full, and a raised quota wakes no task.
-const PAUSE_MAX_GROWTH: Duration = Duration::from_secs(30);
-/// Transient failures are reported from this attempt in a row on.
-const REPORTED_FROM: u32 = 3;
+/// The first backoff between two attempts; it doubles with each further attempt.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_mins(5);
+/// The longest backoff of calls to nodes: an election or the progress of a follower takes seconds.
+const BACKOFF_MAX_NODES: Duration = Duration::from_secs(10);
+/// The longest backoff of an eviction: the PodDisruptionBudget allows it as soon as the previous pod is ready.
+const BACKOFF_MAX_EVICTION: Duration = Duration::from_secs(30);
+/// The longest backoff of a request for a larger volume: disks may be full, and a raised quota wakes no task.
+const BACKOFF_MAX_GROWTH: Duration = Duration::from_secs(30);
+/// A transient failure is reported once this many consecutive attempts have failed.
+const REPORT_AFTER_ATTEMPTS: u32 = 3;
 
 /// A failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attempt {
+pub struct FailedStepAttempt {
     /// Label of the step.
     pub step: &'static str,
     /// Such as `Forbidden`.
@@ -33,9 +33,9 @@ pub struct Attempt {
     pub transient: bool,
 }
 
-impl Attempt {
+impl FailedStepAttempt {
     /// The attempt at a step that ended with `error`.
-    pub fn new(step: &'static str, error: &StepError) -> Self {
+    pub fn new(step: &'static str, error: &ReconcileStepError) -> Self {
         let reason = error.reason();
         Self {
             step,
@@ -48,7 +48,7 @@ impl Attempt {
 
 /// A step that has failed and not succeeded since.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct StepFailure {
     /// Label of the step.
     pub step: &'static str,
     /// Such as `Forbidden`.
@@ -60,27 +60,27 @@ pub struct Failure {
     retry_at: Instant,
 }
 
-impl Failure {
-    /// Why a larger volume was refused, if that is the failure. The API server tells the causes apart only in its message.
-    pub fn growth_refusal(&self) -> Option<GrowthRefusal> {
+impl StepFailure {
+    /// Why a larger volume was rejected, if that is the failure. The API server tells the causes apart only in its message.
+    pub fn growth_rejection(&self) -> Option<VolumeGrowthRejection> {
         const OF_CLASS: &str = "only dynamically provisioned pvc can be resized";
-        if self.step != Step::GROW || ![FORBIDDEN, REFUSED].contains(&self.reason) {
+        if self.step != ReconcileStep::GROW || ![FORBIDDEN, REJECTED].contains(&self.reason) {
             None
         } else if self.message.contains(OF_CLASS) {
-            Some(GrowthRefusal::Class)
+            Some(VolumeGrowthRejection::Class)
         } else {
-            Some(GrowthRefusal::Policy)
+            Some(VolumeGrowthRejection::Policy)
         }
     }
 }
 
 /// Failures by the subject of their step: at most one for each object of a cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Failures {
-    by_subject: BTreeMap<String, Failure>,
+pub struct StepFailureTracker {
+    by_subject: BTreeMap<String, StepFailure>,
 }
 
-impl Failures {
+impl StepFailureTracker {
     /// Whether the step may be tried now.
     pub fn may_try(&self, subject: &str, now: Instant) -> bool {
         self.by_subject
@@ -94,14 +94,14 @@ impl Failures {
     }
 
     /// Records a failure; returns whether it has to be reported now.
-    pub fn failed(&mut self, subject: String, attempt: Attempt, now: Instant) -> bool {
+    pub fn failed(&mut self, subject: String, attempt: FailedStepAttempt, now: Instant) -> bool {
         let last = self.by_subject.get(&subject);
         let last_reported = last.filter(|failure| failure.reported);
         let attempts = last.map_or(0, |failure| failure.attempts).saturating_add(1);
-        let reported = !attempt.transient || attempts >= REPORTED_FROM || last_reported.is_some();
+        let reported = !attempt.transient || attempts >= REPORT_AFTER_ATTEMPTS || last_reported.is_some();
         let is_new = last_reported.is_none_or(|failure| failure.message != attempt.message);
-        let pause = pause(attempt.step, attempts);
-        let failure = Failure {
+        let pause = backoff(attempt.step, attempts);
+        let failure = StepFailure {
             step: attempt.step,
             reason: attempt.reason,
             message: attempt.message,
@@ -123,14 +123,14 @@ impl Failures {
         self.by_subject.clear();
     }
 
-    /// The failures that users were told about.
-    pub fn reported(&self) -> impl Iterator<Item = &Failure> {
+    /// The failures that have been reported to users.
+    pub fn reported(&self) -> impl Iterator<Item = &StepFailure> {
         self.by_subject.values().filter(|failure| failure.reported)
     }
 
-    /// Why larger volumes are refused, if they are.
-    pub fn growth_refusal(&self) -> Option<GrowthRefusal> {
-        self.reported().filter_map(Failure::growth_refusal).max()
+    /// Why larger volumes are rejected, if they are.
+    pub fn growth_rejection(&self) -> Option<VolumeGrowthRejection> {
+        self.reported().filter_map(StepFailure::growth_rejection).max()
     }
 
     /// Forgets failures of steps that are no longer wanted.
@@ -139,15 +139,15 @@ impl Failures {
     }
 }
 
-/// The pause after that many failed attempts.
-fn pause(step: &str, attempts: u32) -> Duration {
+/// The backoff after that many failed attempts.
+fn backoff(step: &str, attempts: u32) -> Duration {
     let max = match step {
-        "membership" | "bootstrap" | "transfer" => PAUSE_MAX_NODES,
-        "evict" => PAUSE_MAX_EVICTION,
-        Step::GROW => PAUSE_MAX_GROWTH,
-        _ => PAUSE_MAX,
+        "membership" | "bootstrap" | "transfer" => BACKOFF_MAX_NODES,
+        "evict" => BACKOFF_MAX_EVICTION,
+        ReconcileStep::GROW => BACKOFF_MAX_GROWTH,
+        _ => BACKOFF_MAX,
     };
-    ExponentialBackoff::new(PAUSE_FIRST, max).after(attempts.into())
+    ExponentialBackoff::new(BACKOFF_MIN, max).after(attempts.into())
 }
 
 #[cfg(test)]
@@ -156,8 +156,8 @@ mod tests {
 
     use super::*;
 
-    fn attempt(message: &str, transient: bool) -> Attempt {
-        Attempt {
+    fn attempt(message: &str, transient: bool) -> FailedStepAttempt {
+        FailedStepAttempt {
             step: "apply",
             reason: "CallFailed",
             message: message.into(),
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_five_minutes() {
-        let mut failures = Failures::default();
+        let mut failures = StepFailureTracker::default();
         let now = Instant::now();
         let mut fail = |message: &str| failures.failed("a".into(), attempt(message, false), now);
         assert!(fail("no"));
@@ -179,27 +179,27 @@ mod tests {
         for _ in 0..100 {
             failures.failed("a".into(), attempt("no", false), now);
         }
-        assert!(failures.may_try("a", now + PAUSE_MAX));
+        assert!(failures.may_try("a", now + BACKOFF_MAX));
         failures.succeeded("a");
         assert!(failures.may_try("a", now));
     }
 
-    /// After a minute without a leader, a long pause would delay the cluster for five more.
+    /// After a minute without a leader, a long backoff would delay the cluster for five more.
     #[test]
     fn calls_to_nodes_are_retried_soon() {
         let pod = String::new();
         let uid = String::new();
         let why = String::new();
-        let membership = Step::ChangeMembership {
+        let membership = ReconcileStep::ChangeMembership {
             leader: 1,
             request: ChangeMembershipRequest::default(),
             why: why.clone(),
         };
-        let bootstrap = Step::Bootstrap {
+        let bootstrap = ReconcileStep::Bootstrap {
             node: 1,
             request: BootstrapRequest::default(),
         };
-        let transfer = Step::Transfer {
+        let transfer = ReconcileStep::TransferLeadership {
             leader: 1,
             to: 2,
             why: why.clone(),
@@ -207,16 +207,16 @@ mod tests {
         let evicted = pod.clone();
         let evicted_uid = uid.clone();
         let evicted_why = why.clone();
-        let evict = Step::EvictPod {
+        let evict = ReconcileStep::EvictPod {
             budget: "demo".into(),
             pod: evicted,
             uid: evicted_uid,
             why: evicted_why,
         };
-        let delete = Step::DeletePod {
+        let delete = ReconcileStep::DeletePod {
             pod,
             uid,
-            stray: false,
+            is_removed_member: false,
             why,
         };
         for (step, seconds) in [
@@ -227,16 +227,16 @@ mod tests {
             (delete, 300),
         ] {
             let label = step.label();
-            assert_eq!(pause(label, 1), PAUSE_FIRST, "{label}");
-            assert_eq!(pause(label, 40), Duration::from_secs(seconds), "{label}");
+            assert_eq!(backoff(label, 1), BACKOFF_MIN, "{label}");
+            assert_eq!(backoff(label, 40), Duration::from_secs(seconds), "{label}");
         }
     }
 
     #[test]
     fn transient_failures_are_reported_from_the_third_attempt_on() {
-        let mut failures = Failures::default();
+        let mut failures = StepFailureTracker::default();
         let now = Instant::now();
-        let reported = |failures: &Failures| failures.reported().count();
+        let reported = |failures: &StepFailureTracker| failures.reported().count();
         for (attempts, is_new) in [(1, false), (2, false), (3, true), (4, false)] {
             let failed = failures.failed("a".into(), attempt("stale", true), now);
             assert_eq!(failed, is_new, "attempt {attempts}");

@@ -7,12 +7,16 @@ use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest, TransferLeadershipRequest};
 use tonic::transport::Channel;
 
-use crate::controller::observe::dialer::Dialer;
+use crate::controller::observe::dialer::PodDialer;
 
 /// The time limit of a call. A change is complete, or a successor elected, within one or two election timeouts.
-const CALL_MAX: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) async fn bootstrap(dialer: &Dialer, ip: &str, request: &BootstrapRequest) -> anyhow::Result<()> {
+pub(super) async fn bootstrap(
+    dialer: &PodDialer,
+    ip: &str,
+    request: &BootstrapRequest,
+) -> anyhow::Result<()> {
     call_node(dialer, ip, async |mut client| {
         client.bootstrap(request.clone()).await.map(drop)
     })
@@ -20,7 +24,7 @@ pub(super) async fn bootstrap(dialer: &Dialer, ip: &str, request: &BootstrapRequ
 }
 
 pub(super) async fn change(
-    dialer: &Dialer,
+    dialer: &PodDialer,
     ip: &str,
     request: &ChangeMembershipRequest,
 ) -> anyhow::Result<()> {
@@ -31,7 +35,7 @@ pub(super) async fn change(
     .await
 }
 
-pub(super) async fn transfer(dialer: &Dialer, ip: &str, to: u32) -> anyhow::Result<()> {
+pub(super) async fn transfer(dialer: &PodDialer, ip: &str, to: u32) -> anyhow::Result<()> {
     call_node(dialer, ip, async |mut client| {
         let request = with_timeout(TransferLeadershipRequest { node: to });
         client.transfer_leadership(request).await.map(drop)
@@ -41,12 +45,12 @@ pub(super) async fn transfer(dialer: &Dialer, ip: &str, to: u32) -> anyhow::Resu
 
 fn with_timeout<T>(request: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(request);
-    request.set_timeout(CALL_MAX);
+    request.set_timeout(CALL_TIMEOUT);
     request
 }
 
 async fn call_node(
-    dialer: &Dialer,
+    dialer: &PodDialer,
     ip: &str,
     method: impl AsyncFnOnce(ClusterClient<Channel>) -> Result<(), tonic::Status>,
 ) -> anyhow::Result<()> {
@@ -55,8 +59,8 @@ async fn call_node(
         let response = method(ClusterClient::new(channel)).await;
         response.map_err(|status| anyhow!("{}", status.message()))
     };
-    match tokio::time::timeout(CALL_MAX, response).await {
+    match tokio::time::timeout(CALL_TIMEOUT, response).await {
         Ok(response) => response,
-        Err(_) => Err(anyhow!("no response within {} s", CALL_MAX.as_secs())),
+        Err(_) => Err(anyhow!("no response within {} s", CALL_TIMEOUT.as_secs())),
     }
 }

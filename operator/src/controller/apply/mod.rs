@@ -1,7 +1,7 @@
-//! Carries out the steps of a plan.
+//! Applies the steps of a plan.
 
 pub mod applier;
-pub mod certificate_news;
+pub mod certificate_events;
 pub mod certificates;
 pub mod drift;
 pub mod error;

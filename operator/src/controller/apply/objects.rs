@@ -8,51 +8,51 @@ use kube::api::{DeleteParams, Patch, PostParams};
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
-use super::applier::{Applier, forced_apply, merge, same_uid};
-use super::drift::{self, Applied, Verdict};
-use super::error::StepError;
-use super::expectations::Target;
-use crate::api::{CallError, call};
+use super::applier::{StepApplier, forced_apply, merge, same_uid};
+use super::drift::{self, AppliedDigests, DriftAction};
+use super::error::ReconcileStepError;
+use super::expectations::WrittenObjectKey;
+use crate::api::{KubeApiError, call};
 use crate::controller::observe::ownership;
 use crate::resources::meta::{APPLIED, MANAGER, may_be_inherited};
 use crate::resources::names::{self, PODS_MAX};
 use crate::resources::stateful_set::ClaimTemplate;
-use crate::resources::{Kind, Resource};
+use crate::resources::{DesiredKubeObject, KubeObjectKind};
 
-impl Applier {
-    fn objects(&self, kind: Kind) -> Api<DynamicObject> {
+impl StepApplier {
+    fn objects(&self, kind: KubeObjectKind) -> Api<DynamicObject> {
         Api::namespaced_with(self.client.clone(), &self.namespace, &kind.api())
     }
 
     /// Brings the object into the wanted state; returns whether that changed anything. `observed` is the cached object.
     pub async fn apply_object(
         &mut self,
-        resource: &Resource,
+        resource: &DesiredKubeObject,
         observed: Option<&Value>,
-    ) -> Result<bool, StepError> {
+    ) -> Result<bool, ReconcileStepError> {
         let key = (resource.kind, resource.name.clone());
-        match drift::verdict(resource, observed, &self.owner, self.applied.get(&key)) {
-            Verdict::Keep => Ok(false),
-            Verdict::Foreign => Err(foreign(resource)),
-            Verdict::Remove => self.remove(resource, observed).await.map(|()| true),
-            Verdict::Apply if observed.is_some() && self.is_contested(&key, resource) => {
-                Err(StepError::Contested {
+        match drift::drift_action(resource, observed, &self.owner, self.applied.get(&key)) {
+            DriftAction::Keep => Ok(false),
+            DriftAction::Foreign => Err(foreign(resource)),
+            DriftAction::Remove => self.remove(resource, observed).await.map(|()| true),
+            DriftAction::Apply if observed.is_some() && self.is_contested(&key, resource) => {
+                Err(ReconcileStepError::Contested {
                     object: resource.to_string(),
                 })
             }
-            Verdict::Apply => {
+            DriftAction::Apply => {
                 if observed.is_none() {
                     self.check_name(resource).await?;
                 }
                 let result = self.apply(resource, observed).await?;
                 let version = |object: &Value| object.pointer("/metadata/resourceVersion").cloned();
                 let changed = observed.and_then(version) != version(&result);
-                let target = Target::Object(resource.kind, resource.name.clone());
+                let target = WrittenObjectKey::Object(resource.kind, resource.name.clone());
                 let version = version(&result);
                 let version = version.as_ref().and_then(Value::as_str);
                 self.expectations.written(target, version, Instant::now());
                 if let Some(body) = &resource.body {
-                    self.applied.insert(key, Applied::new(body, &result));
+                    self.applied.insert(key, AppliedDigests::new(body, &result));
                     // If the plan has changed since the deletion, the PVC template that it was for has not been tried.
                     if let Some(created) = ClaimTemplate::of_stateful_set(body).filter(|_| observed.is_none())
                     {
@@ -65,27 +65,27 @@ impl Applier {
     }
 
     /// Whether the same manifest had to be restored too often of late.
-    fn is_contested(&mut self, key: &(Kind, String), resource: &Resource) -> bool {
+    fn is_contested(&mut self, key: &(KubeObjectKind, String), resource: &DesiredKubeObject) -> bool {
         let applied = self.applied.get(key).zip(resource.body.as_ref());
-        let is_repair = applied.is_some_and(|(applied, body)| applied.is_of(body));
+        let is_repair = applied.is_some_and(|(applied, body)| applied.matches_manifest(body));
         is_repair && self.repairs.is_contested(key, Instant::now())
     }
 
     /// Fails if the name is taken. The cache holds the operator's own objects only.
-    async fn check_name(&self, resource: &Resource) -> Result<(), StepError> {
+    async fn check_name(&self, resource: &DesiredKubeObject) -> Result<(), ReconcileStepError> {
         let api = self.objects(resource.kind);
         let existing = call(api.get_opt(&resource.name)).await;
         let existing = existing.map_err(|source| failed("look for", resource, source))?;
         match existing {
             Some(object) if !ownership::is_ours(&json!(object), &self.owner) => Err(foreign(resource)),
-            _ if resource.kind == Kind::StatefulSet => self.check_claims(resource).await,
+            _ if resource.kind == KubeObjectKind::StatefulSet => self.check_claims(resource).await,
             _ => Ok(()),
         }
     }
 
     /// Fails if a PVC's name is taken: a StatefulSet adopts every PVC of its names, regardless of its
     /// origin.
-    async fn check_claims(&self, resource: &Resource) -> Result<(), StepError> {
+    async fn check_claims(&self, resource: &DesiredKubeObject) -> Result<(), ReconcileStepError> {
         let body = resource.body.as_ref();
         let wanted = body.and_then(|body| body.pointer("/spec/volumeClaimTemplates/0/metadata/labels"));
         let api: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &self.namespace);
@@ -98,7 +98,7 @@ impl Applier {
                 let wanted = wanted.and_then(Value::as_object).into_iter().flatten();
                 let labels =
                     wanted.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()));
-                return Err(StepError::ForeignClaim {
+                return Err(ReconcileStepError::ForeignClaim {
                     claim: name,
                     labels: labels.collect::<Vec<_>>().join(" "),
                 });
@@ -111,10 +111,10 @@ impl Applier {
     /// a StatefulSet of another name without storing it.
     pub(super) async fn check_successor(
         &self,
-        successor: &Resource,
+        successor: &DesiredKubeObject,
         claims: &ClaimTemplate,
-    ) -> Result<(), StepError> {
-        let resized = || StepError::Resized {
+    ) -> Result<(), ReconcileStepError> {
+        let resized = || ReconcileStepError::Resized {
             object: successor.to_string(),
             claims: claims.to_string(),
         };
@@ -128,7 +128,7 @@ impl Applier {
             metadata.remove("name");
             metadata.insert("generateName".into(), json!(format!("{}-", successor.name)));
         }
-        let object = serde_json::from_value(body).map_err(|error| StepError::Node {
+        let object = serde_json::from_value(body).map_err(|error| ReconcileStepError::Node {
             action: format!("cannot replace {successor}"),
             message: error.to_string(),
         })?;
@@ -145,7 +145,11 @@ impl Applier {
         }
     }
 
-    async fn apply(&self, resource: &Resource, observed: Option<&Value>) -> Result<Value, StepError> {
+    async fn apply(
+        &self,
+        resource: &DesiredKubeObject,
+        observed: Option<&Value>,
+    ) -> Result<Value, ReconcileStepError> {
         let mut body = resource.body.clone().unwrap_or_default();
         body["metadata"]["annotations"][APPLIED] = json!(drift::request_digest(&body));
         // Fails if another object has replaced the observed object.
@@ -153,12 +157,12 @@ impl Applier {
             body["metadata"]["uid"] = uid.clone();
         }
         let api = self.objects(resource.kind);
-        if resource.kind == Kind::ConfigMap {
+        if resource.kind == KubeObjectKind::ConfigMap {
             return self.write_record(&api, resource, observed, body).await;
         }
         let patch = Patch::Apply(&body);
         let mut applied = call(api.patch(&resource.name, &forced_apply(), &patch)).await;
-        if observed.is_some() && is_invalid(&applied) && resource.kind == Kind::Service {
+        if observed.is_some() && is_invalid(&applied) && resource.kind == KubeObjectKind::Service {
             // Ports of other managers stay in the merged list and may conflict with the wanted ports: the list is replaced
             // first.
             let ports = json!({"metadata": {"uid": body["metadata"]["uid"]}, "spec": {"ports": body["spec"]["ports"]}});
@@ -175,10 +179,10 @@ impl Applier {
     async fn write_record(
         &self,
         api: &Api<DynamicObject>,
-        resource: &Resource,
+        resource: &DesiredKubeObject,
         observed: Option<&Value>,
         mut body: Value,
-    ) -> Result<Value, StepError> {
+    ) -> Result<Value, ReconcileStepError> {
         let written = if let Some(observed) = observed {
             body["metadata"]["resourceVersion"] = observed["metadata"]["resourceVersion"].clone();
             call(api.patch(&resource.name, &forced_apply(), &Patch::Apply(&body))).await
@@ -188,7 +192,7 @@ impl Applier {
             if let Some(labels) = body["metadata"]["labels"].as_object_mut() {
                 labels.retain(|key, _| !may_be_inherited(key));
             }
-            let object = serde_json::from_value(body.clone()).map_err(|error| StepError::Node {
+            let object = serde_json::from_value(body.clone()).map_err(|error| ReconcileStepError::Node {
                 action: format!("cannot create {resource}"),
                 message: error.to_string(),
             })?;
@@ -212,10 +216,10 @@ impl Applier {
     async fn restore_labels(
         &self,
         api: &Api<DynamicObject>,
-        resource: &Resource,
+        resource: &DesiredKubeObject,
         body: &Value,
-        conflict: CallError,
-    ) -> Result<Value, StepError> {
+        conflict: KubeApiError,
+    ) -> Result<Value, ReconcileStepError> {
         let existing = call(api.get(&resource.name)).await;
         let existing = existing.map_err(|source| failed("look for", resource, source))?;
         if !ownership::is_ours(&json!(existing), &self.owner) {
@@ -228,19 +232,23 @@ impl Applier {
         Ok(as_cached(&labelled))
     }
 
-    async fn remove(&mut self, resource: &Resource, observed: Option<&Value>) -> Result<(), StepError> {
+    async fn remove(
+        &mut self,
+        resource: &DesiredKubeObject,
+        observed: Option<&Value>,
+    ) -> Result<(), ReconcileStepError> {
         let uid = observed.and_then(|observed| observed.pointer("/metadata/uid")?.as_str());
         let uid = uid.unwrap_or_default();
         let parameters = DeleteParams::background().preconditions(same_uid(uid));
         let removed = call(self.objects(resource.kind).delete(&resource.name, &parameters)).await;
         removed.map_err(|source| failed("delete", resource, source))?;
-        let target = Target::Object(resource.kind, resource.name.clone());
+        let target = WrittenObjectKey::Object(resource.kind, resource.name.clone());
         self.expectations.deleted(target, uid, Instant::now());
         Ok(())
     }
 }
 
-fn is_invalid<T>(response: &Result<T, CallError>) -> bool {
+fn is_invalid<T>(response: &Result<T, KubeApiError>) -> bool {
     response.as_ref().is_err_and(|error| error.code() == Some(422))
 }
 
@@ -253,17 +261,17 @@ fn as_cached(object: &DynamicObject) -> Value {
     object
 }
 
-fn foreign(resource: &Resource) -> StepError {
+fn foreign(resource: &DesiredKubeObject) -> ReconcileStepError {
     let body = resource.body.as_ref();
     let kind = body.and_then(|body| body.pointer("/metadata/ownerReferences/0/kind")?.as_str());
-    StepError::Foreign {
+    ReconcileStepError::Foreign {
         object: resource.to_string(),
         kind: kind.unwrap_or("resource").to_owned(),
     }
 }
 
-fn failed(verb: &str, resource: &Resource, source: CallError) -> StepError {
-    StepError::Call {
+fn failed(verb: &str, resource: &DesiredKubeObject, source: KubeApiError) -> ReconcileStepError {
+    ReconcileStepError::Call {
         action: format!("cannot {verb} {resource}"),
         source,
     }

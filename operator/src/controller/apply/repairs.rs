@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::resources::Kind;
+use crate::resources::KubeObjectKind;
 
 /// Repairs in a row before the operator pauses.
 const REPAIRS_MAX: u32 = 3;
@@ -12,13 +12,13 @@ const REPAIRS_WITHIN: Duration = Duration::from_mins(1);
 
 /// Recent repairs by object.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Repairs {
-    by_object: BTreeMap<(Kind, String), (u32, Instant)>,
+pub(super) struct DriftRepairCounter {
+    by_object: BTreeMap<(KubeObjectKind, String), (u32, Instant)>,
 }
 
-impl Repairs {
+impl DriftRepairCounter {
     /// Counts a repair; returns whether there were too many in a row.
-    pub(super) fn is_contested(&mut self, object: &(Kind, String), now: Instant) -> bool {
+    pub(super) fn is_contested(&mut self, object: &(KubeObjectKind, String), now: Instant) -> bool {
         let (count, at) = self.by_object.entry(object.clone()).or_insert((0, now));
         if now.saturating_duration_since(*at) >= REPAIRS_WITHIN {
             *count = 0;
@@ -35,8 +35,8 @@ mod tests {
 
     #[test]
     fn the_fourth_repair_in_a_row_is_contested() {
-        let mut repairs = Repairs::default();
-        let object = (Kind::Service, "demo".to_owned());
+        let mut repairs = DriftRepairCounter::default();
+        let object = (KubeObjectKind::Service, "demo".to_owned());
         let start = Instant::now();
         for (seconds, expected) in [
             (0, false),

@@ -4,18 +4,18 @@
 use raftlog_net::home::HomeClusterName;
 use serde_json::{Value, json};
 
-use super::observe::Observed;
+use super::observe::ObservedRaftConsumer;
 use crate::crd::RaftConsumer;
 use crate::resources::consumer::cluster_of;
 use crate::resources::home::{self, NAMESPACE};
 use crate::resources::meta::HOME;
-use crate::resources::{Kind, Resource};
+use crate::resources::{DesiredKubeObject, KubeObjectKind};
 
 /// The JSON pointer to the argument of a Deployment that has the name of the consumer in its cluster.
 const NAME: &str = "/spec/template/spec/containers/0/args/1";
 
 /// The original, if this RaftConsumer is a copy that names a cluster in another namespace. That may be the original's cluster.
-pub(super) fn original(consumer: &RaftConsumer, observed: &Observed) -> Option<HomeClusterName> {
+pub(super) fn original(consumer: &RaftConsumer, observed: &ObservedRaftConsumer) -> Option<HomeClusterName> {
     let (namespace, _) = cluster_of(consumer);
     if namespace == home::of(consumer).namespace || observed.has_leftover(consumer) {
         return None;
@@ -36,7 +36,11 @@ fn made_for(object: &Value) -> Option<HomeClusterName> {
 }
 
 /// Makes an object of the RaftConsumer safe to copy, and stops its workers if it is a copy.
-pub(super) fn protect(mut resource: Resource, consumer: &RaftConsumer, observed: &Observed) -> Resource {
+pub(super) fn protect(
+    mut resource: DesiredKubeObject,
+    consumer: &RaftConsumer,
+    observed: &ObservedRaftConsumer,
+) -> DesiredKubeObject {
     let here = home::of(consumer);
     let original = original(consumer, observed);
     if original.is_some() {
@@ -44,7 +48,7 @@ pub(super) fn protect(mut resource: Resource, consumer: &RaftConsumer, observed:
     }
     if let Some(body) = &mut resource.body {
         body["metadata"]["annotations"][HOME] = json!(original.as_ref().unwrap_or(&here).to_string());
-        if resource.kind == Kind::Deployment {
+        if resource.kind == KubeObjectKind::Deployment {
             home::follow_pods(body);
         }
         // Copied workers must not use the name of the original's consumer, because they would take its operations away.

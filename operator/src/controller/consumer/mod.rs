@@ -1,11 +1,12 @@
 //! RaftConsumers. Each has a task that [observes](observe), [plans](plan), applies, and reports a [status].
 //!
-//! The operator lends a consumer no authority: it never calls the cluster about it, and knows only what the pods say. Nothing here writes
-//! an object of a RaftCluster, and RaftClusters depend on nothing here: an older chart has neither the CRD nor the RBAC permissions.
+//! The operator never uses its own credentials for a consumer: it never calls the cluster about it, and knows only what the pods report.
+//! Nothing here writes an object of a RaftCluster, and RaftClusters depend on nothing here: an older chart has neither the CRD nor the RBAC
+//! permissions.
 
+mod blocker;
 mod copy;
 mod observe;
-mod obstacle;
 mod plan;
 mod status;
 mod task;
@@ -22,39 +23,39 @@ use kube::runtime::reflector::{ObjectRef, Store, store::Writer};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::task::Task;
-use super::observe::cache::{Cache, dynamic, follow_specs};
-use super::observe::listener::{Key, Listener};
-use super::observe::watches::Watches;
-use super::supervisor::{Supervisor, Work};
-use super::task::Shared;
+use self::task::ConsumerReconciler;
+use super::observe::cache::{KubeObjectCache, dynamic, follow_specs};
+use super::observe::listener::{KubeWatchListener, NamespacedName};
+use super::observe::watches::KubeWatchMonitor;
+use super::supervisor::{ReconcilerSupervisor, ResourceController};
+use super::task::ControllerContext;
 use crate::api::call;
 use crate::crd::RaftConsumer;
 use crate::text::excerpt;
 
 /// Pause between two attempts while RaftConsumers cannot be listed.
-const WHILE_UNAVAILABLE: Duration = Duration::from_secs(10);
+const LIST_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The parts that the tasks of the RaftConsumers in one namespace, or in all, share.
 #[derive(Clone)]
 pub(super) struct ConsumerController {
-    /// The cache in here has the objects of these RaftConsumers.
-    shared: Shared,
+    /// Its cache has the objects of these RaftConsumers.
+    shared: ControllerContext,
     namespace: Option<String>,
     /// The caches of all managed namespaces, which have the clusters.
-    caches: Vec<Arc<Cache>>,
-    watches: Watches,
+    caches: Vec<Arc<KubeObjectCache>>,
+    watches: KubeWatchMonitor,
     store: Store<DynamicObject>,
 }
 
 impl ConsumerController {
-    fn get(&self, key: &Key) -> Option<Arc<DynamicObject>> {
+    fn get(&self, key: &NamespacedName) -> Option<Arc<DynamicObject>> {
         let reference = ObjectRef::new_with(&key.name, raft_consumers());
         self.store.get(&reference.within(&key.namespace))
     }
 
     /// The cache with the clusters of a namespace, if the operator manages it.
-    fn cache_of(&self, namespace: &str) -> Option<&Cache> {
+    fn cache_of(&self, namespace: &str) -> Option<&KubeObjectCache> {
         self.caches
             .iter()
             .map(Arc::as_ref)
@@ -70,18 +71,21 @@ impl ConsumerController {
 
     /// Whether the caches are filled that a RaftConsumer with a cluster in that namespace needs. No decision is made on a partial view.
     fn is_complete(&self, cluster_namespace: &str) -> bool {
-        self.shared.cache.is_complete() && self.cache_of(cluster_namespace).is_none_or(Cache::is_complete)
+        self.shared.cache.is_complete()
+            && self
+                .cache_of(cluster_namespace)
+                .is_none_or(KubeObjectCache::is_complete)
     }
 }
 
-impl Work for ConsumerController {
+impl ResourceController for ConsumerController {
     const KIND: &'static str = "RaftConsumer";
 
-    async fn run(&self, key: Key, wake: Arc<Notify>) {
-        Box::pin(Task::run(self, &key, &wake)).await;
+    async fn run(&self, key: NamespacedName, wake: Arc<Notify>) {
+        Box::pin(ConsumerReconciler::run(self, &key, &wake)).await;
     }
 
-    fn exists(&self, key: &Key) -> bool {
+    fn exists(&self, key: &NamespacedName) -> bool {
         self.get(key).is_some()
     }
 }
@@ -92,15 +96,15 @@ fn raft_consumers() -> ApiResource {
 
 /// Manages the RaftConsumers of one namespace, or of all, until it is dropped.
 pub(super) async fn run(
-    shared: Shared,
+    shared: ControllerContext,
     namespace: Option<String>,
-    caches: Vec<Arc<Cache>>,
-    watches: Watches,
-    supervisor: Arc<Supervisor<ConsumerController>>,
+    caches: Vec<Arc<KubeObjectCache>>,
+    watches: KubeWatchMonitor,
+    supervisor: Arc<ReconcilerSupervisor<ConsumerController>>,
 ) {
     let resource = raft_consumers();
     until_available(&dynamic(&shared.client, namespace.as_deref(), &resource)).await;
-    let listener: Arc<dyn Listener> = Arc::clone(&supervisor) as Arc<dyn Listener>;
+    let listener: Arc<dyn KubeWatchListener> = Arc::clone(&supervisor) as Arc<dyn KubeWatchListener>;
     let watch = watches.add(&resource, namespace.as_deref(), &listener);
     let api = dynamic(&watch.client(&shared.client), namespace.as_deref(), &resource);
     let writer = Writer::new(resource.clone());
@@ -126,7 +130,7 @@ async fn until_available(api: &Api<DynamicObject>) {
                 excerpt(&error.to_string())
             );
         }
-        tokio::time::sleep(WHILE_UNAVAILABLE).await;
+        tokio::time::sleep(LIST_RETRY_INTERVAL).await;
     }
     if logged.is_some() {
         tracing::info!("The operator manages RaftConsumers now");

@@ -1,4 +1,4 @@
-//! The state of one RaftConsumer at one moment: its cluster, its objects, and what its pods say.
+//! The state of one RaftConsumer at one moment: its cluster, its objects, and the status that its pods report.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,59 +12,59 @@ use raftlog_health::{DeliverProblemKind, DeliverStatus};
 use serde_json::{Value, json};
 
 use super::ConsumerController;
-use crate::controller::observe::listener::Key;
+use crate::controller::observe::listener::NamespacedName;
 use crate::controller::observe::nodes::NodeReport;
 use crate::controller::observe::{ownership, status_page, stored};
-use crate::controller::view::container::{Problem, cause_of_end};
+use crate::controller::view::container::{PodProblem, cause_of_end};
 use crate::controller::view::pod::PodView;
 use crate::crd::{RaftCluster, RaftConsumer};
-use crate::resources::Kind;
+use crate::resources::KubeObjectKind;
 use crate::resources::consumer::cluster_of;
 use crate::resources::names::{self, CONSUMER_PORT};
 use crate::text::excerpt;
 
-const RESPONSE_MAX: Duration = Duration::from_secs(3);
-/// The answer of a pod counts for this time, so that a lost request or a change of leader changes no condition.
-const ANSWER_LASTS: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The response of a pod counts for this time, so that a lost request or a change of leader changes no condition.
+const RESPONSE_TTL: Duration = Duration::from_secs(30);
 
 /// The RaftCluster of a consumer.
 #[derive(Debug, Clone, Default)]
-pub(super) enum Cluster {
+pub(super) enum ReferencedCluster {
     /// The operator does not manage its namespace.
     Unwatched,
     /// It does not exist, or is being deleted.
     #[default]
     Missing,
-    /// The operator refuses its spec. Its pods may still serve.
-    Refused,
+    /// The operator rejects its spec. Its pods may still serve.
+    Rejected,
     /// The cluster with its status, and the CAs for its clients once they are published.
     Found(Box<RaftCluster>, Option<String>),
 }
 
 /// A pod of a consumer.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Worker {
+pub(super) struct WorkerPod {
     pub(super) pod: PodView,
-    /// The status that it has reported lately; none if it was not asked, or has not answered.
+    /// The pod's recent status; none if it was not queried, or has not responded.
     pub(super) status: Option<DeliverStatus>,
 }
 
 /// Everything that plan and status depend on.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Observed {
-    pub(super) cluster: Cluster,
+pub(super) struct ObservedRaftConsumer {
+    pub(super) cluster: ReferencedCluster,
     /// The objects that have the consumer's name, which may belong to another owner.
     pub(super) config_map: Option<Value>,
     pub(super) deployment: Option<Value>,
     /// Its pods that have not ended, by name.
-    pub(super) workers: Vec<Worker>,
+    pub(super) workers: Vec<WorkerPod>,
 }
 
-impl Observed {
-    pub(super) fn object(&self, kind: Kind) -> Option<&Value> {
+impl ObservedRaftConsumer {
+    pub(super) fn object(&self, kind: KubeObjectKind) -> Option<&Value> {
         match kind {
-            Kind::ConfigMap => self.config_map.as_ref(),
-            Kind::Deployment => self.deployment.as_ref(),
+            KubeObjectKind::ConfigMap => self.config_map.as_ref(),
+            KubeObjectKind::Deployment => self.deployment.as_ref(),
             _ => None,
         }
     }
@@ -77,7 +77,7 @@ impl Observed {
         objects.any(|object| ownership::is_of_predecessor::<RaftConsumer>(object, &name, &uid))
     }
 
-    /// Why the API server refuses the pods of the Deployment's present spec.
+    /// Why the API server rejects the pods of the Deployment's present spec.
     pub(super) fn creation_error(&self) -> Option<String> {
         let deployment = self.deployment.as_ref()?;
         let status = &deployment["status"];
@@ -90,18 +90,18 @@ impl Observed {
 
 /// Observes one RaftConsumer.
 #[derive(Debug, Default)]
-pub(super) struct Observer {
-    /// The latest answers by the UID of their pod.
-    answers: BTreeMap<String, (DeliverStatus, Instant)>,
+pub(super) struct ConsumerObserver {
+    /// The latest responses by the UID of their pod.
+    responses: BTreeMap<String, (DeliverStatus, Instant)>,
 }
 
-impl Observer {
+impl ConsumerObserver {
     pub(super) async fn observe(
         &mut self,
         all: &ConsumerController,
-        key: &Key,
+        key: &NamespacedName,
         consumer: &RaftConsumer,
-    ) -> Observed {
+    ) -> ObservedRaftConsumer {
         let cache = &all.shared.cache;
         let now = Timestamp::now();
         let mut pods: Vec<PodView> = cache
@@ -110,26 +110,26 @@ impl Observer {
             .filter_map(|pod| view(pod, now))
             .collect();
         pods.sort_by(|one, other| one.name.cmp(&other.name));
-        self.ask(&pods).await;
+        self.query_pods(&pods).await;
         let object = |kind| {
             let object = cache.object(kind, &key.namespace, &names::consumer(&key.name))?;
             Some(json!(*object))
         };
-        let worker = |pod: PodView| Worker {
-            status: self.answers.get(&pod.uid).map(|(status, _)| status.clone()),
+        let worker = |pod: PodView| WorkerPod {
+            status: self.responses.get(&pod.uid).map(|(status, _)| status.clone()),
             pod,
         };
-        Observed {
+        ObservedRaftConsumer {
             cluster: cluster(all, consumer),
-            config_map: object(Kind::ConfigMap),
-            deployment: object(Kind::Deployment),
+            config_map: object(KubeObjectKind::ConfigMap),
+            deployment: object(KubeObjectKind::Deployment),
             workers: pods.into_iter().map(worker).collect(),
         }
     }
 
-    /// Asks at most two pods for their status. A ready pod knows the figures of the whole consumer, and an unready pod knows why it is
-    /// unready.
-    async fn ask(&mut self, pods: &[PodView]) {
+    /// Queries at most two pods for their status. A ready pod knows the statistics of the whole consumer, and an unready pod knows why it
+    /// is unready.
+    async fn query_pods(&mut self, pods: &[PodView]) {
         let asked = [true, false].map(|ready| {
             let mut running = pods.iter().filter(|pod| pod.ready == ready && !pod.deleting);
             running.find_map(|pod| {
@@ -142,36 +142,36 @@ impl Observer {
         let asked: Vec<_> = asked.into_iter().flatten().collect();
         let requests = asked
             .iter()
-            .map(|(_, address)| status_page::read(address.to_string(), RESPONSE_MAX));
+            .map(|(_, address)| status_page::read(address.to_string(), RESPONSE_TIMEOUT));
         let requests: Vec<_> = requests.collect();
-        let answers = join_all(requests).await;
+        let responses = join_all(requests).await;
         let uids = asked.into_iter().map(|(uid, _)| uid.clone());
-        self.note(uids.zip(answers), Instant::now());
+        self.record_responses(uids.zip(responses), Instant::now());
     }
 
-    /// Takes what the pods that were asked have answered, and forgets all other pods.
-    pub(super) fn note(
+    /// Records the responses of the queried pods, and forgets all other pods.
+    pub(super) fn record_responses(
         &mut self,
-        answers: impl IntoIterator<Item = (String, Option<DeliverStatus>)>,
+        responses: impl IntoIterator<Item = (String, Option<DeliverStatus>)>,
         now: Instant,
     ) {
-        let mut earlier = std::mem::take(&mut self.answers);
-        earlier.retain(|_, (_, at)| now.saturating_duration_since(*at) < ANSWER_LASTS);
-        for (uid, answer) in answers {
-            let latest = match (answer, earlier.remove(&uid)) {
-                // A pod reaches no leader during a slow election, so its earlier answer stays until that is outdated.
+        let mut earlier = std::mem::take(&mut self.responses);
+        earlier.retain(|_, (_, at)| now.saturating_duration_since(*at) < RESPONSE_TTL);
+        for (uid, response) in responses {
+            let latest = match (response, earlier.remove(&uid)) {
+                // A pod reaches no leader during a slow election, so its earlier response stays until that is outdated.
                 (Some(new), Some(old)) if is_cut_off(&new) && old.0.problem.is_none() => old,
                 (Some(new), _) => (new, now),
                 (None, Some(old)) => old,
                 (None, None) => continue,
             };
-            self.answers.insert(uid, latest);
+            self.responses.insert(uid, latest);
         }
     }
 
     #[cfg(test)]
-    pub(super) fn answer(&self, uid: &str) -> Option<&DeliverStatus> {
-        self.answers.get(uid).map(|(status, _)| status)
+    pub(super) fn latest_response(&self, uid: &str) -> Option<&DeliverStatus> {
+        self.responses.get(uid).map(|(status, _)| status)
     }
 }
 
@@ -180,26 +180,26 @@ fn is_cut_off(status: &DeliverStatus) -> bool {
     problem.is_some_and(|problem| problem.reason == DeliverProblemKind::Unreachable)
 }
 
-fn cluster(all: &ConsumerController, consumer: &RaftConsumer) -> Cluster {
+fn cluster(all: &ConsumerController, consumer: &RaftConsumer) -> ReferencedCluster {
     let (namespace, name) = cluster_of(consumer);
     let Some(cache) = all.cache_of(namespace) else {
-        return Cluster::Unwatched;
+        return ReferencedCluster::Unwatched;
     };
-    let object = cache.cluster(&Key {
+    let object = cache.cluster(&NamespacedName {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
     });
     let Some(object) = object.filter(|object| object.metadata.deletion_timestamp.is_none()) else {
-        return Cluster::Missing;
+        return ReferencedCluster::Missing;
     };
-    stored::parse_cluster(&object).map_or(Cluster::Refused, |mut cluster| {
+    stored::parse_cluster(&object).map_or(ReferencedCluster::Rejected, |mut cluster| {
         cluster.status = Some(stored::parse_status(&object));
-        Cluster::Found(Box::new(cluster), cache.cas(namespace, name))
+        ReferencedCluster::Found(Box::new(cluster), cache.cas(namespace, name))
     })
 }
 
-/// The view of a pod. Returns `None` for a pod that has ended for good, as after an eviction: Kubernetes keeps such a pod, but has replaced
-/// it.
+/// The view of a pod. Returns `None` for a pod that has terminated permanently, as after an eviction: Kubernetes keeps such a pod, but has
+/// replaced it.
 pub(super) fn view(pod: &Pod, now: Timestamp) -> Option<PodView> {
     let status = pod.status.as_ref();
     if status.is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"))) {
@@ -216,7 +216,7 @@ pub(super) fn view(pod: &Pod, now: Timestamp) -> Option<PodView> {
         let line = cause_of_end(&container.name, end)
             .or_else(|| end.reason.clone())
             .unwrap_or_default();
-        view.problem = Some(Problem {
+        view.problem = Some(PodProblem {
             reason: "CrashLoopBackOff".into(),
             message: excerpt(&format!("container {}: {line}", container.name)),
             of_container: true,

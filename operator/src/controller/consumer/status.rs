@@ -9,12 +9,12 @@ use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use raftlog_health::{DeliverConsumerStats, DeliverStatus, EndpointState};
 
-use super::obstacle::{Context, Obstacle};
-use crate::controller::observe::stored::Refusal;
+use super::blocker::{ConsumerStatusContext, ReadinessBlocker};
+use crate::controller::observe::stored::ResourceRejection;
 use crate::controller::report::condition::{self, ConditionState, RECONCILING, STALLED};
 use crate::crd::consumer::RaftConsumerStatus;
 use crate::resources::consumer::name_in_cluster;
-use crate::resources::meta::{Component, selector_text};
+use crate::resources::meta::{WorkloadComponent, selector_text};
 use crate::resources::names::{self, CONSUMER_PORT};
 use crate::text::excerpt;
 
@@ -24,11 +24,11 @@ const PAUSED: &str = "Paused";
 /// Failing queues are reported once an operation has been pending for this time: single failures are normal.
 const FAILING_SECONDS: u64 = 30;
 
-/// The present status. `has_lasted` says whether the obstacle has been there for a while. Only such an obstacle sets Stalled or Degraded:
-/// most obstacles pass by themselves when objects are applied together, and `GitOps` tools give up at Stalled.
+/// The present status. `has_lasted` says whether the blocker has been there for a while. Only such a blocker sets Stalled or Degraded: most
+/// blockers are transient when objects are applied together, and `GitOps` tools stop waiting at Stalled.
 pub(super) fn status(
-    context: Context<'_>,
-    obstacle: Option<&Obstacle>,
+    context: ConsumerStatusContext<'_>,
+    blocker: Option<&ReadinessBlocker>,
     has_lasted: bool,
     last: &RaftConsumerStatus,
     now: Timestamp,
@@ -40,10 +40,11 @@ pub(super) fn status(
     let mut reports = context.current().filter_map(|worker| worker.status.as_ref());
     let report = reports.find_map(|status| Some((status, status.figures.as_ref()?)));
     let figures = report.map(|(_, figures)| figures);
-    let lasting = obstacle.filter(|_| has_lasted);
-    let stalling = lasting.filter(|obstacle| obstacle.needs_help);
-    let of =
-        |kind, is, obstacle: &Obstacle| ConditionState::new(kind, is, &obstacle.reason, &obstacle.message);
+    let permanent = blocker.filter(|_| has_lasted);
+    let stalling = permanent.filter(|blocker| blocker.needs_intervention);
+    let of = |kind, is, blocker: &ReadinessBlocker| {
+        ConditionState::new(kind, is, &blocker.reason, &blocker.message)
+    };
     let in_effect = |kind, is| match wanted {
         0 => ConditionState::new(kind, is, PAUSED, "spec.replicas is 0, so nothing is delivered"),
         _ => ConditionState::new(
@@ -54,14 +55,14 @@ pub(super) fn status(
         ),
     };
     let conditions = vec![
-        obstacle.map_or_else(|| in_effect(READY, true), |obstacle| of(READY, false, obstacle)),
-        lasting.map_or_else(
+        blocker.map_or_else(|| in_effect(READY, true), |blocker| of(READY, false, blocker)),
+        permanent.map_or_else(
             || delivery(context, report),
-            |obstacle| of(DEGRADED, true, obstacle),
+            |blocker| of(DEGRADED, true, blocker),
         ),
-        obstacle.map_or_else(
+        blocker.map_or_else(
             || in_effect(RECONCILING, false),
-            |obstacle| of(RECONCILING, stalling.is_none(), obstacle),
+            |blocker| of(RECONCILING, stalling.is_none(), blocker),
         ),
         stalling.map_or_else(
             || {
@@ -72,7 +73,7 @@ pub(super) fn status(
                     "nothing has held up the spec for long that needs help",
                 )
             },
-            |obstacle| of(STALLED, true, obstacle),
+            |blocker| of(STALLED, true, blocker),
         ),
     ];
     let oldest = figures.and_then(|figures| figures.oldest_pending_time.as_ref()?.parse().ok());
@@ -83,7 +84,7 @@ pub(super) fn status(
         replicas: i32::try_from(workers.filter(|worker| !worker.pod.deleting).count()).unwrap_or(i32::MAX),
         ready_replicas: i32::try_from(ready).unwrap_or(i32::MAX),
         ready: format!("{ready}/{wanted}"),
-        selector: selector_text(consumer, Component::Consumer),
+        selector: selector_text(consumer, WorkloadComponent::Consumer),
         position: figures.and_then(|figures| figures.position.try_into().ok()),
         pending: figures.and_then(|figures| figures.pending?.try_into().ok()),
         oldest_pending_time: oldest.map(condition::whole_seconds).map(Time),
@@ -92,12 +93,15 @@ pub(super) fn status(
         // An older CRD lacks these two fields, so a consumer that needs neither has neither.
         scheduled: figures.and_then(|figures| figures.scheduled.filter(|count| *count > 0)?.try_into().ok()),
         paused: figures.and_then(|figures| figures.paused.then_some(true)),
-        conditions: condition::dated(conditions, &last.conditions, generation, now),
+        conditions: condition::with_transition_times(conditions, &last.conditions, generation, now),
     }
 }
 
 /// The condition Degraded, according to a pod's report on the deliveries.
-fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &DeliverConsumerStats)>) -> ConditionState {
+fn delivery(
+    context: ConsumerStatusContext<'_>,
+    report: Option<(&DeliverStatus, &DeliverConsumerStats)>,
+) -> ConditionState {
     let consumer = context.consumer;
     let namespace = consumer.namespace().unwrap_or_default();
     let name = name_in_cluster(consumer);
@@ -177,14 +181,14 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &DeliverConsum
     }
 }
 
-/// The status of a RaftConsumer that the operator cannot serve. It has no figures, which would be outdated.
-pub(super) fn refused(
-    refusal: &Refusal,
+/// The status of a RaftConsumer that the operator cannot serve. It has no statistics, which would be outdated.
+pub(super) fn rejected(
+    rejection: &ResourceRejection,
     generation: Option<i64>,
     last: &RaftConsumerStatus,
     now: Timestamp,
 ) -> RaftConsumerStatus {
-    let mut conditions = condition::refused(refusal.reason, &refusal.message);
+    let mut conditions = condition::rejected(rejection.reason, &rejection.message);
     conditions.retain(|state| [READY, DEGRADED, RECONCILING, STALLED].contains(&state.kind));
     RaftConsumerStatus {
         observed_generation: generation,
@@ -195,15 +199,19 @@ pub(super) fn refused(
         parked: None,
         scheduled: None,
         paused: None,
-        conditions: condition::dated(conditions, &last.conditions, generation, now),
+        conditions: condition::with_transition_times(conditions, &last.conditions, generation, now),
         ..last.clone()
     }
 }
 
-/// Whether the status reports this obstacle of this spec as lasting. A new process of the operator goes on from there.
-pub(super) fn reports(status: &RaftConsumerStatus, generation: Option<i64>, obstacle: &Obstacle) -> bool {
+/// Whether the status already reports this blocker as persistent for this generation. A restarted operator continues from there.
+pub(super) fn reports_blocker(
+    status: &RaftConsumerStatus,
+    generation: Option<i64>,
+    blocker: &ReadinessBlocker,
+) -> bool {
     status.observed_generation == generation
-        && with_status(status, DEGRADED, "True").is_some_and(|degraded| degraded.reason == obstacle.reason)
+        && with_status(status, DEGRADED, "True").is_some_and(|degraded| degraded.reason == blocker.reason)
 }
 
 /// Type, reason and message of the Events for a change of the status. Stalled needs none, because Degraded is true with it.

@@ -8,102 +8,102 @@ use kube::core::DynamicObject;
 use kube::{Resource as _, ResourceExt as _};
 use tokio::sync::Notify;
 
-use super::observe::{Observed, Observer};
-use super::obstacle::Context;
-use super::plan::{APPLY, Plan, plan};
+use super::blocker::ConsumerStatusContext;
+use super::observe::{ConsumerObserver, ObservedRaftConsumer};
+use super::plan::{APPLY, ConsumerReconcilePlan, plan};
 use super::{ConsumerController, raft_consumers, status};
-use crate::controller::apply::applier::Applier;
-use crate::controller::apply::failures::Failures;
-use crate::controller::observe::listener::Key;
-use crate::controller::observe::stored::{self, Refusal};
+use crate::controller::apply::applier::StepApplier;
+use crate::controller::apply::failures::StepFailureTracker;
+use crate::controller::observe::listener::NamespacedName;
+use crate::controller::observe::stored::{self, ResourceRejection};
 use crate::controller::observe::watches::CANNOT_WATCH;
-use crate::controller::plan::step::Step;
-use crate::controller::report::debounce::Debounce;
-use crate::controller::report::memory::ReportedKills;
-use crate::controller::report::outcomes::Outcomes;
-use crate::controller::report::reporter::{CACHED_WITHIN, STATUS, apply_status, note_status};
-use crate::controller::task::{AFTER_STEP, BATCH};
-use crate::controller::view::memory::MemoryKill;
+use crate::controller::plan::step::ReconcileStep;
+use crate::controller::report::debounce::StateDebouncer;
+use crate::controller::report::memory::ReportedOomKills;
+use crate::controller::report::outcomes::StepOutcomeRecorder;
+use crate::controller::report::reporter::{CACHED_WITHIN, STATUS, apply_status, record_status_write};
+use crate::controller::task::{BATCH_WINDOW, REQUEUE_AFTER_STEP};
+use crate::controller::view::memory::OomKill;
 use crate::crd::RaftConsumer;
 use crate::crd::consumer::RaftConsumerStatus;
 use crate::resources::consumer::cluster_of;
 
-/// Pause while an obstacle is new, or a CA is on its way to a pod.
-const WHILE_WAITING: Duration = Duration::from_secs(2);
-/// The pause at all other times. The task has to poll, because neither the figures nor a change of the cluster wake it.
-const WHILE_SETTLED: Duration = Duration::from_secs(10);
+/// Requeue delay while a blocker is new, or a CA is on its way to a pod.
+const REQUEUE_WHILE_WAITING: Duration = Duration::from_secs(2);
+/// Requeue delay at all other times. The task has to poll, because neither the consumer's statistics nor a change of the cluster wake it.
+const REQUEUE_WHILE_SETTLED: Duration = Duration::from_secs(10);
 
-pub(super) struct Task<'a> {
-    all: &'a ConsumerController,
-    key: &'a Key,
+pub(super) struct ConsumerReconciler<'a> {
+    controller: &'a ConsumerController,
+    key: &'a NamespacedName,
     generation: Option<i64>,
-    observer: Observer,
-    applier: Applier,
-    failures: Failures,
-    /// The reason of the present obstacle.
-    obstacle: Debounce<String>,
-    kills: ReportedKills,
+    observer: ConsumerObserver,
+    applier: StepApplier,
+    failures: StepFailureTracker,
+    /// The reason of the present blocker.
+    blocker: StateDebouncer<String>,
+    kills: ReportedOomKills,
     written: Option<(RaftConsumerStatus, Instant)>,
 }
 
-impl<'a> Task<'a> {
-    fn new(all: &'a ConsumerController, key: &'a Key, uid: String) -> Self {
+impl<'a> ConsumerReconciler<'a> {
+    fn new(controller: &'a ConsumerController, key: &'a NamespacedName, uid: String) -> Self {
         Self {
-            all,
+            controller,
             key,
             generation: None,
-            observer: Observer::default(),
-            applier: Applier::new(all.shared.client.clone(), key.namespace.clone(), uid),
-            failures: Failures::default(),
-            obstacle: Debounce::default(),
-            kills: ReportedKills::default(),
+            observer: ConsumerObserver::default(),
+            applier: StepApplier::new(controller.shared.client.clone(), key.namespace.clone(), uid),
+            failures: StepFailureTracker::default(),
+            blocker: StateDebouncer::default(),
+            kills: ReportedOomKills::default(),
             written: None,
         }
     }
 
     /// Runs until the RaftConsumer no longer exists. Kubernetes deletes its objects, and the consumer stays in the cluster.
-    pub(super) async fn run(all: &'a ConsumerController, key: &'a Key, wake: &Notify) {
-        let mut task = Self::new(all, key, String::new());
-        while let Some(object) = all.get(key) {
+    pub(super) async fn run(controller: &'a ConsumerController, key: &'a NamespacedName, wake: &Notify) {
+        let mut task = Self::new(controller, key, String::new());
+        while let Some(object) = controller.get(key) {
             let uid = object.uid().unwrap_or_default();
             if task.applier.owner() != uid {
-                task = Self::new(all, key, uid);
+                task = Self::new(controller, key, uid);
             }
             let pause = task.reconcile(&object).await;
             // `Notify` keeps a notification that arrives during the reconciliation.
             let _ = tokio::time::timeout(pause, wake.notified()).await;
-            tokio::time::sleep(BATCH).await;
+            tokio::time::sleep(BATCH_WINDOW).await;
         }
     }
 
     /// Returns the pause until the next reconciliation, unless a change wakes the task.
     async fn reconcile(&mut self, object: &DynamicObject) -> Duration {
         if object.metadata.deletion_timestamp.is_some() {
-            return WHILE_SETTLED;
+            return REQUEUE_WHILE_SETTLED;
         }
         if self.generation != object.metadata.generation {
             self.generation = object.metadata.generation;
             self.failures.clear();
-            self.obstacle = Debounce::default();
+            self.blocker = StateDebouncer::default();
         }
         let last = match &self.written {
             Some((written, at)) if at.elapsed() < CACHED_WITHIN => written.clone(),
             _ => stored::parse_status(object),
         };
-        let (status, pause) = self.serve(object, &last).await.unwrap_or_else(|refusal| {
-            let status = status::refused(&refusal, self.generation, &last, Timestamp::now());
-            (status, WHILE_SETTLED)
+        let (status, pause) = self.serve(object, &last).await.unwrap_or_else(|rejection| {
+            let status = status::rejected(&rejection, self.generation, &last, Timestamp::now());
+            (status, REQUEUE_WHILE_SETTLED)
         });
         self.report(object, &last, status).await;
         pause
     }
 
-    async fn report_memory_kills(&mut self, consumer: &RaftConsumer) {
-        let shared = &self.all.shared;
+    async fn report_oom_kills(&mut self, consumer: &RaftConsumer) {
+        let shared = &self.controller.shared;
         let pods = shared.cache.workers(self.key);
         let kills: Vec<_> = pods
             .iter()
-            .flat_map(|pod| MemoryKill::all_of(pod, Timestamp::now()))
+            .flat_map(|pod| OomKill::all_of(pod, Timestamp::now()))
             .collect();
         self.kills
             .publish(&kills, &consumer.object_ref(&()), &shared.events)
@@ -115,56 +115,65 @@ impl<'a> Task<'a> {
         &mut self,
         object: &DynamicObject,
         last: &RaftConsumerStatus,
-    ) -> Result<(RaftConsumerStatus, Duration), Refusal> {
+    ) -> Result<(RaftConsumerStatus, Duration), ResourceRejection> {
         let consumer: RaftConsumer = stored::parse(object)?;
         let (namespace, _) = cluster_of(&consumer);
-        if let Some(message) = self.all.watch_failure(namespace) {
+        if let Some(message) = self.controller.watch_failure(namespace) {
             let reason = CANNOT_WATCH;
-            return Err(Refusal { reason, message });
+            return Err(ResourceRejection { reason, message });
         }
-        if !self.all.is_complete(namespace) || !self.applier.sees_own_writes(&self.all.shared.cache) {
-            return Ok((last.clone(), AFTER_STEP));
+        if !self.controller.is_complete(namespace)
+            || !self.applier.sees_own_writes(&self.controller.shared.cache)
+        {
+            return Ok((last.clone(), REQUEUE_AFTER_STEP));
         }
-        let observed = self.observer.observe(self.all, self.key, &consumer).await;
-        let plan = plan(&consumer, &observed, &self.all.shared.default_images.node);
-        let changed = self.carry_out(&consumer, &plan, &observed).await;
-        self.report_memory_kills(&consumer).await;
-        let context = Context {
+        let observed = self.observer.observe(self.controller, self.key, &consumer).await;
+        let plan = plan(&consumer, &observed, &self.controller.shared.default_images.node);
+        let changed = self.apply_plan(&consumer, &plan, &observed).await;
+        self.report_oom_kills(&consumer).await;
+        let context = ConsumerStatusContext {
             consumer: &consumer,
             observed: &observed,
             plan: &plan,
             failures: &self.failures,
         };
-        let obstacle = context.obstacle();
-        let reasons = obstacle.iter().map(|obstacle| obstacle.reason.clone());
-        let has_lasted = self.obstacle.update(reasons, Instant::now()).is_some()
-            || obstacle
+        let blocker = context.blocker();
+        let reasons = blocker.iter().map(|blocker| blocker.reason.clone());
+        let has_lasted = self.blocker.update(reasons, Instant::now()).is_some()
+            || blocker
                 .as_ref()
-                .is_some_and(|obstacle| status::reports(last, self.generation, obstacle));
+                .is_some_and(|blocker| status::reports_blocker(last, self.generation, blocker));
         let is_halfway = context.current().any(|worker| worker.pod.files.is_halfway());
         let pause = if changed {
-            AFTER_STEP
-        } else if is_halfway || (obstacle.is_some() && !has_lasted) {
-            WHILE_WAITING
+            REQUEUE_AFTER_STEP
+        } else if is_halfway || (blocker.is_some() && !has_lasted) {
+            REQUEUE_WHILE_WAITING
         } else {
-            WHILE_SETTLED
+            REQUEUE_WHILE_SETTLED
         };
-        let status = status::status(context, obstacle.as_ref(), has_lasted, last, Timestamp::now());
+        let status = status::status(context, blocker.as_ref(), has_lasted, last, Timestamp::now());
         Ok((status, pause))
     }
 
     /// Returns whether anything was changed.
-    async fn carry_out(&mut self, consumer: &RaftConsumer, plan: &Plan, observed: &Observed) -> bool {
+    async fn apply_plan(
+        &mut self,
+        consumer: &RaftConsumer,
+        plan: &ConsumerReconcilePlan,
+        observed: &ObservedRaftConsumer,
+    ) -> bool {
         let objects = plan.objects.iter().map(ToString::to_string);
-        let subjects: Vec<String> = objects.chain(plan.chores.iter().map(Step::subject)).collect();
+        let subjects: Vec<String> = objects
+            .chain(plan.housekeeping.iter().map(ReconcileStep::subject))
+            .collect();
         self.failures
             .retain(|subject| subject == STATUS || subjects.iter().any(|wanted| wanted == subject));
         let about = consumer.object_ref(&());
-        let mut outcomes = Outcomes {
+        let mut outcomes = StepOutcomeRecorder {
             about: &about,
             failures: &mut self.failures,
-            metrics: &self.all.shared.metrics,
-            events: &self.all.shared.events,
+            metrics: &self.controller.shared.metrics,
+            events: &self.controller.shared.events,
         };
         let mut changed = false;
         for resource in &plan.objects {
@@ -174,18 +183,18 @@ impl<'a> Task<'a> {
                     .applier
                     .apply_object(resource, observed.object(resource.kind))
                     .await;
-                changed |= outcomes.note(APPLY, subject.clone(), result, None).await;
+                changed |= outcomes.record(APPLY, subject.clone(), result, None).await;
             }
             // Pods must not trust the CA in a ConfigMap of somebody else.
             if outcomes.failures.reason(&subject).is_some() {
                 return changed;
             }
         }
-        for step in &plan.chores {
+        for step in &plan.housekeeping {
             if outcomes.failures.may_try(&step.subject(), Instant::now()) {
-                let result = self.applier.carry_out(step, &BTreeMap::new()).await;
+                let result = self.applier.apply_step(step, &BTreeMap::new()).await;
                 changed |= outcomes
-                    .note(step.label(), step.subject(), result.map(|()| true), None)
+                    .record(step.label(), step.subject(), result.map(|()| true), None)
                     .await;
             }
         }
@@ -203,7 +212,7 @@ impl<'a> Task<'a> {
         if status == *last || !self.failures.may_try(STATUS, now) {
             return;
         }
-        let shared = &self.all.shared;
+        let shared = &self.controller.shared;
         let resource = raft_consumers();
         let written = apply_status(
             &shared.client,
@@ -211,10 +220,10 @@ impl<'a> Task<'a> {
             self.key,
             Some(self.applier.owner()),
             &status,
-            &status.for_released_definitions(),
+            &status.for_older_crds(),
         )
         .await;
-        if !note_status(written, self.key, &mut self.failures, now) {
+        if !record_status_write(written, self.key, &mut self.failures, now) {
             return;
         }
         let about = object.object_ref(&resource);

@@ -1,4 +1,4 @@
-//! Tests of the pure parts: plan, obstacles, status and Events.
+//! Tests of the pure parts: plan, blockers, status and Events.
 
 use std::time::{Duration, Instant};
 
@@ -8,26 +8,26 @@ use raftlog_health::{
 };
 use serde_json::{Value, json};
 
-use super::observe::{Cluster, Observed, Observer, Worker, view};
-use super::obstacle::Context;
-use super::plan::{Plan, plan};
+use super::blocker::ConsumerStatusContext;
+use super::observe::{ConsumerObserver, ObservedRaftConsumer, ReferencedCluster, WorkerPod, view};
+use super::plan::{ConsumerReconcilePlan, plan};
 use super::status;
-use crate::controller::apply::failures::Failures;
+use crate::controller::apply::failures::StepFailureTracker;
 use crate::controller::view::files::FilesAnnotation;
 use crate::controller::view::pod::PodView;
 use crate::crd::RaftConsumer;
 use crate::crd::consumer::RaftConsumerStatus;
 use crate::resources::consumer::tests::consumer;
-use crate::resources::consumer::{Connection, config_map};
+use crate::resources::consumer::{WorkerTransport, config_map};
 use crate::resources::tests::cluster;
 
-fn found(spec: &str, status: Value, cas: Option<&str>) -> Cluster {
+fn found(spec: &str, status: Value, cas: Option<&str>) -> ReferencedCluster {
     let mut cluster = cluster(spec);
     cluster.status = Some(serde_json::from_value(status).unwrap());
-    Cluster::Found(Box::new(cluster), cas.map(str::to_owned))
+    ReferencedCluster::Found(Box::new(cluster), cas.map(str::to_owned))
 }
 
-fn answer() -> DeliverStatus {
+fn worker_response() -> DeliverStatus {
     DeliverStatus {
         figures: Some(DeliverConsumerStats {
             pending: Some(0),
@@ -38,18 +38,18 @@ fn answer() -> DeliverStatus {
 }
 
 /// A consumer whose only pod works.
-struct World {
+struct RaftConsumerFixture {
     consumer: RaftConsumer,
-    observed: Observed,
+    observed: ObservedRaftConsumer,
 }
 
-impl World {
+impl RaftConsumerFixture {
     fn new(spec: &str) -> Self {
         let consumer = consumer(spec);
-        let observed = Observed {
+        let observed = ObservedRaftConsumer {
             cluster: found("replicas: 3", json!({"featureLevel": 4}), Some("ca")),
-            config_map: config_map(&consumer, &Connection::Tls("ca".into())).body,
-            ..Observed::default()
+            config_map: config_map(&consumer, &WorkerTransport::Tls("ca".into())).body,
+            ..ObservedRaftConsumer::default()
         };
         let mut world = Self { consumer, observed };
         let pod = PodView {
@@ -58,45 +58,45 @@ impl World {
             revision: world.plan().revision,
             ..PodView::default()
         };
-        let status = Some(answer());
-        world.observed.workers.push(Worker { pod, status });
+        let status = Some(worker_response());
+        world.observed.workers.push(WorkerPod { pod, status });
         world
     }
 
-    fn plan(&self) -> Plan {
+    fn plan(&self) -> ConsumerReconcilePlan {
         plan(&self.consumer, &self.observed, "raft-node:1")
     }
 
-    fn worker(&mut self) -> &mut Worker {
+    fn worker(&mut self) -> &mut WorkerPod {
         &mut self.observed.workers[0]
     }
 
-    fn says(&mut self) -> &mut DeliverStatus {
+    fn worker_status(&mut self) -> &mut DeliverStatus {
         self.worker().status.as_mut().unwrap()
     }
 
     fn figures(&mut self) -> &mut DeliverConsumerStats {
-        self.says().figures.as_mut().unwrap()
+        self.worker_status().figures.as_mut().unwrap()
     }
 
-    fn refuse(&mut self, reason: DeliverProblemKind) {
+    fn reject(&mut self, reason: DeliverProblemKind) {
         let message = "no".to_owned();
-        self.says().problem = Some(DeliverProblem { reason, message });
-        self.says().figures = None;
+        self.worker_status().problem = Some(DeliverProblem { reason, message });
+        self.worker_status().figures = None;
     }
 
     fn status(&self, has_lasted: bool) -> RaftConsumerStatus {
-        let context = Context {
+        let context = ConsumerStatusContext {
             consumer: &self.consumer,
             observed: &self.observed,
             plan: &self.plan(),
-            failures: &Failures::default(),
+            failures: &StepFailureTracker::default(),
         };
-        let obstacle = context.obstacle();
+        let blocker = context.blocker();
         let last = RaftConsumerStatus::default();
         status::status(
             context,
-            obstacle.as_ref(),
+            blocker.as_ref(),
             has_lasted,
             &last,
             Timestamp::UNIX_EPOCH,
@@ -115,16 +115,16 @@ fn summary(status: &RaftConsumerStatus) -> (String, String) {
     )
 }
 
-type Change = fn(&mut World);
+type ConsumerFixtureEdit = fn(&mut RaftConsumerFixture);
 
 #[test]
 fn workers_use_tls_if_the_cluster_offers_it_and_keep_their_ca_without_a_cluster() {
-    let tls = |cas: &str| Some(Connection::Tls(cas.into()));
-    let plain = Some(Connection::Plaintext);
+    let tls = |cas: &str| Some(WorkerTransport::Tls(cas.into()));
+    let plain = Some(WorkerTransport::Plaintext);
     let formed = json!({"clusterId": "1"});
     let with_tls = json!({"clusterId": "1", "tls": {"peers": "require"}});
     for (case, cluster, stored, expected) in [
-        ("no cluster yet", Cluster::Missing, None, None),
+        ("no cluster yet", ReferencedCluster::Missing, None, None),
         ("no CA yet", found("replicas: 3", json!({}), None), None, None),
         (
             "a new cluster",
@@ -144,14 +144,19 @@ fn workers_use_tls_if_the_cluster_offers_it_and_keep_their_ca_without_a_cluster(
             tls("a"),
             tls("a"),
         ),
-        ("before a restore", Cluster::Missing, tls("a"), tls("a")),
+        ("before a restore", ReferencedCluster::Missing, tls("a"), tls("a")),
         (
             "during a restore",
             found("replicas: 3", json!({}), None),
             tls("a"),
             tls("a"),
         ),
-        ("a refused cluster", Cluster::Refused, tls("a"), tls("a")),
+        (
+            "a refused cluster",
+            ReferencedCluster::Rejected,
+            tls("a"),
+            tls("a"),
+        ),
         (
             "TLS is off",
             found("tls: {clients: false}", with_tls, Some("a")),
@@ -172,31 +177,31 @@ fn workers_use_tls_if_the_cluster_offers_it_and_keep_their_ca_without_a_cluster(
         ),
     ] {
         let consumer = consumer("{}");
-        let observed = Observed {
+        let observed = ObservedRaftConsumer {
             cluster,
             config_map: stored.and_then(|stored| config_map(&consumer, &stored).body),
-            ..Observed::default()
+            ..ObservedRaftConsumer::default()
         };
         let objects = plan(&consumer, &observed, "raft-node:1").objects;
         let planned = objects
             .first()
-            .and_then(|first| Connection::of_config_map(first.body.as_ref()?));
+            .and_then(|first| WorkerTransport::of_config_map(first.body.as_ref()?));
         assert_eq!(planned, expected, "{case}");
     }
 }
 
 #[test]
 fn the_image_is_that_of_the_operator_and_pods_fetch_a_new_ca() {
-    let mut world = World::new("{}");
+    let mut world = RaftConsumerFixture::new("{}");
     world.observed.cluster = found("image: {node: theirs}", json!({}), Some("ca"));
     let plan = world.plan();
     let pod = &plan.objects[1].body.as_ref().unwrap()["spec"]["template"]["spec"];
     assert_eq!(pod["containers"][0]["image"], "raft-node:1");
     let files = crate::resources::meta::digest(&json!("ca"));
     world.worker().pod.files = FilesAnnotation::new(Some(&files), Timestamp::UNIX_EPOCH);
-    assert_eq!(world.plan().chores.len(), 0);
-    world.observed.config_map = config_map(&world.consumer, &Connection::Tls("new".into())).body;
-    assert_eq!(world.plan().chores.len(), 1);
+    assert_eq!(world.plan().housekeeping.len(), 0);
+    world.observed.config_map = config_map(&world.consumer, &WorkerTransport::Tls("new".into())).body;
+    assert_eq!(world.plan().housekeeping.len(), 1);
 }
 
 #[test]
@@ -208,9 +213,9 @@ fn the_proposed_rule_is_limited_to_the_filter_if_the_cluster_accepts_that() {
         ),
         ("replicas: 3", "read]} to spec.access.rules"),
     ] {
-        let mut world = World::new("{subjects: [a], prefixes: [b/]}");
+        let mut world = RaftConsumerFixture::new("{subjects: [a], prefixes: [b/]}");
         world.observed.cluster = found(spec, json!({"featureLevel": 4}), Some("ca"));
-        world.refuse(DeliverProblemKind::Forbidden);
+        world.reject(DeliverProblemKind::Forbidden);
         let (_, degraded) = summary(&world.status(true));
         assert!(degraded.contains(part), "{degraded}");
     }
@@ -221,14 +226,14 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
     const RULE: &str = "add {who: {serviceAccount: billing/worker}, may: [consume, read]} to spec.access.rules of RaftCluster shop/demo";
     const STALLS: &str = "Degraded Stalled";
     const WAITS: &str = "Degraded Reconciling";
-    let rows: [(Change, &str, &str); 14] = [
+    let rows: [(ConsumerFixtureEdit, &str, &str); 14] = [
         (
-            |world| world.observed.cluster = Cluster::Missing,
+            |world| world.observed.cluster = ReferencedCluster::Missing,
             STALLS,
             "RaftCluster shop/demo does not exist",
         ),
         (
-            |world| world.observed.cluster = Cluster::Unwatched,
+            |world| world.observed.cluster = ReferencedCluster::Unwatched,
             STALLS,
             "add shop to watchNamespaces",
         ),
@@ -237,19 +242,19 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
             STALLS,
             "consumers need 4",
         ),
-        (|world| world.refuse(DeliverProblemKind::Forbidden), STALLS, RULE),
+        (|world| world.reject(DeliverProblemKind::Forbidden), STALLS, RULE),
         (
-            |world| world.refuse(DeliverProblemKind::OutOfRange),
+            |world| world.reject(DeliverProblemKind::OutOfRange),
             STALLS,
             "again with start: First",
         ),
         (
-            |world| world.refuse(DeliverProblemKind::InvalidFile),
+            |world| world.reject(DeliverProblemKind::InvalidFile),
             STALLS,
             "Secret hook with the key secret",
         ),
         (
-            |world| world.refuse(DeliverProblemKind::Unreachable),
+            |world| world.reject(DeliverProblemKind::Unreachable),
             WAITS,
             "ClusterUnreachable",
         ),
@@ -258,7 +263,7 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
                 let spec = "networkPolicy: {enabled: true}\n\
                             access: {anonymous: [], rules: [{who: {serviceAccount: shop/a}, may: [read]}]}";
                 world.observed.cluster = found(spec, json!({}), Some("ca"));
-                world.refuse(DeliverProblemKind::Unreachable);
+                world.reject(DeliverProblemKind::Unreachable);
             },
             STALLS,
             RULE,
@@ -288,7 +293,7 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
         // A pod with an earlier spec says nothing about the present one.
         (
             |world| {
-                world.refuse(DeliverProblemKind::Forbidden);
+                world.reject(DeliverProblemKind::Forbidden);
                 world.consumer.spec.prefixes = vec!["a/".into()];
             },
             WAITS,
@@ -302,9 +307,9 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
         ),
         (
             |world| {
-                world.observed = Observed {
+                world.observed = ObservedRaftConsumer {
                     cluster: found("tls: {}", json!({}), None),
-                    ..Observed::default()
+                    ..ObservedRaftConsumer::default()
                 };
             },
             WAITS,
@@ -312,7 +317,7 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
         ),
     ];
     for (change, conditions, part) in rows {
-        let mut world = World::new("{http: {signingSecretName: hook}}");
+        let mut world = RaftConsumerFixture::new("{http: {signingSecretName: hook}}");
         change(&mut world);
         let early = world.status(false);
         assert_eq!(summary(&early).0, "Reconciling", "{part}");
@@ -330,7 +335,7 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
 
 #[test]
 fn failing_deliveries_set_only_degraded() {
-    let rows: [(Change, &str, &str); 11] = [
+    let rows: [(ConsumerFixtureEdit, &str, &str); 11] = [
         (|_| {}, "Ready", "Fine"),
         (|world| world.worker().status = None, "Ready", "NoStatus"),
         (
@@ -369,8 +374,8 @@ fn failing_deliveries_set_only_degraded() {
         (
             |world| {
                 world.figures().pending = Some(10);
-                world.says().endpoint = EndpointState::Down;
-                world.says().last_failure = Some("503\nService Unavailable".into());
+                world.worker_status().endpoint = EndpointState::Down;
+                world.worker_status().last_failure = Some("503\nService Unavailable".into());
             },
             "Ready Degraded",
             "EndpointDown: the endpoint is down (503",
@@ -387,7 +392,7 @@ fn failing_deliveries_set_only_degraded() {
         ),
     ];
     for (change, conditions, part) in rows {
-        let mut world = World::new("{}");
+        let mut world = RaftConsumerFixture::new("{}");
         change(&mut world);
         let (found, degraded) = summary(&world.status(true));
         assert!(
@@ -400,11 +405,11 @@ fn failing_deliveries_set_only_degraded() {
 
 #[test]
 fn a_paused_consumer_is_neither_degraded_nor_recovered() {
-    let mut world = World::new("{delay: 30m}");
+    let mut world = RaftConsumerFixture::new("{delay: 30m}");
     world.figures().pending = Some(10);
     world.figures().failing = 10;
     world.figures().scheduled = Some(5);
-    world.says().endpoint = EndpointState::Down;
+    world.worker_status().endpoint = EndpointState::Down;
     let down = world.status(true);
     world.figures().paused = true;
     let paused = world.status(true);
@@ -418,7 +423,7 @@ fn a_paused_consumer_is_neither_degraded_nor_recovered() {
 
 #[test]
 fn the_status_has_the_figures_and_each_change_has_one_event() {
-    let mut world = World::new("{}");
+    let mut world = RaftConsumerFixture::new("{}");
     let fine = world.status(false);
     *world.figures() = DeliverConsumerStats {
         pending: Some(7),
@@ -448,7 +453,7 @@ fn the_status_has_the_figures_and_each_change_has_one_event() {
 
 #[test]
 fn an_answer_outlasts_an_election_and_then_expires() {
-    let mut observer = Observer::default();
+    let mut observer = ConsumerObserver::default();
     let start = Instant::now();
     let without_figures = Some(DeliverStatus {
         problem: Some(DeliverProblem {
@@ -458,26 +463,34 @@ fn an_answer_outlasts_an_election_and_then_expires() {
         ..DeliverStatus::default()
     });
     for (seconds, said, expected) in [
-        (0, Some(answer()), Some(answer())),
-        (10, None, Some(answer())),
-        (20, without_figures.clone(), Some(answer())),
+        (0, Some(worker_response()), Some(worker_response())),
+        (10, None, Some(worker_response())),
+        (20, without_figures.clone(), Some(worker_response())),
         (30, without_figures.clone(), without_figures),
         (60, None, None),
     ] {
-        observer.note([("u".to_owned(), said)], start + Duration::from_secs(seconds));
-        assert_eq!(observer.answer("u"), expected.as_ref(), "after {seconds} s");
+        observer.record_responses([("u".to_owned(), said)], start + Duration::from_secs(seconds));
+        assert_eq!(
+            observer.latest_response("u"),
+            expected.as_ref(),
+            "after {seconds} s"
+        );
     }
 }
 
 #[test]
 fn a_copy_stays_stopped_if_it_names_a_cluster_in_another_namespace() {
-    let own = World::new("replicas: 1").consumer.metadata.namespace.unwrap();
+    let own = RaftConsumerFixture::new("replicas: 1")
+        .consumer
+        .metadata
+        .namespace
+        .unwrap();
     for (copied_from, replicas) in [("shop", 0), ("another-team", 0), (own.as_str(), 1)] {
-        let mut world = World::new("replicas: 1");
+        let mut world = RaftConsumerFixture::new("replicas: 1");
         let mut original = world.consumer.clone();
         original.metadata.namespace = Some(copied_from.into());
         let (released, _) =
-            crate::resources::consumer::deployment(&original, &Connection::Plaintext, "raft-node:1");
+            crate::resources::consumer::deployment(&original, &WorkerTransport::Plaintext, "raft-node:1");
         world.observed.deployment = released.body;
         // The second plan sees the Deployment of the first.
         for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! Asks nodes and replicators which access rules they apply, until they apply the wanted rules. This happens in the background.
+//! Polls nodes and replicators for the access rules that they apply, until they apply the wanted rules. This happens in the background.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,127 +11,129 @@ use super::status_page;
 use crate::controller::view::pod::PodView;
 use crate::resources::names::{NODE_HTTP_PORT, REPLICATOR_HTTP_PORT};
 
-const RESPONSE_MAX: Duration = Duration::from_secs(2);
-/// For this time after a change, a pod is asked at every update.
-const EAGER_FOR: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// For this time after a change, a pod is queried at every update.
+const FAST_POLL_PERIOD: Duration = Duration::from_secs(30);
 /// Pause between two requests after that.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The hashes of the access files of a node and of its replicator.
-pub type Hashes = [String; 2];
+pub type AccessFileHashes = [String; 2];
 
 /// Whether a pod applies the wanted rules; the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Applied {
-    /// It applies others, or has not confirmed the change yet.
-    No,
+pub enum AccessRulesState {
+    /// It applies other rules, or has not confirmed the change yet.
+    NotApplied,
     /// It does not respond.
-    Silent,
+    Unresponsive,
     /// The first response is awaited.
-    Unasked,
+    Pending,
     /// Its image does not report which rules it applies.
     Unreported,
     /// Its node and its replicator apply them.
-    Yes,
+    Applied,
 }
 
-/// The requests to the pods of one cluster.
+/// Polls the pods of one cluster.
 #[derive(Debug, Default)]
-pub struct AccessWatch {
+pub struct AccessRulesPoller {
     /// By the UID of the pod.
-    pods: BTreeMap<String, Question>,
+    pods: BTreeMap<String, AccessRulesQuery>,
 }
 
-/// Whether one pod applies one version of the rules.
+/// The repeated query whether one pod applies one version of the rules.
 #[derive(Debug)]
-struct Question {
-    wanted: Hashes,
-    answer: Applied,
+struct AccessRulesQuery {
+    wanted: AccessFileHashes,
+    response: AccessRulesState,
     since: Instant,
-    asked: Option<Instant>,
+    queried_at: Option<Instant>,
     /// At most one request. It is aborted when this is dropped.
-    running: JoinSet<Applied>,
+    running: JoinSet<AccessRulesState>,
 }
 
-impl AccessWatch {
-    /// Starts the requests that are due; returns the answers by node number. A pod that starts later reads the latest rules.
+impl AccessRulesPoller {
+    /// Starts the requests that are due; returns the responses by node number. A pod that starts later reads the latest rules.
     pub fn update(
         &mut self,
         pods: &BTreeMap<u32, PodView>,
-        wanted: Option<&Hashes>,
+        wanted: Option<&AccessFileHashes>,
         now: Instant,
-    ) -> BTreeMap<u32, Applied> {
+    ) -> BTreeMap<u32, AccessRulesState> {
         let mut last = std::mem::take(&mut self.pods);
         let running = pods.iter().filter(|(_, pod)| pod.started || pod.node.is_some());
-        let answers = running.filter_map(|(node, pod)| {
+        let responses = running.filter_map(|(node, pod)| {
             let wanted = wanted?;
             let ip = pod.ip.as_ref()?.parse().ok()?;
-            let mut question = match last.remove(&pod.uid) {
-                Some(question) if question.wanted == *wanted => question,
-                Some(question) if question.answer == Applied::Yes => Question::new(wanted, Applied::No, now),
-                Some(question) => Question::new(wanted, question.answer, now),
-                None => Question::new(wanted, Applied::Unasked, now),
+            let mut request = match last.remove(&pod.uid) {
+                Some(request) if request.wanted == *wanted => request,
+                Some(request) if request.response == AccessRulesState::Applied => {
+                    AccessRulesQuery::new(wanted, AccessRulesState::NotApplied, now)
+                }
+                Some(request) => AccessRulesQuery::new(wanted, request.response, now),
+                None => AccessRulesQuery::new(wanted, AccessRulesState::Pending, now),
             };
-            question.update(ip, now);
-            let answer = question.answer;
-            self.pods.insert(pod.uid.clone(), question);
-            Some((*node, answer))
+            request.update(ip, now);
+            let response = request.response;
+            self.pods.insert(pod.uid.clone(), request);
+            Some((*node, response))
         });
-        answers.collect()
+        responses.collect()
     }
 
-    /// Whether an answer is expected to change within moments.
-    pub fn is_eager(&self, now: Instant) -> bool {
+    /// Whether a response is expected to change within moments.
+    pub fn polls_fast(&self, now: Instant) -> bool {
         self.pods
             .values()
-            .any(|question| question.is_open() && question.is_new(now))
+            .any(|request| request.is_open() && request.is_new(now))
     }
 }
 
-impl Question {
-    fn new(wanted: &Hashes, answer: Applied, now: Instant) -> Self {
+impl AccessRulesQuery {
+    fn new(wanted: &AccessFileHashes, response: AccessRulesState, now: Instant) -> Self {
         Self {
             wanted: wanted.clone(),
-            answer,
+            response,
             since: now,
-            asked: None,
+            queried_at: None,
             running: JoinSet::new(),
         }
     }
 
     fn is_open(&self) -> bool {
-        self.answer < Applied::Unreported
+        self.response < AccessRulesState::Unreported
     }
 
     fn is_new(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.since) < EAGER_FOR
+        now.saturating_duration_since(self.since) < FAST_POLL_PERIOD
     }
 
     fn update(&mut self, ip: IpAddr, now: Instant) {
-        if let Some(Ok(answer)) = self.running.try_join_next() {
-            self.answer = answer;
+        if let Some(Ok(response)) = self.running.try_join_next() {
+            self.response = response;
         }
         let has_paused = |asked: Instant| now.saturating_duration_since(asked) >= INTERVAL;
-        let is_due = self.is_new(now) || self.asked.is_none_or(has_paused);
+        let is_due = self.is_new(now) || self.queried_at.is_none_or(has_paused);
         if self.is_open() && is_due && self.running.is_empty() {
-            self.asked = Some(now);
-            self.running.spawn(ask(ip, self.wanted.clone()));
+            self.queried_at = Some(now);
+            self.running.spawn(query_pod(ip, self.wanted.clone()));
         }
     }
 }
 
-async fn ask(ip: IpAddr, [of_node, of_replicator]: Hashes) -> Applied {
-    let read = |port| status_page::read::<Value>(SocketAddr::new(ip, port).to_string(), RESPONSE_MAX);
+async fn query_pod(ip: IpAddr, [of_node, of_replicator]: AccessFileHashes) -> AccessRulesState {
+    let read = |port| status_page::read::<Value>(SocketAddr::new(ip, port).to_string(), RESPONSE_TIMEOUT);
     let (node, replicator) = tokio::join!(read(NODE_HTTP_PORT), read(REPLICATOR_HTTP_PORT));
-    judge(node.as_ref(), &of_node).min(judge(replicator.as_ref(), &of_replicator))
+    rules_state(node.as_ref(), &of_node).min(rules_state(replicator.as_ref(), &of_replicator))
 }
 
-fn judge(status: Option<&Value>, wanted: &str) -> Applied {
+fn rules_state(status: Option<&Value>, wanted: &str) -> AccessRulesState {
     match status.map(|status| status.pointer("/security/access_sha256")) {
-        None => Applied::Silent,
-        Some(None) => Applied::Unreported,
-        Some(Some(hash)) if hash == wanted => Applied::Yes,
-        Some(Some(_)) => Applied::No,
+        None => AccessRulesState::Unresponsive,
+        Some(None) => AccessRulesState::Unreported,
+        Some(Some(hash)) if hash == wanted => AccessRulesState::Applied,
+        Some(Some(_)) => AccessRulesState::NotApplied,
     }
 }
 
@@ -144,13 +146,13 @@ mod tests {
     #[test]
     fn only_the_wanted_hash_confirms_the_rules() {
         for (security, expected) in [
-            (json!({"access_sha256": "new"}), Applied::Yes),
-            (json!({"access_sha256": "old"}), Applied::No),
-            (json!({"access_sha256": null}), Applied::No),
-            (json!({"access_rules": true}), Applied::Unreported),
+            (json!({"access_sha256": "new"}), AccessRulesState::Applied),
+            (json!({"access_sha256": "old"}), AccessRulesState::NotApplied),
+            (json!({"access_sha256": null}), AccessRulesState::NotApplied),
+            (json!({"access_rules": true}), AccessRulesState::Unreported),
         ] {
-            assert_eq!(judge(Some(&json!({"security": security})), "new"), expected);
+            assert_eq!(rules_state(Some(&json!({"security": security})), "new"), expected);
         }
-        assert_eq!(judge(None, "new"), Applied::Silent);
+        assert_eq!(rules_state(None, "new"), AccessRulesState::Unresponsive);
     }
 }

@@ -1,4 +1,4 @@
-//! Asks the archiver of a cluster for its status. This happens in the background: no reconciliation waits for it.
+//! Polls the archiver of a cluster for its status. This happens in the background: no reconciliation waits for it.
 
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,9 @@ use crate::resources::names::ARCHIVE_PORT;
 
 /// Pause between two requests.
 const INTERVAL: Duration = Duration::from_secs(10);
-const RESPONSE_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time without updates, the archiver counts as new.
-const PAUSE_MAX: Duration = Duration::from_mins(1);
+const UPDATE_GAP_MAX: Duration = Duration::from_mins(1);
 
 /// The status that an archiver reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -39,27 +39,27 @@ pub struct ArchiveView {
     /// The latest status; none before the first response.
     pub status: Option<ArchiverStatus>,
     /// The time for which the archiver has not responded.
-    pub silent: Duration,
+    pub unresponsive_for: Duration,
     /// The time for which the archiver has reported a problem without interruption, while the cluster had a leader.
-    pub failing: Duration,
+    pub failing_for: Duration,
     /// The time for which a committed operation has been waiting to be archived.
-    pub late: Duration,
+    pub lag: Duration,
 }
 
-/// The requests to the archiver of one cluster.
+/// Polls the archiver of one cluster.
 #[derive(Debug, Default)]
-pub struct ArchiverWatch {
+pub struct ArchiverPoller {
     /// At most one request. It is aborted when this is dropped.
     running: JoinSet<Option<ArchiverStatus>>,
-    asked: Option<Instant>,
+    queried_at: Option<Instant>,
     responded: Option<Instant>,
     updated: Option<Instant>,
     failing_since: Option<Instant>,
     latest: Option<ArchiverStatus>,
-    awaited: Awaited,
+    lag_tracker: ArchiveLagTracker,
 }
 
-impl ArchiverWatch {
+impl ArchiverPoller {
     /// Starts a request if it is due; returns the present view. `committed` is the last committed operation.
     pub fn update(&mut self, host: &str, committed: Option<u64>, now: Instant) -> ArchiveView {
         while let Some(ended) = self.running.try_join_next() {
@@ -70,9 +70,12 @@ impl ArchiverWatch {
                 self.latest = Some(status);
             }
         }
-        // After a time without updates, the archiver may be silent because it is new.
+        // After a time without updates, the archiver may be unresponsive because it is new.
         let elapsed = |since: Instant| now.saturating_duration_since(since);
-        if self.updated.is_none_or(|updated| elapsed(updated) > PAUSE_MAX) {
+        if self
+            .updated
+            .is_none_or(|updated| elapsed(updated) > UPDATE_GAP_MAX)
+        {
             self.responded = None;
         }
         self.updated = Some(now);
@@ -84,29 +87,32 @@ impl ArchiverWatch {
         let fails = has_problem && committed.is_some();
         self.failing_since = fails.then(|| self.failing_since.unwrap_or(now));
         let is_due = self
-            .asked
+            .queried_at
             .is_none_or(|asked| now.saturating_duration_since(asked) >= INTERVAL);
         if is_due && self.running.is_empty() {
-            self.asked = Some(now);
-            self.running
-                .spawn(status_page::read(format!("{host}:{ARCHIVE_PORT}"), RESPONSE_MAX));
+            self.queried_at = Some(now);
+            self.running.spawn(status_page::read(
+                format!("{host}:{ARCHIVE_PORT}"),
+                RESPONSE_TIMEOUT,
+            ));
         }
         let since = *self.responded.get_or_insert(now);
         let archived = self.latest.as_ref().and_then(|status| status.index).unwrap_or(0);
         ArchiveView {
-            late: self.awaited.update(archived, committed, now),
-            silent: elapsed(since),
-            failing: self.failing_since.map_or(Duration::ZERO, elapsed),
+            lag: self.lag_tracker.update(archived, committed, now),
+            unresponsive_for: elapsed(since),
+            failing_for: self.failing_since.map_or(Duration::ZERO, elapsed),
             status: self.latest.clone(),
         }
     }
 }
 
-/// The operation that was the last committed when the archive was complete, or when the operation before it was archived.
+/// Measures the archive's lag by one awaited operation: its index, and when the wait began. Once it is archived, the last committed
+/// operation is awaited next.
 #[derive(Debug, Default)]
-struct Awaited(Option<(u64, Instant)>);
+struct ArchiveLagTracker(Option<(u64, Instant)>);
 
-impl Awaited {
+impl ArchiveLagTracker {
     /// Takes the last archived and the last committed operation, and returns the time for which the awaited operation has been waiting.
     fn update(&mut self, archived: u64, committed: Option<u64>, now: Instant) -> Duration {
         if self.0.is_none_or(|(index, _)| index <= archived) {
@@ -125,7 +131,7 @@ mod tests {
     #[test]
     fn the_archive_is_late_from_the_first_operation_that_it_lacks() {
         let start = Instant::now();
-        let mut awaited = Awaited::default();
+        let mut awaited = ArchiveLagTracker::default();
         // Seconds, archived and committed operations, and how long the archive has been late.
         for (seconds, archived, committed, late) in [
             (0, 0, None, 0),

@@ -16,12 +16,14 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::listener::{Key, Listener};
+use super::listener::{KubeWatchListener, NamespacedName};
 use super::stored::raft_clusters;
-use super::watches::{Watch, Watches};
-use crate::resources::meta::{COMPONENT, Component, FILES, INSTANCE, RESTARTED_AT, REVISION, SELECTOR};
+use super::watches::{KubeWatchHandle, KubeWatchMonitor};
+use crate::resources::meta::{
+    COMPONENT, FILES, INSTANCE, RESTARTED_AT, REVISION, SELECTOR, WorkloadComponent,
+};
 use crate::resources::tls::CA;
-use crate::resources::{Kind, names};
+use crate::resources::{KubeObjectKind, names};
 
 /// Objects per page of a list: they are trimmed only after they have arrived.
 pub(in crate::controller) const PAGE: u32 = 50;
@@ -30,22 +32,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The objects of one namespace, or of all.
 #[derive(Debug)]
-pub struct Cache {
+pub struct KubeObjectCache {
     namespace: Option<String>,
-    watches: Watches,
+    watches: KubeWatchMonitor,
     clusters: Store<DynamicObject>,
     pods: Store<Pod>,
     claims: Store<PersistentVolumeClaim>,
-    objects: BTreeMap<Kind, Store<DynamicObject>>,
+    objects: BTreeMap<KubeObjectKind, Store<DynamicObject>>,
 }
 
-impl Cache {
+impl KubeObjectCache {
     /// Starts the watches. Their tasks run until `tasks` is dropped.
     pub fn watch(
         client: &Client,
         namespace: Option<&str>,
-        watches: &Watches,
-        listener: &Arc<dyn Listener>,
+        watches: &KubeWatchMonitor,
+        listener: &Arc<dyn KubeWatchListener>,
         tasks: &mut JoinSet<()>,
     ) -> Self {
         let watch = |resource: &ApiResource| {
@@ -64,19 +66,19 @@ impl Cache {
             objects: BTreeMap::new(),
         };
         let owned = watcher::Config::default().labels(SELECTOR).page_size(PAGE);
-        for kind in Kind::ALL {
+        for kind in KubeObjectKind::ALL {
             let writer = Writer::new(kind.api());
             cache.objects.insert(kind, writer.as_reader());
             let (client, watch) = watch(&kind.api());
             let api = dynamic(&client, namespace, &kind.api());
-            tasks.spawn(follow(api, owned.clone(), trim_object, writer, watch));
+            tasks.spawn(watch_owned(api, owned.clone(), trim_object, writer, watch));
         }
         let (client, pods_watch) = watch(&ApiResource::erase::<Pod>(&()));
         let api = typed::<Pod>(&client, namespace);
-        tasks.spawn(follow(api, owned.clone(), trim_pod, pods, pods_watch));
+        tasks.spawn(watch_owned(api, owned.clone(), trim_pod, pods, pods_watch));
         let (client, claims_watch) = watch(&ApiResource::erase::<PersistentVolumeClaim>(&()));
         let api = typed::<PersistentVolumeClaim>(&client, namespace);
-        tasks.spawn(follow(api, owned, |_| {}, claims, claims_watch));
+        tasks.spawn(watch_owned(api, owned, |_| {}, claims, claims_watch));
         let (client, clusters_watch) = watch(&raft_clusters());
         let api = dynamic(&client, namespace, &raft_clusters());
         tasks.spawn(follow_specs(api, raft_clusters(), clusters, clusters_watch));
@@ -84,7 +86,7 @@ impl Cache {
     }
 
     /// Waits until each kind has been listed, or has failed for too long. Tasks then start and report the failure.
-    pub async fn settle(&self) {
+    pub async fn wait_for_sync(&self) {
         while !self
             .watches
             .are_settled(self.namespace.as_deref(), Instant::now())
@@ -109,7 +111,7 @@ impl Cache {
     }
 
     /// The RaftCluster, if it exists.
-    pub fn cluster(&self, key: &Key) -> Option<Arc<DynamicObject>> {
+    pub fn cluster(&self, key: &NamespacedName) -> Option<Arc<DynamicObject>> {
         let reference = ObjectRef::new_with(&key.name, raft_clusters());
         self.clusters.get(&reference.within(&key.namespace))
     }
@@ -120,12 +122,12 @@ impl Cache {
     }
 
     /// The pods of a RaftConsumer, in no order.
-    pub fn workers(&self, key: &Key) -> Vec<Arc<Pod>> {
-        self.pods_of(key, &[Component::Consumer])
+    pub fn workers(&self, key: &NamespacedName) -> Vec<Arc<Pod>> {
+        self.pods_of(key, &[WorkloadComponent::Consumer])
     }
 
     /// The pods of these components of a resource, in no order.
-    pub fn pods_of(&self, key: &Key, components: &[Component]) -> Vec<Arc<Pod>> {
+    pub fn pods_of(&self, key: &NamespacedName, components: &[WorkloadComponent]) -> Vec<Arc<Pod>> {
         let mut pods = self.pods.state();
         pods.retain(|pod| {
             pod.metadata.namespace.as_ref() == Some(&key.namespace)
@@ -143,25 +145,25 @@ impl Cache {
     }
 
     /// The object of that kind and name.
-    pub fn object(&self, kind: Kind, namespace: &str, name: &str) -> Option<Arc<DynamicObject>> {
+    pub fn object(&self, kind: KubeObjectKind, namespace: &str, name: &str) -> Option<Arc<DynamicObject>> {
         let reference = ObjectRef::new_with(name, kind.api());
         self.objects.get(&kind)?.get(&reference.within(namespace))
     }
 
     /// The CAs that the clients of a cluster have to trust, once the operator has published them.
     pub fn cas(&self, namespace: &str, cluster: &str) -> Option<String> {
-        let published = self.object(Kind::ConfigMap, namespace, &names::ca(cluster))?;
+        let published = self.object(KubeObjectKind::ConfigMap, namespace, &names::ca(cluster))?;
         let cas = published.data.get("data")?.get(CA)?.as_str()?;
         has_label(&*published, INSTANCE, cluster).then(|| cas.to_owned())
     }
 
     /// A cache without watches, and the writer of its objects of that kind.
     #[cfg(test)]
-    pub fn with_writer(kind: Kind) -> (Self, Writer<DynamicObject>) {
+    pub fn with_writer(kind: KubeObjectKind) -> (Self, Writer<DynamicObject>) {
         let writer = Writer::new(kind.api());
         let cache = Self {
             namespace: None,
-            watches: Watches::default(),
+            watches: KubeWatchMonitor::default(),
             clusters: Writer::new(raft_clusters()).as_reader(),
             pods: Writer::default().as_reader(),
             claims: Writer::default().as_reader(),
@@ -195,7 +197,7 @@ where
 /// Removes fields that the operator does not read, to save memory.
 fn trim_object(object: &mut DynamicObject) {
     // The status of a RaftConsumer's Deployment says why it has no pods.
-    let is_read = has_label(object, COMPONENT, Component::Consumer.name());
+    let is_read = has_label(object, COMPONENT, WorkloadComponent::Consumer.name());
     if let Some(data) = object.data.as_object_mut().filter(|_| !is_read) {
         data.remove("status");
     }
@@ -217,12 +219,12 @@ fn trim_pod(pod: &mut Pod) {
 }
 
 /// Watches objects that belong to RaftClusters and RaftConsumers.
-async fn follow<K>(
+async fn watch_owned<K>(
     api: Api<K>,
     config: watcher::Config,
     trim: fn(&mut K),
     mut writer: Writer<K>,
-    watch: Watch,
+    watch: KubeWatchHandle,
 ) where
     K: Resource
         + Lookup<DynamicType = <K as Resource>::DynamicType>
@@ -260,8 +262,8 @@ async fn follow<K>(
     }
 }
 
-fn owner<K: Resource>(object: &K) -> Option<Key> {
-    Some(Key {
+fn owner<K: Resource>(object: &K) -> Option<NamespacedName> {
+    Some(NamespacedName {
         namespace: object.meta().namespace.clone()?,
         name: object.labels().get(INSTANCE)?.clone(),
     })
@@ -272,7 +274,7 @@ pub(in crate::controller) async fn follow_specs(
     api: Api<DynamicObject>,
     resource: ApiResource,
     mut writer: Writer<DynamicObject>,
-    watch: Watch,
+    watch: KubeWatchHandle,
 ) {
     let store = writer.as_reader();
     let config = watcher::Config::default().page_size(PAGE);
@@ -305,8 +307,8 @@ pub(in crate::controller) async fn follow_specs(
     }
 }
 
-fn key_of(object: &DynamicObject) -> Key {
-    Key {
+fn key_of(object: &DynamicObject) -> NamespacedName {
+    NamespacedName {
         namespace: object.metadata.namespace.clone().unwrap_or_default(),
         name: object.name_any(),
     }

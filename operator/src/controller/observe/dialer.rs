@@ -12,29 +12,29 @@ use tonic::transport::Channel;
 use crate::resources::names::PEER_PORT;
 
 /// Timeout for connecting.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval and timeout of keep-alive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The protocols that the operator tries when it connects.
 #[derive(Debug, Clone, Default)]
-pub enum Dial {
+pub enum DialMode {
     /// By plaintext.
     #[default]
     Plaintext,
     /// By TLS, and by plaintext if that fails: images of earlier versions know no TLS.
-    Either(TlsClient),
+    TlsOrPlaintext(TlsClient),
     /// By TLS only.
     Tls(TlsClient),
 }
 
-/// Connects to the nodes of one cluster. Clones share their [`Dial`].
+/// Connects to the nodes of one cluster. Clones share their [`DialMode`].
 #[derive(Debug, Clone, Default)]
-pub struct Dialer(Arc<Mutex<Dial>>);
+pub struct PodDialer(Arc<Mutex<DialMode>>);
 
-impl Dialer {
+impl PodDialer {
     /// Connects in this way from now on. Open connections stay.
-    pub fn set(&self, dial: Dial) {
+    pub fn set(&self, dial: DialMode) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = dial;
     }
 
@@ -50,9 +50,9 @@ impl Dialer {
     pub async fn connect_to(&self, address: SocketAddr) -> anyhow::Result<Channel> {
         let dial = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match dial {
-            Dial::Plaintext => connect(address, None).await,
-            Dial::Tls(client) => connect(address, Some(client)).await,
-            Dial::Either(client) => match connect(address, Some(client)).await {
+            DialMode::Plaintext => connect(address, None).await,
+            DialMode::Tls(client) => connect(address, Some(client)).await,
+            DialMode::TlsOrPlaintext(client) => match connect(address, Some(client)).await {
                 Ok(channel) => Ok(channel),
                 Err(_) => connect(address, None).await,
             },
@@ -62,9 +62,9 @@ impl Dialer {
 
 async fn connect(address: SocketAddr, tls: Option<TlsClient>) -> anyhow::Result<Channel> {
     let url = format!("http://{address}");
-    let connecting = DnsCache::of_process().connect(&url, tls, CONNECT_MAX, |endpoint| {
+    let connecting = DnsCache::of_process().connect(&url, tls, CONNECT_TIMEOUT, |endpoint| {
         endpoint
-            .connect_timeout(CONNECT_MAX)
+            .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_INTERVAL)
             .keep_alive_while_idle(true)

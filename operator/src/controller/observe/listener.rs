@@ -2,7 +2,7 @@
 
 /// Identifies a RaftCluster or a RaftConsumer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key {
+pub struct NamespacedName {
     /// Its namespace.
     pub namespace: String,
     /// Its name.
@@ -10,11 +10,11 @@ pub struct Key {
 }
 
 /// Is notified of changes.
-pub trait Listener: Send + Sync + 'static {
+pub trait KubeWatchListener: Send + Sync + 'static {
     /// A RaftCluster or RaftConsumer was created or deleted, or its spec changed.
-    fn spec_changed(&self, key: Key);
+    fn spec_changed(&self, key: NamespacedName);
     /// An object that belongs to one of them changed.
-    fn object_changed(&self, key: Key);
+    fn object_changed(&self, key: NamespacedName);
     /// Any object may have changed.
     fn all_changed(&self);
 }

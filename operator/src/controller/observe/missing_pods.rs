@@ -11,7 +11,7 @@ use crate::api::call;
 use crate::text::excerpt;
 
 /// Events are listed only after pods have been missing for this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LIST_EVENTS_AFTER: Duration = Duration::from_secs(10);
 /// The Events are listed again only after this time.
 const INTERVAL: Duration = Duration::from_mins(1);
 /// Events per page.
@@ -21,7 +21,7 @@ const PAGES_MAX: usize = 20;
 
 /// Why pods of a StatefulSet are not created.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CreationError {
+pub enum PodCreationError {
     /// The message of the latest warning about the StatefulSet.
     Warning(String),
     /// No warning was found: the StatefulSet controller may only be slow.
@@ -30,13 +30,13 @@ pub enum CreationError {
 
 /// Missing pods of one StatefulSet.
 #[derive(Debug, Clone, Default)]
-pub struct MissingPods {
+pub struct MissingPodTracker {
     since: Option<Instant>,
     listed_at: Option<Instant>,
-    error: Option<CreationError>,
+    error: Option<PodCreationError>,
 }
 
-impl MissingPods {
+impl MissingPodTracker {
     /// Notes whether pods are missing; returns whether it is time to list Events.
     fn update(&mut self, missing: bool, now: Instant) -> bool {
         if !missing {
@@ -44,7 +44,7 @@ impl MissingPods {
             return false;
         }
         let since = *self.since.get_or_insert(now);
-        let late = now.saturating_duration_since(since) >= PATIENCE;
+        let late = now.saturating_duration_since(since) >= LIST_EVENTS_AFTER;
         let listed = self
             .listed_at
             .is_some_and(|at| now.saturating_duration_since(at) < INTERVAL);
@@ -58,7 +58,7 @@ impl MissingPods {
         namespace: &str,
         name: &str,
         missing: bool,
-    ) -> Option<CreationError> {
+    ) -> Option<PodCreationError> {
         let now = Instant::now();
         if self.update(missing, now) {
             self.listed_at = Some(now);
@@ -73,7 +73,7 @@ pub(in crate::controller) async fn latest_warning(
     client: &Client,
     namespace: &str,
     name: &str,
-) -> CreationError {
+) -> PodCreationError {
     let api: Api<Event> = Api::namespaced(client.clone(), namespace);
     let selector = format!("involvedObject.kind=StatefulSet,involvedObject.name={name},type=Warning");
     let mut parameters = ListParams::default().fields(&selector).limit(PAGE);
@@ -89,8 +89,8 @@ pub(in crate::controller) async fn latest_warning(
         }
     }
     let message = found.and_then(|event| event.message);
-    message.map_or(CreationError::Unexplained, |message| {
-        CreationError::Warning(excerpt(&message))
+    message.map_or(PodCreationError::Unexplained, |message| {
+        PodCreationError::Warning(excerpt(&message))
     })
 }
 
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn events_are_listed_late_and_rarely() {
-        let mut missing = MissingPods::default();
+        let mut missing = MissingPodTracker::default();
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         assert!(!missing.update(true, start));

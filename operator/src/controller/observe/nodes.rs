@@ -14,15 +14,15 @@ use raftlog_time::ExponentialBackoff;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use super::dialer::Dialer;
+use super::dialer::PodDialer;
 
 /// A node that has not responded for this time is unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// The first and the longest pause between two attempts to connect.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LONGEST: Duration = Duration::from_secs(5);
-/// A stream that is silent for this time is opened again: idle nodes of released versions do not report new certificates by themselves.
-const SILENT_MAX: Duration = Duration::from_mins(1);
+/// A stream that is idle for this time is opened again: idle nodes of released versions do not report new certificates by themselves.
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Nodes report changed indexes this often.
 const INDEXES_EVERY_MILLISECONDS: u64 = 1_000;
 /// A change is reported when a member has not responded to the leader for this time.
@@ -42,36 +42,36 @@ pub enum NodeReport {
     Status(Box<NodeStatus>),
 }
 
-type Reports = Arc<Mutex<BTreeMap<u32, NodeReport>>>;
+type SharedNodeReports = Arc<Mutex<BTreeMap<u32, NodeReport>>>;
 
 /// The status streams of one cluster.
 #[derive(Debug)]
-pub struct Nodes {
-    dialer: Dialer,
-    reports: Reports,
+pub struct NodeStatusWatcher {
+    dialer: PodDialer,
+    reports: SharedNodeReports,
     wake: Arc<Notify>,
-    streams: BTreeMap<u32, Stream>,
+    streams: BTreeMap<u32, StatusStreamHandle>,
 }
 
 #[derive(Debug)]
-struct Stream {
+struct StatusStreamHandle {
     pod_uid: String,
     ip: String,
     task: AbortHandle,
 }
 
-impl Drop for Stream {
+impl Drop for StatusStreamHandle {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Nodes {
+impl NodeStatusWatcher {
     /// `wake` is notified when a node's status changes.
-    pub fn new(dialer: Dialer, wake: Arc<Notify>) -> Self {
+    pub fn new(dialer: PodDialer, wake: Arc<Notify>) -> Self {
         Self {
             dialer,
-            reports: Reports::default(),
+            reports: SharedNodeReports::default(),
             wake,
             streams: BTreeMap::new(),
         }
@@ -97,7 +97,7 @@ impl Nodes {
                 Arc::clone(&self.reports),
                 Arc::clone(&self.wake),
             );
-            let stream = Stream {
+            let stream = StatusStreamHandle {
                 pod_uid: uid.to_owned(),
                 ip: ip.to_owned(),
                 task: tokio::spawn(follower).abort_handle(),
@@ -114,14 +114,14 @@ impl Nodes {
 }
 
 /// Replaces a node's report; returns whether more than indexes changed.
-fn replace(reports: &Reports, node: u32, report: NodeReport) -> bool {
+fn replace(reports: &SharedNodeReports, node: u32, report: NodeReport) -> bool {
     let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
     let changed = reports.get(&node).is_none_or(|last| differs(last, &report));
     reports.insert(node, report);
     changed
 }
 
-async fn follow(node: u32, ip: String, dialer: Dialer, reports: Reports, wake: Arc<Notify>) {
+async fn follow(node: u32, ip: String, dialer: PodDialer, reports: SharedNodeReports, wake: Arc<Notify>) {
     let mut backoff = ExponentialBackoff::new(RETRY_FIRST, RETRY_LONGEST);
     let mut failing_since = Instant::now();
     loop {
@@ -145,7 +145,13 @@ async fn follow(node: u32, ip: String, dialer: Dialer, reports: Reports, wake: A
 }
 
 /// Reads a stream until it breaks; returns whether it delivered a status.
-async fn read_stream(node: u32, ip: &str, dialer: &Dialer, reports: &Reports, wake: &Notify) -> bool {
+async fn read_stream(
+    node: u32,
+    ip: &str,
+    dialer: &PodDialer,
+    reports: &SharedNodeReports,
+    wake: &Notify,
+) -> bool {
     let Ok(channel) = dialer.connect(ip).await else {
         return false;
     };
@@ -158,7 +164,7 @@ async fn read_stream(node: u32, ip: &str, dialer: &Dialer, reports: &Reports, wa
     };
     let mut responded = false;
     let mut statuses = response.into_inner();
-    while let Ok(Ok(Some(response))) = tokio::time::timeout(SILENT_MAX, statuses.message()).await {
+    while let Ok(Ok(Some(response))) = tokio::time::timeout(STREAM_IDLE_TIMEOUT, statuses.message()).await {
         let Some(status) = response.status else {
             continue;
         };

@@ -10,9 +10,9 @@ use kube::{Api, Client};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::listener::Key;
-use super::stored::{Refusal, parse_cluster, raft_clusters};
-use super::watches::{CANNOT_WATCH, PATIENCE};
+use super::listener::NamespacedName;
+use super::stored::{ResourceRejection, parse_cluster, raft_clusters};
+use super::watches::{CANNOT_WATCH, WATCH_FAILURE_GRACE};
 use crate::api::call;
 use crate::crd::{RaftCluster, RaftClusterSpec};
 use crate::text::excerpt;
@@ -20,20 +20,20 @@ use crate::text::excerpt;
 /// The check of one RaftCluster.
 #[derive(Debug, Default)]
 pub struct SpecCheck {
-    /// The cached object that was checked last, and the spec that the API server had for it, or why that is refused.
-    checked: Option<(DynamicObject, Result<RaftClusterSpec, Refusal>)>,
+    /// The cached object that was checked last, and the spec that the API server had for it, or why that is rejected.
+    checked: Option<(DynamicObject, Result<RaftClusterSpec, ResourceRejection>)>,
     failing_since: Option<Instant>,
 }
 
 impl SpecCheck {
     /// Returns `cached` with the spec that the API server stores, and without its status. Returns `None` while that spec cannot be read,
-    /// for up to [`PATIENCE`]. Only a new spec needs a call.
+    /// for up to [`WATCH_FAILURE_GRACE`]. Only a new spec needs a call.
     pub async fn complete(
         &mut self,
         client: &Client,
-        key: &Key,
+        key: &NamespacedName,
         cached: &DynamicObject,
-    ) -> Result<Option<RaftCluster>, Refusal> {
+    ) -> Result<Option<RaftCluster>, ResourceRejection> {
         let spec = match &self.checked {
             Some((checked, spec))
                 if same_generation(checked, cached)
@@ -58,11 +58,11 @@ impl SpecCheck {
         }))
     }
 
-    fn wait(&mut self, cause: &anyhow::Error) -> Result<(), Refusal> {
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
+    fn wait(&mut self, cause: &anyhow::Error) -> Result<(), ResourceRejection> {
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() < WATCH_FAILURE_GRACE {
             return Ok(());
         }
-        Err(Refusal {
+        Err(ResourceRejection {
             reason: CANNOT_WATCH,
             message: format!(
                 "the operator cannot read the current spec, and changes nothing: {cause:#}; check the API server, and that the operator's \
@@ -73,7 +73,7 @@ impl SpecCheck {
 }
 
 /// The stored spec of the generation of `cached`, or null if it has none.
-async fn stored_spec(client: &Client, key: &Key, cached: &DynamicObject) -> anyhow::Result<Value> {
+async fn stored_spec(client: &Client, key: &NamespacedName, cached: &DynamicObject) -> anyhow::Result<Value> {
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &key.namespace, &raft_clusters());
     // A list needs no further RBAC permission, unlike a get.
     let by_name = ListParams::default()
@@ -87,7 +87,7 @@ async fn stored_spec(client: &Client, key: &Key, cached: &DynamicObject) -> anyh
     Ok(stored.data.get("spec").cloned().unwrap_or_default())
 }
 
-fn parse(cached: &DynamicObject, spec: Value) -> Result<RaftClusterSpec, Refusal> {
+fn parse(cached: &DynamicObject, spec: Value) -> Result<RaftClusterSpec, ResourceRejection> {
     let mut object = cached.clone();
     if let Some(data) = object.data.as_object_mut().filter(|_| !spec.is_null()) {
         data.insert("spec".to_owned(), spec);

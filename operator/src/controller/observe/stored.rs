@@ -15,14 +15,14 @@ const FIELDS_LISTED_MAX: usize = 5;
 
 /// Why the operator cannot serve a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ResourceRejection {
     /// Reason in conditions and Events.
     pub reason: &'static str,
     /// The cause, and what to do.
     pub message: String,
 }
 
-impl Refusal {
+impl ResourceRejection {
     /// The spec breaks a rule of the CRD.
     pub fn invalid_spec(message: String) -> Self {
         Self {
@@ -73,16 +73,18 @@ pub fn parse_status<S: DeserializeOwned + Default>(object: &DynamicObject) -> S 
 }
 
 /// The object without its status, if its spec is valid.
-pub fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, Refusal> {
+pub fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, ResourceRejection> {
     let cluster = parse(object)?;
-    validate(&cluster).map_err(|error| Refusal::invalid_spec(format!("{error:#}; correct it")))?;
+    validate(&cluster).map_err(|error| ResourceRejection::invalid_spec(format!("{error:#}; correct it")))?;
     Ok(cluster)
 }
 
 /// The object without its status, if this operator knows all fields of its spec.
 ///
 /// The CRD may be newer than this operator. To ignore a field such as `tls` would report a cluster as ready that is not what its spec says.
-pub fn parse<K: Resource<DynamicType = ()> + DeserializeOwned>(object: &DynamicObject) -> Result<K, Refusal> {
+pub fn parse<K: Resource<DynamicType = ()> + DeserializeOwned>(
+    object: &DynamicObject,
+) -> Result<K, ResourceRejection> {
     let mut whole = json!(object);
     if let Some(object) = whole.as_object_mut() {
         object.remove("status");
@@ -90,7 +92,7 @@ pub fn parse<K: Resource<DynamicType = ()> + DeserializeOwned>(object: &DynamicO
     let mut unknown = Vec::new();
     let parsed =
         serde_ignored::deserialize(whole, |path| unknown.extend(spec_field(&path))).map_err(|error| {
-            Refusal::invalid_spec(format!(
+            ResourceRejection::invalid_spec(format!(
                 "the {} cannot be parsed: {error}; correct it",
                 K::kind(&())
             ))
@@ -98,7 +100,7 @@ pub fn parse<K: Resource<DynamicType = ()> + DeserializeOwned>(object: &DynamicO
     if unknown.is_empty() {
         Ok(parsed)
     } else {
-        Err(Refusal::unknown_fields(&unknown))
+        Err(ResourceRejection::unknown_fields(&unknown))
     }
 }
 
@@ -173,9 +175,9 @@ mod tests {
                 "spec.e and more,",
             ),
         ] {
-            let refusal = parse_cluster(&stored(&spec, &json!({}))).unwrap_err();
-            assert_eq!(refusal.reason, "UnknownFields");
-            assert!(refusal.message.contains(field), "{}", refusal.message);
+            let rejection = parse_cluster(&stored(&spec, &json!({}))).unwrap_err();
+            assert_eq!(rejection.reason, "UnknownFields");
+            assert!(rejection.message.contains(field), "{}", rejection.message);
         }
     }
 
@@ -189,12 +191,12 @@ mod tests {
                 "set access.anonymous",
             ),
         ] {
-            let refusal = parse_cluster(&stored(&spec, &json!({}))).unwrap_err();
-            assert_eq!(refusal.reason, "InvalidSpec");
+            let rejection = parse_cluster(&stored(&spec, &json!({}))).unwrap_err();
+            assert_eq!(rejection.reason, "InvalidSpec");
             assert!(
-                refusal.message.contains(part) && refusal.message.contains("correct it"),
+                rejection.message.contains(part) && rejection.message.contains("correct it"),
                 "{}",
-                refusal.message
+                rejection.message
             );
         }
     }

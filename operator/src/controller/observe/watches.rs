@@ -18,20 +18,20 @@ use raftlog_time::ExponentialBackoff;
 use tokio::time::Instant;
 use tower::BoxError;
 
-use super::listener::Listener;
-use crate::api::{self, CallError};
+use super::listener::KubeWatchListener;
+use crate::api::{self, KubeApiError};
 use crate::text::excerpt;
 
 /// A watch that fails for this time is reported, and the operator changes nothing until it works again.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WATCH_FAILURE_GRACE: Duration = Duration::from_secs(30);
 /// Reason of that report.
 pub const CANNOT_WATCH: &str = "CannotWatch";
 /// A response that does not begin within this time is a failure: a watch could otherwise wait for ever and seem to work.
-const RESPONSE_MAX: Duration = Duration::from_secs(15);
-/// The first pause between two attempts.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
-/// The longest pause. It is short, as users wait for the operator after they have restored an RBAC permission.
-const PAUSE_LONGEST: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The first backoff between two attempts.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// The longest backoff. It is short, as users wait for the operator after they have restored an RBAC permission.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// HTTP code of a list or watch whose version is too old. It starts again, which is normal.
 const EXPIRED: u16 = 410;
 
@@ -58,16 +58,16 @@ raftlog_metrics::declare! {
     }
 }
 
-/// The objects of one watch.
+/// The namespace and the kind that one watch covers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Watched {
+struct KubeWatchScope {
     /// None for all namespaces.
     namespace: Option<String>,
     kind: String,
 }
 
 #[derive(Debug, Clone)]
-struct Failure {
+struct KubeWatchFailure {
     since: Instant,
     attempts: u32,
     verb: &'static str,
@@ -77,37 +77,37 @@ struct Failure {
 
 /// The health of one watch.
 #[derive(Debug, Clone, Default)]
-struct Health {
+struct KubeWatchHealth {
     /// Whether the first list is complete.
     listed: bool,
-    failure: Option<Failure>,
+    failure: Option<KubeWatchFailure>,
 }
 
-impl Health {
+impl KubeWatchHealth {
     /// Whether it has failed for too long.
     fn is_down(&self, now: Instant) -> bool {
         let failure = self.failure.as_ref();
-        failure.is_some_and(|failure| now.saturating_duration_since(failure.since) >= PATIENCE)
+        failure.is_some_and(|failure| now.saturating_duration_since(failure.since) >= WATCH_FAILURE_GRACE)
     }
 }
 
-/// All watches of this process. Clones share their state.
+/// Tracks the health of all watches of this process. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct Watches {
-    by_watched: Arc<Mutex<BTreeMap<Watched, Health>>>,
+pub struct KubeWatchMonitor {
+    by_scope: Arc<Mutex<BTreeMap<KubeWatchScope, KubeWatchHealth>>>,
     metrics: WatchMetrics,
 }
 
-impl Watches {
+impl KubeWatchMonitor {
     /// Counts failures in `metrics`.
     pub fn new(metrics: WatchMetrics) -> Self {
         Self {
-            by_watched: Arc::default(),
+            by_scope: Arc::default(),
             metrics,
         }
     }
 
-    /// Watches with the same metrics, whose failures neither stop these nor make the operator unready.
+    /// A monitor with the same metrics, whose watches can fail without stopping these watches or making the operator unready.
     #[must_use]
     pub fn independent(&self) -> Self {
         Self::new(self.metrics.clone())
@@ -118,18 +118,18 @@ impl Watches {
         &self,
         resource: &ApiResource,
         namespace: Option<&str>,
-        listener: &Arc<dyn Listener>,
-    ) -> Watch {
-        let watched = Watched {
+        listener: &Arc<dyn KubeWatchListener>,
+    ) -> KubeWatchHandle {
+        let watched = KubeWatchScope {
             namespace: namespace.map(str::to_owned),
             kind: resource.kind.clone(),
         };
-        self.lock().insert(watched.clone(), Health::default());
+        self.lock().insert(watched.clone(), KubeWatchHealth::default());
         // The gauge exists before the first failure.
         self.metrics.failing.get_or_create(&label(&watched)).inc_by(0);
-        Watch {
+        KubeWatchHandle {
             watches: self.clone(),
-            watched,
+            scope: watched,
             listener: Arc::clone(listener),
         }
     }
@@ -180,20 +180,20 @@ impl Watches {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Watched, Health>> {
-        self.by_watched.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<KubeWatchScope, KubeWatchHealth>> {
+        self.by_scope.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// One watch. Clones share their state.
 #[derive(Clone)]
-pub struct Watch {
-    watches: Watches,
-    watched: Watched,
-    listener: Arc<dyn Listener>,
+pub struct KubeWatchHandle {
+    watches: KubeWatchMonitor,
+    scope: KubeWatchScope,
+    listener: Arc<dyn KubeWatchListener>,
 }
 
-impl Watch {
+impl KubeWatchHandle {
     /// A client that notes every successful response: a resumed watch delivers no event until an object changes.
     pub fn client(&self, client: &Client) -> Client {
         let sender = client.clone();
@@ -203,7 +203,7 @@ impl Watch {
             let watch = watch.clone();
             async move {
                 let is_watch = api::is_watch(request.uri().query());
-                let response = match tokio::time::timeout(RESPONSE_MAX, client.send(request)).await {
+                let response = match tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request)).await {
                     Ok(response) => response?,
                     Err(_) => return Err(no_response()),
                 };
@@ -217,7 +217,7 @@ impl Watch {
     }
 
     /// Is notified of the watch's events.
-    pub fn listener(&self) -> &dyn Listener {
+    pub fn listener(&self) -> &dyn KubeWatchListener {
         &*self.listener
     }
 
@@ -231,26 +231,26 @@ impl Watch {
         }
     }
 
-    /// Notes a failure, and returns after the pause before the next attempt.
+    /// Records a failure, and returns after the backoff.
     pub async fn failed(&self, error: watcher::Error) {
         let (verb, error) = verb_and_cause(error);
         let code = error.code();
         let why = excerpt(&error.to_string());
         if code == Some(EXPIRED) {
-            tracing::debug!("The watch of {} begins again: {why}", self.watched.kind);
+            tracing::debug!("The watch of {} begins again: {why}", self.scope.kind);
         }
-        let pause = self.note_failure(verb, code, why, Instant::now());
+        let pause = self.record_failure(verb, code, why, Instant::now());
         tokio::time::sleep(pause).await;
     }
 
-    fn note_failure(&self, verb: &'static str, code: Option<u16>, why: String, now: Instant) -> Duration {
-        let kind = self.watched.kind.clone();
+    fn record_failure(&self, verb: &'static str, code: Option<u16>, why: String, now: Instant) -> Duration {
+        let kind = self.scope.kind.clone();
         let failures = &self.watches.metrics.failures;
         failures.get_or_create(&WatchFailureLabel { kind, verb }).inc();
         let mut by_watched = self.watches.lock();
-        let health = by_watched.entry(self.watched.clone()).or_default();
+        let health = by_watched.entry(self.scope.clone()).or_default();
         let last = health.failure.as_ref();
-        let failure = Failure {
+        let failure = KubeWatchFailure {
             since: last.map_or(now, |last| last.since),
             attempts: last.map_or(0, |last| last.attempts.saturating_add(1)),
             verb,
@@ -259,35 +259,30 @@ impl Watch {
         };
         let is_new = last.is_none_or(|last| last.why != failure.why);
         if is_new && code != Some(EXPIRED) {
-            tracing::warn!(kind = %self.watched.kind, "{}; trying again", describe(&self.watched, &failure));
+            tracing::warn!(kind = %self.scope.kind, "{}; trying again", describe(&self.scope, &failure));
         }
         if last.is_none() {
             self.watches
                 .metrics
                 .failing
-                .get_or_create(&label(&self.watched))
+                .get_or_create(&label(&self.scope))
                 .inc();
         }
-        let pause =
-            ExponentialBackoff::new(PAUSE_FIRST, PAUSE_LONGEST).after(u64::from(failure.attempts) + 1);
+        let pause = ExponentialBackoff::new(BACKOFF_MIN, BACKOFF_MAX).after(u64::from(failure.attempts) + 1);
         health.failure = Some(failure);
         pause
     }
 
     /// Notes that the list of all objects is complete, which is a success too.
     fn listed(&self) {
-        self.watches
-            .lock()
-            .entry(self.watched.clone())
-            .or_default()
-            .listed = true;
+        self.watches.lock().entry(self.scope.clone()).or_default().listed = true;
         self.succeeded();
     }
 
     /// Notes a successful response, which ends the present failure, if there is one.
     fn succeeded(&self) {
         let mut by_watched = self.watches.lock();
-        let health = by_watched.entry(self.watched.clone()).or_default();
+        let health = by_watched.entry(self.scope.clone()).or_default();
         let Some(failure) = health.failure.take() else {
             return;
         };
@@ -295,20 +290,20 @@ impl Watch {
         self.watches
             .metrics
             .failing
-            .get_or_create(&label(&self.watched))
+            .get_or_create(&label(&self.scope))
             .dec();
         if failure.code != Some(EXPIRED) {
-            let Watched { kind, .. } = &self.watched;
+            let KubeWatchScope { kind, .. } = &self.scope;
             tracing::info!(
                 "The operator watches {kind} objects{} again",
-                in_namespace(&self.watched)
+                in_namespace(&self.scope)
             );
         }
         self.listener.all_changed();
     }
 }
 
-fn verb_and_cause(error: watcher::Error) -> (&'static str, CallError) {
+fn verb_and_cause(error: watcher::Error) -> (&'static str, KubeApiError) {
     match error {
         watcher::Error::InitialListFailed(error) => ("list", error.into()),
         watcher::Error::WatchStartFailed(error) | watcher::Error::WatchFailed(error) => {
@@ -324,23 +319,23 @@ fn verb_and_cause(error: watcher::Error) -> (&'static str, CallError) {
 fn no_response() -> BoxError {
     format!(
         "the API server did not answer within {} s",
-        RESPONSE_MAX.as_secs()
+        RESPONSE_TIMEOUT.as_secs()
     )
     .into()
 }
 
-fn label(watched: &Watched) -> WatchLabel {
+fn label(watched: &KubeWatchScope) -> WatchLabel {
     WatchLabel {
         kind: watched.kind.clone(),
     }
 }
 
-fn in_namespace(watched: &Watched) -> String {
+fn in_namespace(watched: &KubeWatchScope) -> String {
     let namespace = watched.namespace.as_ref();
     namespace.map_or_else(String::new, |namespace| format!(" in namespace {namespace}"))
 }
 
-fn advice(watched: &Watched, failure: &Failure) -> String {
+fn advice(watched: &KubeWatchScope, failure: &KubeWatchFailure) -> String {
     let advice = match failure.code {
         Some(401 | 403) => "grant this permission to the operator's ServiceAccount, as its chart does",
         Some(404) => "install the CustomResourceDefinition (`raft-operator crd` prints it)",
@@ -351,8 +346,8 @@ fn advice(watched: &Watched, failure: &Failure) -> String {
 }
 
 /// The failure in the words of the operator's log.
-fn describe(watched: &Watched, failure: &Failure) -> String {
-    let Failure { verb, why, .. } = failure;
+fn describe(watched: &KubeWatchScope, failure: &KubeWatchFailure) -> String {
+    let KubeWatchFailure { verb, why, .. } = failure;
     format!(
         "the operator cannot {verb} {} objects{}: {why}",
         watched.kind,
@@ -365,16 +360,16 @@ mod tests {
     use kube::core::Status;
 
     use super::*;
-    use crate::controller::observe::listener::Key;
+    use crate::controller::observe::listener::NamespacedName;
     use crate::controller::observe::stored::raft_clusters;
-    use crate::resources::Kind;
+    use crate::resources::KubeObjectKind;
 
     #[derive(Default)]
-    struct Wakes(Mutex<u32>);
+    struct MockWatchListener(Mutex<u32>);
 
-    impl Listener for Wakes {
-        fn spec_changed(&self, _: Key) {}
-        fn object_changed(&self, _: Key) {}
+    impl KubeWatchListener for MockWatchListener {
+        fn spec_changed(&self, _: NamespacedName) {}
+        fn object_changed(&self, _: NamespacedName) {}
         fn all_changed(&self) {
             *self.0.lock().unwrap() += 1;
         }
@@ -384,22 +379,26 @@ mod tests {
         ("watch", Some(403), "no permission".to_owned())
     }
 
-    fn note(watch: &Watch, (verb, code, why): (&'static str, Option<u16>, String), now: Instant) -> Duration {
-        watch.note_failure(verb, code, why, now)
+    fn note(
+        watch: &KubeWatchHandle,
+        (verb, code, why): (&'static str, Option<u16>, String),
+        now: Instant,
+    ) -> Duration {
+        watch.record_failure(verb, code, why, now)
     }
 
     #[test]
     fn a_watch_is_reported_after_thirty_seconds_and_recovers_by_itself() {
         let metrics = WatchMetrics::default();
-        let watches = Watches::new(metrics.clone());
-        let wakes = Arc::new(Wakes::default());
-        let listener: Arc<dyn Listener> = Arc::clone(&wakes) as Arc<dyn Listener>;
+        let watches = KubeWatchMonitor::new(metrics.clone());
+        let wakes = Arc::new(MockWatchListener::default());
+        let listener: Arc<dyn KubeWatchListener> = Arc::clone(&wakes) as Arc<dyn KubeWatchListener>;
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         assert!(watches.check(start).is_err(), "no watch has started yet");
-        let sets = watches.add(&Kind::StatefulSet.api(), None, &listener);
-        let services = watches.add(&Kind::Service.api(), None, &listener);
-        let elsewhere = watches.add(&Kind::StatefulSet.api(), Some("shop"), &listener);
+        let sets = watches.add(&KubeObjectKind::StatefulSet.api(), None, &listener);
+        let services = watches.add(&KubeObjectKind::Service.api(), None, &listener);
+        let elsewhere = watches.add(&KubeObjectKind::StatefulSet.api(), Some("shop"), &listener);
         assert_eq!(
             watches.check(start).unwrap_err().to_string(),
             "still listing Service objects"
@@ -428,24 +427,24 @@ mod tests {
             "the watch of another namespace works"
         );
         assert_eq!(watches.check(after(30)).unwrap_err().to_string(), failure);
-        let failing = metrics.failing.get_or_create(&label(&sets.watched)).get();
+        let failing = metrics.failing.get_or_create(&label(&sets.scope)).get();
         assert_eq!((failing, *wakes.0.lock().unwrap()), (1, 0));
 
         sets.succeeded();
         assert_eq!(watches.failure(None, after(31)), None);
         watches.check(after(31)).unwrap();
-        let failing = metrics.failing.get_or_create(&label(&sets.watched)).get();
+        let failing = metrics.failing.get_or_create(&label(&sets.scope)).get();
         assert_eq!((failing, *wakes.0.lock().unwrap()), (0, 1), "all tasks are woken");
     }
 
     #[test]
     fn the_first_list_is_awaited_until_it_has_failed_for_too_long() {
-        let watches = Watches::default();
-        let listener: Arc<dyn Listener> = Arc::new(Wakes::default());
+        let watches = KubeWatchMonitor::default();
+        let listener: Arc<dyn KubeWatchListener> = Arc::new(MockWatchListener::default());
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let clusters = watches.add(&raft_clusters(), None, &listener);
-        let pods = watches.add(&Kind::Service.api(), None, &listener);
+        let pods = watches.add(&KubeObjectKind::Service.api(), None, &listener);
         pods.received(&Event::<()>::InitDone);
         assert!(!watches.are_settled(None, after(60)), "a list may be slow");
         note(&clusters, ("list", Some(404), "not found".into()), after(60));
@@ -463,8 +462,8 @@ mod tests {
 
     #[test]
     fn pauses_grow_up_to_ten_seconds() {
-        let watches = Watches::default();
-        let listener: Arc<dyn Listener> = Arc::new(Wakes::default());
+        let watches = KubeWatchMonitor::default();
+        let listener: Arc<dyn KubeWatchListener> = Arc::new(MockWatchListener::default());
         let watch = watches.add(&raft_clusters(), None, &listener);
         let now = Instant::now();
         let pauses: Vec<u64> = (0..40)

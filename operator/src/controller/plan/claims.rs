@@ -4,15 +4,19 @@
 
 use raftlog_health::RaftStatusView;
 
-use super::Desired;
-use super::step::Step;
-use crate::controller::view::Observed;
-use crate::controller::view::claim::ClaimView;
+use super::DesiredRaftCluster;
+use super::step::ReconcileStep;
+use crate::controller::view::ObservedRaftCluster;
+use crate::controller::view::claim::VolumeClaimView;
 use crate::controller::view::raft::hex;
-use crate::crd::spec::Retention;
+use crate::crd::spec::VolumeRetentionPolicy;
 use crate::resources::meta::shared_owner;
 
-pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Step> {
+pub(super) fn claims(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Vec<ReconcileStep> {
     let mut steps = Vec::new();
     for (node, claim) in observed.claims.iter().filter(|(_, claim)| !claim.deleting) {
         let status = observed.pods.get(node).and_then(|pod| pod.node.as_ref());
@@ -20,17 +24,18 @@ pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &RaftStat
         if let Some(id) = formed.map(|status| hex(status.cluster_id))
             && claim.cluster_id.as_ref() != Some(&id)
         {
-            steps.push(Step::AnnotateClaim {
+            steps.push(ReconcileStep::AnnotateClaim {
                 claim: claim.name.clone(),
                 uid: claim.uid.clone(),
                 cluster_id: id,
             });
         }
-        let owner = (desired.cluster.spec.storage.retention.when_deleted == Retention::Delete && !claim.kept)
+        let owner = (desired.cluster.spec.storage.retention.when_deleted == VolumeRetentionPolicy::Delete
+            && !claim.kept)
             .then(|| shared_owner(desired.cluster));
         let is_owned = claim.owners.iter().any(|(kind, _)| kind == "RaftCluster");
         if owner.is_some() != is_owned {
-            steps.push(Step::OwnClaim {
+            steps.push(ReconcileStep::OwnClaim {
                 claim: claim.name.clone(),
                 uid: claim.uid.clone(),
                 owner,
@@ -44,16 +49,16 @@ pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &RaftStat
 /// Retains or deletes the PVC of a removed member. A retained PVC stays, even if the spec changes, until a pod uses it again.
 fn after_removal(
     node: u32,
-    claim: &ClaimView,
-    desired: &Desired<'_>,
-    observed: &Observed,
+    claim: &VolumeClaimView,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Option<Step> {
+) -> Option<ReconcileStep> {
     let name = claim.name.clone();
     let uid = claim.uid.clone();
     if claim.kept {
         let is_used_again = observed.pods.contains_key(&node);
-        return is_used_again.then_some(Step::KeepClaim {
+        return is_used_again.then_some(ReconcileStep::KeepClaim {
             claim: name,
             uid,
             kept: false,
@@ -64,23 +69,23 @@ fn after_removal(
     }
     let copies = observed.copies(raft);
     Some(match desired.cluster.spec.storage.retention.when_scaled {
-        Retention::Retain => Step::KeepClaim {
+        VolumeRetentionPolicy::Retain => ReconcileStep::KeepClaim {
             claim: name,
             uid,
             kept: true,
         },
         // The volume may have the last copy of the history by now.
-        Retention::Delete if copies.has_moved() && copies.whole().is_empty() => return None,
-        Retention::Delete => Step::DeleteClaim { claim: name, uid },
+        VolumeRetentionPolicy::Delete if copies.has_moved() && copies.whole().is_empty() => return None,
+        VolumeRetentionPolicy::Delete => ReconcileStep::DeleteClaim { claim: name, uid },
     })
 }
 
 /// Whether the removal of its member is committed and its pod is deleted.
 pub(super) fn is_unused(
     node: u32,
-    claim: &ClaimView,
-    desired: &Desired<'_>,
-    observed: &Observed,
+    claim: &VolumeClaimView,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
 ) -> bool {
     let Some((_, leader)) = raft.leader.filter(|_| !raft.is_changing()) else {

@@ -1,5 +1,5 @@
 //! Stops a RaftCluster whose volumes are a copy of another's, as after a restore into another namespace. Its members have the IDs and keys
-//! of the original's members. Newer nodes refuse such data by themselves, but those of version 0.3.0 do not.
+//! of the original's members. Newer nodes reject such data by themselves, but those of version 0.3.0 do not.
 //!
 //! The PVCs remember whose data they hold, until `deploy/recover` has made a new cluster of them.
 
@@ -7,33 +7,37 @@ use raftlog_health::RaftStatusView;
 use raftlog_net::home::HomeClusterName;
 use serde_json::Value;
 
-use super::step::Step;
-use super::{Desired, Plan, Trouble, converge};
-use crate::controller::view::Observed;
-use crate::controller::view::claim::ClaimView;
+use super::step::ReconcileStep;
+use super::{ClusterReconcilePlan, DesiredRaftCluster, PlanProblem, converge};
+use crate::controller::view::ObservedRaftCluster;
+use crate::controller::view::claim::VolumeClaimView;
 use crate::controller::view::pod::PodView;
-use crate::resources::{Kind, home};
+use crate::resources::{KubeObjectKind, home};
 
 /// Reason: the RaftCluster is a copy of another.
 const COPY: &str = "CopyOfAnotherCluster";
 
 /// The plan for a copy; none for other clusters.
-pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Plan> {
+pub(super) fn halt_plan(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Option<ClusterReconcilePlan> {
     let here = home::of(desired.cluster);
     let original = original(&here, observed)?;
     let mut plan = converge(desired, observed, *raft);
-    let chores: Vec<Step> = claims(observed)
+    let housekeeping: Vec<ReconcileStep> = claims(observed)
         .filter_map(|(_, claim)| annotate(claim, &original))
         .collect();
-    let is_remembered = chores.is_empty();
+    let is_remembered = housekeeping.is_empty();
     // Velero fills the volumes of a pod while an init container waits. Without the pod, they would stay incomplete.
     let initializing = observed.pods.values().find(|pod| pod.initializing);
     plan.objects.retain(|object| match object.kind {
         // The StatefulSet and the record may be the only signs that this is a copy, so they change only once the PVCs remember it.
-        Kind::StatefulSet => is_remembered && initializing.is_none(),
-        Kind::ConfigMap => is_remembered,
+        KubeObjectKind::StatefulSet => is_remembered && initializing.is_none(),
+        KubeObjectKind::ConfigMap => is_remembered,
         // The annotations of the Service for clients may claim the original's address or DNS name.
-        Kind::Service => object.name != here.name,
+        KubeObjectKind::Service => object.name != here.name,
         _ => true,
     });
     plan.objects.iter_mut().for_each(home::stop);
@@ -50,22 +54,25 @@ pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatus
          your current namespace, and run `deploy/recover inspect {name}` and then `deploy/recover keep {name} PVC` with the PVC that the \
          first names; see docs/operating/copies.md"
     );
-    Some(Plan {
+    Some(ClusterReconcilePlan {
         objects: plan.objects,
-        chores,
-        waits: Some("waits until this copy has an ID of its own: see Stalled".into()),
-        trouble: Some(Trouble {
+        housekeeping,
+        waiting_for: Some("waits until this copy has an ID of its own: see Stalled".into()),
+        problem: Some(PlanProblem {
             reason: COPY,
             message,
         }),
         revision: plan.revision,
-        ..Plan::default()
+        ..ClusterReconcilePlan::default()
     })
 }
 
-/// Annotates each PVC with this RaftCluster as its [`Home`], if its node confirms that. A copy of the PVC can then be recognized before any
+/// Annotates each PVC with this RaftCluster as its [`HomeClusterName`], if its node confirms that. A copy of the PVC can then be recognized before any
 /// pod runs.
-pub(super) fn annotate_claims(desired: &Desired<'_>, observed: &Observed) -> Vec<Step> {
+pub(super) fn annotate_claims(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+) -> Vec<ReconcileStep> {
     let here = home::of(desired.cluster);
     claims(observed)
         .filter(|(pod, _)| pod.and_then(|pod| reported(pod, &here)).as_ref() == Some(&here))
@@ -74,12 +81,12 @@ pub(super) fn annotate_claims(desired: &Desired<'_>, observed: &Observed) -> Vec
 }
 
 /// Whether a template was made for another RaftCluster, so that no rollout may return to it.
-pub(super) fn is_copied(template: &Value, desired: &Desired<'_>) -> bool {
+pub(super) fn is_copied(template: &Value, desired: &DesiredRaftCluster<'_>) -> bool {
     home::of_template(template).is_some_and(|home| home != home::of(desired.cluster))
 }
 
 /// The RaftCluster that this is a copy of. A foreign volume stops no cluster that also has volumes of its own.
-fn original(here: &HomeClusterName, observed: &Observed) -> Option<HomeClusterName> {
+fn original(here: &HomeClusterName, observed: &ObservedRaftCluster) -> Option<HomeClusterName> {
     // Without volumes, copied objects form a new cluster.
     claims(observed).next()?;
     let of_data: Vec<HomeClusterName> = claims(observed)
@@ -115,7 +122,7 @@ fn reported(pod: &PodView, here: &HomeClusterName) -> Option<HomeClusterName> {
 }
 
 /// The PVCs that are in use, with their pods.
-fn claims(observed: &Observed) -> impl Iterator<Item = (Option<&PodView>, &ClaimView)> {
+fn claims(observed: &ObservedRaftCluster) -> impl Iterator<Item = (Option<&PodView>, &VolumeClaimView)> {
     let in_use = observed
         .claims
         .iter()
@@ -123,8 +130,8 @@ fn claims(observed: &Observed) -> impl Iterator<Item = (Option<&PodView>, &Claim
     in_use.map(|(node, claim)| (observed.pods.get(node), claim))
 }
 
-fn annotate(claim: &ClaimView, home: &HomeClusterName) -> Option<Step> {
-    (claim.home.as_ref() != Some(home)).then(|| Step::AnnotateHome {
+fn annotate(claim: &VolumeClaimView, home: &HomeClusterName) -> Option<ReconcileStep> {
+    (claim.home.as_ref() != Some(home)).then(|| ReconcileStep::AnnotateHome {
         claim: claim.name.clone(),
         uid: claim.uid.clone(),
         home: home.clone(),

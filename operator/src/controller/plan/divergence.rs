@@ -1,14 +1,14 @@
 //! Stops a rollout during which state machines have diverged: the pods with the old template may have the only right state. A later change
-//! of the template is the user's answer to that and proceeds, and so does a return to the last template that worked.
+//! of the template is the user's response to that and proceeds, and so does a return to the last template that worked.
 
-use super::Trouble;
-use super::template::Chosen;
-use crate::controller::view::Observed;
+use super::PlanProblem;
+use super::template::ChosenPodTemplate;
+use crate::controller::view::ObservedRaftCluster;
 use crate::resources::pod;
 
-/// Holds the rollout of the chosen template if it has to stop. Returns `diverged_at` for the record: `None` without a divergence, the
+/// Pauses the rollout of the chosen template if it has to stop. Returns `diverged_at` for the record: `None` without a divergence, the
 /// revision of the template if the divergence began with it, and an empty text if it began with another template.
-pub(super) fn stop(chosen: &mut Chosen, observed: &Observed) -> Option<String> {
+pub(super) fn stop(chosen: &mut ChosenPodTemplate, observed: &ObservedRaftCluster) -> Option<String> {
     let wanted = pod::revision(&chosen.template)
         .filter(|_| observed.has_diverged())?
         .to_owned();
@@ -28,9 +28,9 @@ pub(super) fn stop(chosen: &mut Chosen, observed: &Observed) -> Option<String> {
     }
     chosen.good_template = good.cloned();
     if updated < observed.pods.len() {
-        chosen.held = true;
+        chosen.is_paused = true;
         chosen.wants_rollout = false;
-        chosen.trouble = Some(Trouble {
+        chosen.problem = Some(PlanProblem {
             reason: "RolloutStopped",
             message: "the rollout stopped, as state machines gave different results or outputs (see the condition StateDiverged): \
                       return to the previous spec, or correct the state machine; to continue with this version, change podAnnotations"

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 
 use kube::ResourceExt as _;
 
-use super::Trouble;
-use super::template::Chosen;
-use crate::controller::view::Observed;
+use super::PlanProblem;
+use super::template::ChosenPodTemplate;
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::crd::RaftCluster;
 use crate::resources::pod;
 use crate::resources::state_machine::ACCEPT_DROPPED;
 
-/// Holds the rollout of the chosen template if one of its pods has dropped values. A return to the last template that worked is held too,
-/// because that version does not know the fields of a newer one.
-pub(super) fn pause(chosen: &mut Chosen, cluster: &RaftCluster, observed: &Observed) {
+/// Pauses the rollout of the chosen template if one of its pods has dropped values. A return to the last template that worked is paused
+/// too, because that version does not know the fields of a newer one.
+pub(super) fn pause(chosen: &mut ChosenPodTemplate, cluster: &RaftCluster, observed: &ObservedRaftCluster) {
     let wanted = pod::revision(&chosen.template);
     let is_updated = |pod: &PodView| pod.revision.as_deref() == wanted;
     let Some((pod, fields)) = observed.dropped_values().find(|(pod, _)| is_updated(pod)) else {
@@ -27,16 +27,16 @@ pub(super) fn pause(chosen: &mut Chosen, cluster: &RaftCluster, observed: &Obser
         .values()
         .any(|pod| !is_updated(pod) || observed.awaits_restart(pod))
     {
-        chosen.held = true;
+        chosen.is_paused = true;
         chosen.wants_rollout = false;
-        chosen.trouble = Some(Trouble {
+        chosen.problem = Some(PlanProblem {
             reason: "RolloutStopped",
             message: format!("the rollout is paused, as {}", describe(cluster, pod, fields)),
         });
     }
 }
 
-/// The loss, and the ways out.
+/// Describes the lost values and the remedies.
 pub fn describe(cluster: &RaftCluster, pod: &PodView, fields: &[String]) -> String {
     let earlier = cluster
         .annotations()

@@ -1,7 +1,8 @@
-//! Tells fields that a user has removed from fields that an older CRD has pruned, as after `helm rollback`.
+//! Distinguishes fields that a user has removed from fields that an older CRD has pruned, as after `helm rollback`.
 //!
 //! Pruning does not change the generation of a spec, but a later edit does. So a field counts as removed only with evidence, and otherwise
-//! as lost. While a field is lost, the operator changes nothing but the labels of pods. `retention.all` ends by neither.
+//! as lost. While a field is lost, the operator changes nothing but the labels of pods. Neither its removal nor its loss turns
+//! `retention.all` off.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +11,15 @@ use kube::ResourceExt as _;
 use raftlog_health::RaftStatusView;
 use serde_json::{Value, json};
 
-use super::{Desired, Plan, Trouble, labels};
-use crate::controller::view::Observed;
-use crate::controller::view::stateful_set::Origin;
+use super::{ClusterReconcilePlan, DesiredRaftCluster, PlanProblem, labels};
+use crate::controller::view::ObservedRaftCluster;
+use crate::controller::view::stateful_set::PodTemplateOrigin;
 use crate::crd::RaftCluster;
-use crate::crd::executor::{Executor, NoneExecutor};
-use crate::resources::fields::FieldRecord;
+use crate::crd::executor::{ExecutorSpec, NoneExecutorSpec};
+use crate::resources::fields::SpecFieldRecord;
 use crate::resources::meta::{CONFIRM_LOST_FIELDS, digest};
 use crate::resources::pod::RETAIN_ALL_VARIABLES;
-use crate::resources::record::{Restore, Restored};
+use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 use crate::resources::tls::has_files_of_spec;
 
 /// Reason: fields of the spec have disappeared.
@@ -30,7 +31,7 @@ const EXECUTOR_NONE: &str = "replicator.executor.none";
 const ERASE: &str = "bootstrap.archive.erase";
 const IGNORE_ERASURES: &str = "bootstrap.archive.ignoreErasures";
 /// The fields that count only until the restore is over, and have no effect afterwards.
-const OF_RESTORE: [&str; 2] = [ERASE, IGNORE_ERASURES];
+const RESTORE_FIELDS: [&str; 2] = [ERASE, IGNORE_ERASURES];
 /// The annotation in which `kubectl apply` and Argo CD keep the manifest as it was sent.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
@@ -88,13 +89,13 @@ const FLAGS: [(&str, &str); 5] = [
 ];
 
 /// The record of a cluster that only released operators have managed, as far as its objects show the fields.
-pub fn of_released(
+pub fn infer_legacy_record(
     set: &Value,
     good_template: Option<&Value>,
     access_file: Option<&Value>,
     has_archiver: bool,
-) -> FieldRecord {
-    let origin = Origin::of(set);
+) -> SpecFieldRecord {
+    let origin = PodTemplateOrigin::of(set);
     // An older operator rewrites the template first. The last template that worked stays until it has restarted all pods.
     let earlier = good_template.filter(|_| origin.by_operator);
     let templates = || set.pointer("/spec/template").into_iter().chain(earlier);
@@ -120,26 +121,26 @@ pub fn of_released(
     let fields = of_flags
         .map(|(_, field)| *field)
         .chain(others.into_iter().flatten());
-    FieldRecord {
+    SpecFieldRecord {
         generation: origin.generation.unwrap_or_default(),
         present: fields.map(|field| (field.to_owned(), String::new())).collect(),
         retains_all: has_flag("--retain-all").then_some(true),
-        ..FieldRecord::default()
+        ..SpecFieldRecord::default()
     }
 }
 
-/// Repairs an `executor` that is empty. Every CRD refuses an empty one, so its content was pruned. If that was `none`, it is put back,
+/// Repairs an `executor` that is empty. Every CRD rejects an empty one, so its content was pruned. If that was `none`, it is put back,
 /// because `none` has no settings that could be lost. For any other executor this fails: a guess could count operations as executed that
 /// were to be delivered.
-pub fn restore_executor(cluster: &mut RaftCluster, last: &FieldRecord) -> anyhow::Result<()> {
+pub fn restore_executor(cluster: &mut RaftCluster, last: &SpecFieldRecord) -> anyhow::Result<()> {
     let executor = cluster.spec.replicator.executor.as_mut();
-    if let Some(executor) = executor.filter(|executor| **executor == Executor::default()) {
+    if let Some(executor) = executor.filter(|executor| **executor == ExecutorSpec::default()) {
         ensure!(
             last.present.contains_key(EXECUTOR_NONE),
             "spec.replicator.executor must name exactly one executor, but is empty, as happens when a rollback installs an older CRD: \
              install the CRD of this operator, and apply your manifest again"
         );
-        executor.none = Some(NoneExecutor {});
+        executor.none = Some(NoneExecutorSpec {});
     }
     Ok(())
 }
@@ -147,7 +148,7 @@ pub fn restore_executor(cluster: &mut RaftCluster, last: &FieldRecord) -> anyhow
 /// The fields that a user has removed from the spec since `last`, provided that the CRD has them now, which the caller checks. `is_witness`
 /// says whether this process has followed the spec since `last`. If it has not, an older CRD may have come and gone, and only a single edit
 /// that changed nothing else proves a removal.
-pub fn removed(last: &FieldRecord, cluster: &RaftCluster, is_witness: bool) -> BTreeSet<String> {
+pub fn removed(last: &SpecFieldRecord, cluster: &RaftCluster, is_witness: bool) -> BTreeSet<String> {
     let edits = generation(cluster).saturating_sub(last.generation);
     let spec = json!(cluster.spec);
     let is_only_change = |without: &String| edits == 1 && *without == digest(&spec);
@@ -159,26 +160,28 @@ pub fn removed(last: &FieldRecord, cluster: &RaftCluster, is_witness: bool) -> B
 
 /// The record for the present spec. `removed` are the fields that a user has removed since `last`.
 pub fn next(
-    last: &FieldRecord,
+    last: &SpecFieldRecord,
     cluster: &RaftCluster,
-    observed: &Observed,
+    observed: &ObservedRaftCluster,
     removed: &BTreeSet<String>,
-) -> FieldRecord {
+) -> SpecFieldRecord {
     let spec = json!(cluster.spec);
     let is_restore_due =
-        matches!(observed.record.restore, None | Some(Restore::Due)) && !observed.is_formed();
-    let counts = |field: &str| !OF_RESTORE.contains(&field) || is_restore_due;
+        matches!(observed.record.restore, None | Some(BootstrapRestoreState::Due)) && !observed.is_formed();
+    let counts = |field: &str| !RESTORE_FIELDS.contains(&field) || is_restore_due;
     let present = PRUNABLE
         .into_iter()
         .filter(|field| is_set(field, &spec) && counts(field));
     let known = last.present.keys().filter(|field| !removed.contains(*field));
     // A restore happens when the cluster is created. If its field was pruned then, the operator has never seen it, and only the manifest
     // that was applied shows it.
-    let sent = OF_RESTORE.into_iter().filter(|field| was_applied(field, cluster));
+    let sent = RESTORE_FIELDS
+        .into_iter()
+        .filter(|field| was_applied(field, cluster));
     let sent: Vec<String> = sent.map(str::to_owned).collect();
     let lost = known.chain(&last.lost).chain(&sent);
     let lost = lost.filter(|field| is_missing(field, &spec) && counts(field));
-    let mut record = FieldRecord {
+    let mut record = SpecFieldRecord {
         generation: generation(cluster),
         present: present
             .map(|field| (field.to_owned(), digest_without(&spec, field)))
@@ -186,7 +189,9 @@ pub fn next(
         lost: lost.cloned().collect(),
         lost_at: last.lost_at,
         retains_all: retains_all(last.retains_all, cluster, observed),
-        restored: whole_report(observed).or(last.restored.as_ref()).cloned(),
+        restored: complete_restore_report(observed)
+            .or(last.restored.as_ref())
+            .cloned(),
     };
     if !record.lost.is_subset(&last.lost) {
         record.lost_at = record.generation;
@@ -198,16 +203,17 @@ pub fn next(
 }
 
 /// The report of the restore, unless an older version has left out what it erased.
-fn whole_report(observed: &Observed) -> Option<&Restored> {
+fn complete_restore_report(observed: &ObservedRaftCluster) -> Option<&BootstrapRestoreReport> {
     match &observed.record.restore {
-        Some(Restore::Done(restored)) if !restored.owner.is_empty() => Some(restored),
+        Some(BootstrapRestoreState::Done(restored)) if !restored.owner.is_empty() => Some(restored),
         _ => None,
     }
 }
 
 /// Whether the cluster keeps every operation; `None` if it never did. Once it does, only `all: false` or a limit in the spec ends that.
-/// Without a `last` value the nodes are asked, which remember the setting too, for example on the volumes of an earlier RaftCluster.
-fn retains_all(last: Option<bool>, cluster: &RaftCluster, observed: &Observed) -> Option<bool> {
+/// Without a `last` value the nodes' reports decide, because nodes remember the setting too, for example on the volumes of an earlier
+/// RaftCluster.
+fn retains_all(last: Option<bool>, cluster: &RaftCluster, observed: &ObservedRaftCluster) -> Option<bool> {
     let retention = &cluster.spec.replicator.retention;
     if retention.keeps_all() {
         return Some(true);
@@ -220,8 +226,8 @@ fn retains_all(last: Option<bool>, cluster: &RaftCluster, observed: &Observed) -
     Some(last && !retention.drops())
 }
 
-/// Gives a spec without `retention` the `all` that it had last.
-pub fn complete(cluster: &mut RaftCluster, record: &FieldRecord) {
+/// If the spec has no `retention`, fills in the recorded value of `retention.all`.
+pub fn complete(cluster: &mut RaftCluster, record: &SpecFieldRecord) {
     let retention = &mut cluster.spec.replicator.retention;
     if !retention.keeps_all() && !retention.drops() {
         retention.all = record.retains_all;
@@ -229,7 +235,11 @@ pub fn complete(cluster: &mut RaftCluster, record: &FieldRecord) {
 }
 
 /// The whole plan while fields are lost. The leader's Service still follows the leader.
-pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Plan> {
+pub(super) fn halt_plan(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Option<ClusterReconcilePlan> {
     let record = observed.lost_fields()?;
     let fields: Vec<String> = record.lost.iter().map(|field| format!("spec.{field}")).collect();
     let message = format!(
@@ -241,15 +251,15 @@ pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatus
         record.confirmation()
     );
     let set = observed.stateful_set.as_ref();
-    Some(Plan {
+    Some(ClusterReconcilePlan {
         objects: vec![record.resource(desired.cluster)],
-        chores: labels::labels(desired, observed, raft),
-        trouble: Some(Trouble {
+        housekeeping: labels::labels(desired, observed, raft),
+        problem: Some(PlanProblem {
             reason: FIELDS_LOST,
             message,
         }),
         revision: set.and_then(|set| set.revision.clone()),
-        ..Plan::default()
+        ..ClusterReconcilePlan::default()
     })
 }
 

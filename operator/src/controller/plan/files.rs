@@ -1,12 +1,12 @@
 //! Makes kubelets fetch changed certificates and access rules at once.
 
-use super::step::Step;
-use crate::controller::view::Observed;
+use super::step::ReconcileStep;
+use crate::controller::view::ObservedRaftCluster;
 
-pub(super) fn refresh(observed: &Observed) -> impl Iterator<Item = Step> {
+pub(super) fn refresh(observed: &ObservedRaftCluster) -> impl Iterator<Item = ReconcileStep> {
     let pods = observed.pods.values().filter(|pod| !pod.deleting);
     pods.filter_map(|pod| {
-        Some(Step::RefreshFiles {
+        Some(ReconcileStep::RefreshFiles {
             annotation: pod.files.next(observed.files.as_ref()?)?,
             pod: pod.name.clone(),
             uid: pod.uid.clone(),

@@ -5,44 +5,44 @@ use std::collections::BTreeMap;
 use raftlog_health::RaftStatusView;
 use raftlog_proto::v1::{BootstrapRequest, Member, NodeStatus};
 
-use super::step::Step;
-use super::{Desired, Trouble, Verdict};
-use crate::controller::view::Observed;
+use super::step::ReconcileStep;
+use super::{DesiredRaftCluster, PlanProblem, PlanRuleDecision};
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::raft::hex;
 use crate::resources::names::{self, CLIENT_PORT, PEER_PORT};
-use crate::resources::record::Formation;
+use crate::resources::record::ClusterFormationRecord;
 use kube::ResourceExt as _;
 
 /// The formation to record, and the next step towards it.
 pub(super) fn form(
-    desired: &Desired<'_>,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
     replicas: u32,
-) -> (Option<Formation>, Verdict) {
+) -> (Option<ClusterFormationRecord>, PlanRuleDecision) {
     let recorded = observed.record.formation.clone();
     let unformed = unformed(observed, replicas);
     let all_unformed = are_all_unformed(&unformed, replicas);
     match &recorded {
         Some(formation) if all_unformed && formation.members != unformed => {
             let formation = new_formation(desired, unformed);
-            (Some(formation), Verdict::Pass)
+            (Some(formation), PlanRuleDecision::Pass)
         }
         Some(formation) => {
             let verdict = bootstrap(desired, formation, observed, raft);
             (recorded, verdict)
         }
-        None if all_unformed => (Some(new_formation(desired, unformed)), Verdict::Pass),
+        None if all_unformed => (Some(new_formation(desired, unformed)), PlanRuleDecision::Pass),
         None if raft.leader.is_none() => {
             let why = waits_for(desired, observed, replicas);
-            (recorded, Verdict::Wait(why))
+            (recorded, PlanRuleDecision::Wait(why))
         }
-        None => (recorded, Verdict::Pass),
+        None => (recorded, PlanRuleDecision::Pass),
     }
 }
 
-/// Reports that the cluster had data and that no node holds them now. Forming a new cluster would give them up.
-pub(super) fn lost_data(observed: &Observed, replicas: u32) -> Option<Trouble> {
+/// Reports that the cluster had data and that no node holds them now. Forming a new cluster would abandon them.
+pub(super) fn lost_data(observed: &ObservedRaftCluster, replicas: u32) -> Option<PlanProblem> {
     if !are_all_unformed(&unformed(observed, replicas), replicas) {
         return None;
     }
@@ -63,14 +63,14 @@ pub(super) fn lost_data(observed: &Observed, replicas: u32) -> Option<Trouble> {
         ),
         (None, None) => return None,
     };
-    Some(Trouble {
+    Some(PlanProblem {
         reason: "DataLost",
         message,
     })
 }
 
-fn new_formation(desired: &Desired<'_>, members: BTreeMap<u32, String>) -> Formation {
-    Formation {
+fn new_formation(desired: &DesiredRaftCluster<'_>, members: BTreeMap<u32, String>) -> ClusterFormationRecord {
+    ClusterFormationRecord {
         cluster_id: hex(desired.new_cluster_id),
         members,
     }
@@ -81,7 +81,7 @@ fn are_all_unformed(unformed: &BTreeMap<u32, String>, replicas: u32) -> bool {
 }
 
 /// Member IDs of the nodes that report that they belong to no cluster, by node number.
-fn unformed(observed: &Observed, replicas: u32) -> BTreeMap<u32, String> {
+fn unformed(observed: &ObservedRaftCluster, replicas: u32) -> BTreeMap<u32, String> {
     let pods = observed.pods.iter().filter(|(node, _)| **node <= replicas);
     pods.filter_map(|(node, pod)| {
         let status = pod.node.as_ref().filter(|_| !pod.deleting)?;
@@ -92,7 +92,7 @@ fn unformed(observed: &Observed, replicas: u32) -> BTreeMap<u32, String> {
 }
 
 /// Reports that pods hold data of different clusters. Users have to decide which data to keep.
-pub(super) fn mixed_data(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Trouble> {
+pub(super) fn mixed_data(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) -> Option<PlanProblem> {
     let mut by_id: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     let formed = observed
         .pods
@@ -126,7 +126,7 @@ pub(super) fn mixed_data(observed: &Observed, raft: &RaftStatusView<'_>) -> Opti
             by_id.iter().map(holders).collect::<Vec<_>>().join(", ")
         ),
     };
-    Some(Trouble {
+    Some(PlanProblem {
         reason: "ForeignData",
         message,
     })
@@ -134,11 +134,11 @@ pub(super) fn mixed_data(observed: &Observed, raft: &RaftStatusView<'_>) -> Opti
 
 /// Bootstraps the next recorded member that is still unformed.
 fn bootstrap(
-    desired: &Desired<'_>,
-    formation: &Formation,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    formation: &ClusterFormationRecord,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Verdict {
+) -> PlanRuleDecision {
     let listed = formation.members.iter().find_map(|(node, id)| {
         let status = observed.pods.get(node)?.node.as_ref()?;
         (status.cluster_id == 0 && hex(status.member_id) == *id).then_some((*node, status))
@@ -147,21 +147,27 @@ fn bootstrap(
     let other =
         formed.find(|status| status.cluster_id != 0 && hex(status.cluster_id) != formation.cluster_id);
     match (listed, raft.leader) {
-        (Some((_, status)), Some(_)) if raft.member(status.member_id).is_none() => Verdict::Pass,
-        (None, Some(_)) => Verdict::Pass,
+        (Some((_, status)), Some(_)) if raft.member(status.member_id).is_none() => PlanRuleDecision::Pass,
+        (None, Some(_)) => PlanRuleDecision::Pass,
         // A node belongs to another cluster than the recorded cluster, which must not be formed then.
-        (Some(_), None) if other.is_some() => Verdict::Wait(waits_for(desired, observed, desired.replicas())),
+        (Some(_), None) if other.is_some() => {
+            PlanRuleDecision::Wait(waits_for(desired, observed, desired.replicas()))
+        }
         (Some((node, status)), _) => match request(desired, formation, status) {
-            Some(request) => Verdict::Do(Step::Bootstrap { node, request }),
-            None => {
-                Verdict::Wait("waits until the corrupt record of the cluster's formation is restored".into())
-            }
+            Some(request) => PlanRuleDecision::Do(ReconcileStep::Bootstrap { node, request }),
+            None => PlanRuleDecision::Wait(
+                "waits until the corrupt record of the cluster's formation is restored".into(),
+            ),
         },
-        (None, None) => Verdict::Wait(waits_for(desired, observed, desired.replicas())),
+        (None, None) => PlanRuleDecision::Wait(waits_for(desired, observed, desired.replicas())),
     }
 }
 
-fn request(desired: &Desired<'_>, formation: &Formation, to: &NodeStatus) -> Option<BootstrapRequest> {
+fn request(
+    desired: &DesiredRaftCluster<'_>,
+    formation: &ClusterFormationRecord,
+    to: &NodeStatus,
+) -> Option<BootstrapRequest> {
     let members = formation.members.iter().map(|(node, id)| {
         let pod = names::pod(&desired.cluster.name_any(), *node);
         let host = names::host(desired.cluster, &pod);
@@ -180,7 +186,7 @@ fn request(desired: &Desired<'_>, formation: &Formation, to: &NodeStatus) -> Opt
     })
 }
 
-fn waits_for(desired: &Desired<'_>, observed: &Observed, replicas: u32) -> String {
+fn waits_for(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster, replicas: u32) -> String {
     let missing: Vec<String> = (1..=replicas)
         .filter(|node| observed.pods.get(node).is_none_or(|pod| pod.node.is_none()))
         .map(|node| names::pod(&desired.cluster.name_any(), node))

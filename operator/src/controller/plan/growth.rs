@@ -7,12 +7,13 @@
 use raftlog_health::member;
 use raftlog_proto::v1::NodeStatus;
 
-use super::Desired;
-use crate::controller::view::Observed;
-use crate::controller::view::claim::ClaimView;
+use super::DesiredRaftCluster;
+use crate::controller::view::ObservedRaftCluster;
+use crate::controller::view::claim::VolumeClaimView;
 use crate::quantity::{self, bytes};
 
-/// Volumes grow from this use on. An event store may refuse submissions from 75 percent on, as it keeps up to a quarter of a volume free.
+/// A volume is expanded once this percentage of it is used. An event store may reject submissions from 75 percent on, as it keeps up to a
+/// quarter of a volume free.
 const GROW_PERCENT: u8 = 70;
 /// A step is large, because clouds allow only a few changes of a volume in a day.
 const GROWTH_FACTOR: u128 = 2;
@@ -20,7 +21,7 @@ const GROWTH_FACTOR: u128 = 2;
 const SHARED_FACTOR: u128 = 2;
 
 /// The size that every PVC should request at least.
-pub fn wanted_size(desired: &Desired<'_>, observed: &Observed) -> String {
+pub fn wanted_size(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> String {
     let storage = &desired.cluster.spec.storage;
     let claims = || observed.claims.iter().filter(|(_, claim)| !claim.kept);
     let set = observed.stateful_set.as_ref();
@@ -29,8 +30,8 @@ pub fn wanted_size(desired: &Desired<'_>, observed: &Observed) -> String {
     let requested = claims().filter_map(|(_, claim)| claim.granted_bytes());
     let needed =
         claims().filter_map(|(node, claim)| next_bytes(claim, observed.pods.get(node)?.node.as_ref()?));
-    // The template counts too, so that a refused step stays wanted while the use goes up and down around the threshold. A template
-    // that is more than one step ahead comes from a refused `size`, which its author may take back.
+    // The template counts too, so that a rejected step stays wanted while the use goes up and down around the threshold. A template
+    // that is more than one step ahead comes from a rejected `size`, which its author may take back.
     let capacity = claims().filter_map(|(_, claim)| claim.capacity_bytes()).max();
     let one_step = capacity.map_or(u128::MAX, |capacity| capacity.saturating_mul(GROWTH_FACTOR));
     let begun = of_template.filter(|size| *size <= one_step);
@@ -57,7 +58,7 @@ pub fn wanted_size(desired: &Desired<'_>, observed: &Observed) -> String {
 }
 
 /// The size after the next step, if the volume needs one and its last step is complete.
-fn next_bytes(claim: &ClaimView, status: &NodeStatus) -> Option<u128> {
+fn next_bytes(claim: &VolumeClaimView, status: &NodeStatus) -> Option<u128> {
     let capacity = claim.capacity_bytes().filter(|_| !claim.is_growing())?;
     let is_short = status.disk_full || member::disk_percent(status)? >= GROW_PERCENT;
     // A PVC may show its new capacity before the node measures it. The data then still fit into the capacity before that step.

@@ -2,13 +2,17 @@
 
 use raftlog_health::RaftStatusView;
 
-use super::Desired;
-use super::step::Step;
-use crate::controller::view::Observed;
-use crate::resources::meta::{Component, FOLLOWER, LEADER, selector};
+use super::DesiredRaftCluster;
+use super::step::ReconcileStep;
+use crate::controller::view::ObservedRaftCluster;
+use crate::resources::meta::{FOLLOWER, LEADER, WorkloadComponent, selector};
 
 /// The new leader is labelled first, so that the Service always has a pod. Without a leader, roles stay: any pod forwards requests.
-pub(super) fn labels(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Step> {
+pub(super) fn labels(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Vec<ReconcileStep> {
     let leader = raft.leader.map(|(leader, _)| leader);
     let role = |node: u32| if Some(node) == leader { LEADER } else { FOLLOWER };
     let mut wrong: Vec<_> = observed
@@ -21,11 +25,11 @@ pub(super) fn labels(desired: &Desired<'_>, observed: &Observed, raft: &RaftStat
     wrong.sort_by_key(|(node, _)| Some(**node) != leader);
     wrong
         .into_iter()
-        .map(|(node, pod)| Step::Label {
+        .map(|(node, pod)| ReconcileStep::Label {
             pod: pod.name.clone(),
             uid: pod.uid.clone(),
             role: role(*node),
-            selector: selector(desired.cluster, Component::Node),
+            selector: selector(desired.cluster, WorkloadComponent::Node),
         })
         .collect()
 }

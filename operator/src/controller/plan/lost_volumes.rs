@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use raftlog_health::RaftStatusView;
 
-use super::step::Step;
-use super::{Desired, Verdict};
-use crate::controller::view::Observed;
-use crate::controller::view::claim::{ClaimView, LostMachine};
+use super::step::ReconcileStep;
+use super::{DesiredRaftCluster, PlanRuleDecision};
+use crate::controller::view::ObservedRaftCluster;
+use crate::controller::view::claim::{LostKubeNode, VolumeClaimView};
 use crate::controller::view::pod::PodView;
 
 /// A volume is never replaced sooner than this, because its Kubernetes node may only be restarting. This also holds for objects that were
@@ -23,26 +23,26 @@ const OBSERVATION_GAP_MAX: Duration = Duration::from_mins(1);
 #[derive(Debug, Clone, Copy)]
 pub struct LostVolume<'a> {
     /// Its PVC.
-    pub claim: &'a ClaimView,
+    pub claim: &'a VolumeClaimView,
     /// Its pod.
     pub pod: &'a PodView,
     /// The Kubernetes node that held it, if that is known.
-    pub machine: Option<&'a LostMachine>,
+    pub kube_node: Option<&'a LostKubeNode>,
     /// The time for which the volume has been lost, as Kubernetes reports it.
     pub seconds: i64,
 }
 
 /// The volume of a node, if it is lost and its pod does not run.
-pub fn lost(node: u32, observed: &Observed) -> Option<LostVolume<'_>> {
+pub fn lost(node: u32, observed: &ObservedRaftCluster) -> Option<LostVolume<'_>> {
     let claim = observed.claims.get(&node)?;
     let pod = observed.pods.get(&node)?;
     if pod.node.is_some() || pod.ready {
         return None;
     }
-    let is_unscheduled = pod.machine.is_none();
-    let machine = claim.machine.as_ref();
-    let seconds = match machine.map(|machine| (&machine.name, machine.silent_seconds)) {
-        Some((name, Some(seconds))) if is_unscheduled || pod.machine.as_ref() == Some(name) => seconds,
+    let is_unscheduled = pod.kube_node.is_none();
+    let machine = claim.lost_kube_node.as_ref();
+    let seconds = match machine.map(|machine| (&machine.name, machine.unresponsive_seconds)) {
+        Some((name, Some(seconds))) if is_unscheduled || pod.kube_node.as_ref() == Some(name) => seconds,
         Some((_, None)) if is_unscheduled => pod.unready_seconds,
         None if is_unscheduled && claim.lost => pod.unready_seconds,
         _ => return None,
@@ -50,24 +50,25 @@ pub fn lost(node: u32, observed: &Observed) -> Option<LostVolume<'_>> {
     Some(LostVolume {
         claim,
         pod,
-        machine,
+        kube_node: machine,
         seconds,
     })
 }
 
 /// The times since which volumes have been lost without interruption. Only time counts in which there was a leader with a quorum, which
-/// could have contradicted. The times that Kubernetes reports are not enough, because they go on while the whole cluster is off.
+/// could have reported the member as live. The times that Kubernetes reports are not enough, because they go on while the whole cluster is
+/// off.
 #[derive(Debug, Clone, Default)]
-pub struct Losses {
+pub struct VolumeLossTracker {
     since: BTreeMap<u32, Instant>,
     updated: Option<Instant>,
 }
 
-impl Losses {
+impl VolumeLossTracker {
     /// Returns how many seconds each volume has been lost, by node number. `is_current` says whether the observed state is up to date.
     pub fn update(
         &mut self,
-        observed: &Observed,
+        observed: &ObservedRaftCluster,
         raft: &RaftStatusView<'_>,
         is_current: bool,
         now: Instant,
@@ -96,19 +97,23 @@ fn has_ready_leader(raft: &RaftStatusView<'_>) -> bool {
 }
 
 /// Whether a usable Kubernetes node runs no pod of the cluster. Otherwise a new member could fail together with another member.
-pub fn has_free_machine(observed: &Observed) -> bool {
+pub fn has_free_kube_node(observed: &ObservedRaftCluster) -> bool {
     let is_free = |machine: &String| {
         let mut pods = observed.pods.values();
-        pods.all(|pod| pod.machine.as_ref() != Some(machine))
+        pods.all(|pod| pod.kube_node.as_ref() != Some(machine))
     };
-    observed.usable_machines.iter().any(is_free)
+    observed.usable_kube_nodes.iter().any(is_free)
 }
 
 /// Replaces the first volume that has been lost for long enough.
-pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Verdict {
+pub(super) fn replace(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> PlanRuleDecision {
     let after = desired.cluster.spec.storage.replace_lost_after.as_ref();
     let Some(after) = after.and_then(|after| after.parse().ok()) else {
-        return Verdict::Pass;
+        return PlanRuleDecision::Pass;
     };
     let after = after.max(REPLACE_AFTER_MIN).as_secs();
     let is_due = |node: u32, lost: &LostVolume<'_>| {
@@ -118,9 +123,9 @@ pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &RaftSta
     };
     let mut due = (1..=desired.replicas())
         .filter_map(|node| Some((node, lost(node, observed).filter(|lost| is_due(node, lost))?)));
-    let may_replace = has_ready_leader(raft) && !raft.is_changing() && has_free_machine(observed);
+    let may_replace = has_ready_leader(raft) && !raft.is_changing() && has_free_kube_node(observed);
     let Some((node, volume)) = due.next().filter(|_| may_replace) else {
-        return Verdict::Pass;
+        return PlanRuleDecision::Pass;
     };
     let is_spare = raft
         .voter_of(node)
@@ -131,18 +136,18 @@ pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &RaftSta
         others.all(|voter| raft.is_caught_up(voter.member_id) || lost(voter.node, observed).is_some());
     let lost_history = desired.history_lost_with(observed, raft, |other| other == node);
     if !is_spare || !others_run || lost_history.is_some() {
-        return Verdict::Pass;
+        return PlanRuleDecision::Pass;
     }
     let LostVolume { claim, pod, .. } = volume;
-    let machine = volume.machine.map_or_else(String::new, |machine| {
+    let machine = volume.kube_node.map_or_else(String::new, |machine| {
         format!(", which was on the lost Kubernetes node {}", machine.name)
     });
-    Verdict::Do(Step::ReplaceVolume {
+    PlanRuleDecision::Do(ReconcileStep::ReplaceVolume {
         claim: claim.name.clone(),
         claim_uid: claim.uid.clone(),
         pod: pod.name.clone(),
         pod_uid: pod.uid.clone(),
-        force: pod.machine.is_some(),
+        force: pod.kube_node.is_some(),
         why: format!(
             "deleted PVC {}{machine}, and pod {}: a new member takes its place",
             claim.name, pod.name

@@ -9,9 +9,9 @@ use raftlog_proto::v1::{
     ChangeMembershipRequest, Member, MembershipChange, NodeStatus, membership_change::Change,
 };
 
-use super::step::Step;
-use super::{Desired, Trouble, Verdict};
-use crate::controller::view::Observed;
+use super::step::ReconcileStep;
+use super::{DesiredRaftCluster, PlanProblem, PlanRuleDecision};
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::resources::names;
 use kube::ResourceExt as _;
@@ -23,26 +23,26 @@ const LEARNS_OF_REMOVAL: Duration = Duration::from_secs(15);
 const ELECTION_TIMEOUTS_TO_LEARN: u32 = 2;
 /// The pod of a removed member is deleted at most this often. A learner that was unreachable when it was removed never learns of its
 /// removal, however often it restarts.
-const STRAYS_DELETED_MAX: u32 = 2;
+const REMOVED_MEMBER_RESTARTS_MAX: u32 = 2;
 
 /// Reports a removed member that does not restart as a new member by itself.
-pub(super) fn stray_trouble(
-    desired: &Desired<'_>,
-    observed: &Observed,
+pub(super) fn removed_member_problem(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Option<Trouble> {
+) -> Option<PlanProblem> {
     let (_, leader) = raft.leader?;
-    let membership = Membership {
+    let membership = MembershipPlanner {
         replicas: desired.replicas(),
-        patience: desired.patience(),
+        election_timeout_max: desired.liveness_timeout(),
         observed,
         raft,
         leader,
     };
     let (node, pod, status) = membership
-        .strays()
-        .find(|(node, _, _)| membership.was_restarted_in_vain(*node))?;
-    Some(Trouble {
+        .removed_members()
+        .find(|(node, _, _)| membership.has_exhausted_restarts(*node))?;
+    Some(PlanProblem {
         reason: "RemovedMember",
         message: format!(
             "pod {} holds data of member {:016x}, which was removed from the cluster: if you can lose any history or parked operations \
@@ -54,16 +54,20 @@ pub(super) fn stray_trouble(
     })
 }
 
-pub(super) fn change(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Verdict {
+pub(super) fn change(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> PlanRuleDecision {
     let Some((_, leader)) = raft.leader else {
-        return Verdict::Wait("waits until a leader is elected".into());
+        return PlanRuleDecision::Wait("waits until a leader is elected".into());
     };
     if raft.is_changing() {
-        return Verdict::Wait("waits until the current change of members is complete".into());
+        return PlanRuleDecision::Wait("waits until the current change of members is complete".into());
     }
-    let membership = Membership {
+    let membership = MembershipPlanner {
         replicas: desired.replicas(),
-        patience: desired.patience(),
+        election_timeout_max: desired.liveness_timeout(),
         observed,
         raft,
         leader,
@@ -73,47 +77,47 @@ pub(super) fn change(desired: &Desired<'_>, observed: &Observed, raft: &RaftStat
         .or_else(|| membership.add_learner())
         .or_else(|| membership.promote())
         .or_else(|| membership.shrink(desired))
-        .or_else(|| membership.restart_stray())
+        .or_else(|| membership.restart_removed_member())
         .or_else(|| membership.wait_for_learners())
 }
 
 /// Surplus members stay while the PVC of a remaining member is in Terminating, or while only they have a part of the history. Other rules
 /// go on meanwhile: a restart may be what is missing.
 pub(super) fn wait_for_data(
-    desired: &Desired<'_>,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Verdict {
+) -> PlanRuleDecision {
     let has_surplus = raft
         .members()
         .iter()
         .any(|member| member.node > desired.replicas());
     let mut remaining = observed.claims.range(..=desired.replicas());
     if let Some((_, claim)) = remaining.find(|(_, claim)| has_surplus && claim.deleting) {
-        return Verdict::Wait(format!(
+        return PlanRuleDecision::Wait(format!(
             "waits with the removal of members until PVC {}, which is in Terminating, is replaced",
             claim.name
         ));
     }
     let lost = desired.history_lost_with(observed, raft, |node| node > desired.replicas());
-    lost.map_or(Verdict::Pass, |first| {
-        Verdict::Wait(format!(
+    lost.map_or(PlanRuleDecision::Pass, |first| {
+        PlanRuleDecision::Wait(format!(
             "waits with the removal of members until a remaining voter is up to date and has the history from operation {first}: \
              restore spec.replicas, or give that history up by deleting their PVCs and pods, one at a time"
         ))
     })
 }
 
-struct Membership<'a> {
+struct MembershipPlanner<'a> {
     replicas: u32,
     /// The longest election timeout.
-    patience: Duration,
-    observed: &'a Observed,
+    election_timeout_max: Duration,
+    observed: &'a ObservedRaftCluster,
     raft: &'a RaftStatusView<'a>,
     leader: &'a NodeStatus,
 }
 
-impl Membership<'_> {
+impl MembershipPlanner<'_> {
     /// Wanted pods whose nodes respond.
     fn responding(&self) -> impl Iterator<Item = (u32, &PodView, &NodeStatus)> {
         let wanted = self.observed.pods.range(..=self.replicas);
@@ -128,7 +132,7 @@ impl Membership<'_> {
             .any(|(node, _, status)| node == member.node && status.member_id != member.member_id)
     }
 
-    /// Whether the leader would refuse to promote this learner. No rule waits for it, because a rollout may be what it needs.
+    /// Whether the leader would reject the promotion of this learner. No rule waits for it, because a rollout may be what it needs.
     fn is_unready(&self, learner: &Member) -> bool {
         self.responding().any(|(_, _, status)| {
             status.member_id == learner.member_id && promotion_obstacle(status).is_some()
@@ -140,18 +144,18 @@ impl Membership<'_> {
         members.filter(|member| !member.voter && member.node <= self.replicas)
     }
 
-    fn change(&self, changes: Vec<Change>, why: String) -> Verdict {
+    fn change(&self, changes: Vec<Change>, why: String) -> PlanRuleDecision {
         let Some((leader, configuration)) = self
             .raft
             .leader
             .and_then(|(node, status)| Some((node, status.configuration.as_ref()?)))
         else {
-            return Verdict::Pass;
+            return PlanRuleDecision::Pass;
         };
         let changes = changes
             .into_iter()
             .map(|change| MembershipChange { change: Some(change) });
-        Verdict::Do(Step::ChangeMembership {
+        PlanRuleDecision::Do(ReconcileStep::ChangeMembership {
             leader,
             request: ChangeMembershipRequest {
                 expected_version: configuration.version,
@@ -163,9 +167,9 @@ impl Membership<'_> {
         })
     }
 
-    fn remove_lost_learner(&self) -> Verdict {
+    fn remove_lost_learner(&self) -> PlanRuleDecision {
         let lost = self.learners().find(|member| self.is_lost(member));
-        lost.map_or(Verdict::Pass, |member| {
+        lost.map_or(PlanRuleDecision::Pass, |member| {
             let why = format!(
                 "removed learner {:016x} of node {}, whose volume was lost",
                 member.member_id, member.node
@@ -175,16 +179,16 @@ impl Membership<'_> {
     }
 
     /// Adds the next unformed node, which then receives the log.
-    fn add_learner(&self) -> Verdict {
+    fn add_learner(&self) -> PlanRuleDecision {
         let new = self
             .responding()
             .find(|(_, _, status)| status.cluster_id == 0 && self.raft.member(status.member_id).is_none());
         let Some((node, pod, status)) = new else {
-            return Verdict::Pass;
+            return PlanRuleDecision::Pass;
         };
         let level = self.leader.feature_level.max(1);
         if !(status.feature_level_min.max(1)..=status.feature_level_max.max(1)).contains(&level) {
-            return Verdict::Wait(format!(
+            return PlanRuleDecision::Wait(format!(
                 "waits until pod {} has an image that supports the cluster's feature level {level}",
                 pod.name
             ));
@@ -202,7 +206,7 @@ impl Membership<'_> {
 
     /// Learners that have caught up become voters. A learner that replaces a member with a lost volume does so at once; others are
     /// promoted together, so that the number of voters is never even.
-    fn promote(&self) -> Verdict {
+    fn promote(&self) -> PlanRuleDecision {
         let lost: Vec<&Member> = self.raft.voters().filter(|member| self.is_lost(member)).collect();
         let ready: Vec<&Member> = self
             .learners()
@@ -234,20 +238,20 @@ impl Membership<'_> {
                     why,
                 )
             }
-            _ => Verdict::Pass,
+            _ => PlanRuleDecision::Pass,
         }
     }
 
     /// Surplus members leave together, after the leader among them has transferred leadership.
-    fn shrink(&self, desired: &Desired<'_>) -> Verdict {
+    fn shrink(&self, desired: &DesiredRaftCluster<'_>) -> PlanRuleDecision {
         let surplus: Vec<&Member> = self
             .raft
             .members()
             .iter()
             .filter(|member| member.node > self.replicas)
             .collect();
-        if surplus.is_empty() || wait_for_data(desired, self.observed, self.raft) != Verdict::Pass {
-            return Verdict::Pass;
+        if surplus.is_empty() || wait_for_data(desired, self.observed, self.raft) != PlanRuleDecision::Pass {
+            return PlanRuleDecision::Pass;
         }
         if surplus
             .iter()
@@ -272,24 +276,24 @@ impl Membership<'_> {
         )
     }
 
-    fn transfer(&self) -> Verdict {
+    fn transfer(&self) -> PlanRuleDecision {
         let successor = self
             .raft
             .voters()
             .find(|member| member.node <= self.replicas && self.raft.is_caught_up(member.member_id));
         match (successor, self.raft.leader) {
-            (Some(successor), Some((leader, _))) => Verdict::Do(Step::Transfer {
+            (Some(successor), Some((leader, _))) => PlanRuleDecision::Do(ReconcileStep::TransferLeadership {
                 leader,
                 to: successor.node,
                 why: format!("node {} leads, as node {leader} leaves", successor.node),
             }),
-            _ => Verdict::Wait("waits until a remaining voter has caught up and can lead".into()),
+            _ => PlanRuleDecision::Wait("waits until a remaining voter has caught up and can lead".into()),
         }
     }
 
-    /// The strays: pods whose member was removed from this cluster, and has learnt of it or had enough time to.
-    fn strays(&self) -> impl Iterator<Item = (u32, &PodView, &NodeStatus)> {
-        let learns = (LEARNS_OF_REMOVAL + self.patience * ELECTION_TIMEOUTS_TO_LEARN).as_secs();
+    /// The pods whose member was removed from this cluster, and has learnt of it or had enough time to.
+    fn removed_members(&self) -> impl Iterator<Item = (u32, &PodView, &NodeStatus)> {
+        let learns = (LEARNS_OF_REMOVAL + self.election_timeout_max * ELECTION_TIMEOUTS_TO_LEARN).as_secs();
         self.responding().filter(move |(_, pod, status)| {
             let had_time = u64::try_from(pod.age_seconds).is_ok_and(|age| age >= learns);
             status.cluster_id == self.leader.cluster_id
@@ -298,23 +302,24 @@ impl Membership<'_> {
         })
     }
 
-    fn was_restarted_in_vain(&self, node: u32) -> bool {
+    fn has_exhausted_restarts(&self, node: u32) -> bool {
         self.observed
-            .strays_deleted
+            .removed_member_restarts
             .get(&node)
-            .is_some_and(|count| *count >= STRAYS_DELETED_MAX)
+            .is_some_and(|count| *count >= REMOVED_MEMBER_RESTARTS_MAX)
     }
 
-    /// Restarts a [stray](Self::strays). A node that knows of its removal moves its data aside when it starts, and joins as a new member.
-    fn restart_stray(&self) -> Verdict {
+    /// Restarts the pod of a [removed member](Self::removed_members). A node that knows of its removal moves its data aside when it starts,
+    /// and joins as a new member.
+    fn restart_removed_member(&self) -> PlanRuleDecision {
         let stray = self
-            .strays()
-            .find(|(node, _, _)| !self.was_restarted_in_vain(*node));
-        stray.map_or(Verdict::Pass, |(_, pod, status)| {
-            Verdict::Do(Step::DeletePod {
+            .removed_members()
+            .find(|(node, _, _)| !self.has_exhausted_restarts(*node));
+        stray.map_or(PlanRuleDecision::Pass, |(_, pod, status)| {
+            PlanRuleDecision::Do(ReconcileStep::DeletePod {
                 pod: pod.name.clone(),
                 uid: pod.uid.clone(),
-                stray: true,
+                is_removed_member: true,
                 why: format!(
                     "its member {:016x} was removed from the cluster, and the node restarts as a new member",
                     status.member_id
@@ -324,12 +329,12 @@ impl Membership<'_> {
     }
 
     /// Restarts wait until learners have caught up: the number of failures that the cluster tolerates is about to change.
-    fn wait_for_learners(&self) -> Verdict {
+    fn wait_for_learners(&self) -> PlanRuleDecision {
         let late = self
             .learners()
             .find(|member| self.raft.is_live(member.member_id) && !self.raft.is_caught_up(member.member_id));
         if let Some(member) = late {
-            return Verdict::Wait(format!("waits until node {} has caught up", member.node));
+            return PlanRuleDecision::Wait(format!("waits until node {} has caught up", member.node));
         }
         let learners = self
             .learners()
@@ -337,10 +342,10 @@ impl Membership<'_> {
         let missing =
             (1..=self.replicas).find(|node| self.raft.members().iter().all(|member| member.node != *node));
         match (learners.count(), missing) {
-            (count @ 1.., Some(node)) => Verdict::Wait(format!(
+            (count @ 1.., Some(node)) => PlanRuleDecision::Wait(format!(
                 "waits with {count} new members until node {node} has joined: all become voters in one change"
             )),
-            _ => Verdict::Pass,
+            _ => PlanRuleDecision::Pass,
         }
     }
 }

@@ -29,31 +29,31 @@ use std::time::Duration;
 use raftlog_health::RaftStatusView;
 use serde_json::{Value, json};
 
-use self::step::Step;
-use super::view::Observed;
+use self::step::ReconcileStep;
+use super::view::ObservedRaftCluster;
 use super::view::raft::raft_of;
-use super::view::stateful_set::Origin;
+use super::view::stateful_set::PodTemplateOrigin;
 use crate::crd::RaftCluster;
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 use crate::resources::stateful_set::ClaimTemplate;
-use crate::resources::{self, Resource, pod, record::Record};
+use crate::resources::{self, DesiredKubeObject, pod, record::OperatorClusterRecord};
 
 /// The wanted state.
 #[derive(Debug, Clone)]
-pub struct Desired<'a> {
+pub struct DesiredRaftCluster<'a> {
     /// The RaftCluster.
     pub cluster: &'a RaftCluster,
     /// The operator's images, for a RaftCluster that specifies none.
-    pub default_images: &'a Images,
+    pub default_images: &'a ClusterImages,
     /// The other cluster that holds the lock to roll out for a new version of the operator, if any.
-    pub rollout_of: Option<String>,
+    pub rollout_lock_holder: Option<String>,
     /// The ID of a cluster that is formed now: random and not 0.
     pub new_cluster_id: u64,
     /// Whether clusters whose spec does not mention TLS have certificates.
     pub certificates_by_default: bool,
 }
 
-impl Desired<'_> {
+impl DesiredRaftCluster<'_> {
     /// The wanted number of voters.
     pub fn replicas(&self) -> u32 {
         u32::try_from(self.cluster.spec.replicas).unwrap_or(1)
@@ -66,29 +66,29 @@ impl Desired<'_> {
     }
 
     /// The images in use: the requested images, unless they are too old for the cluster.
-    pub fn images(&self, observed: &Observed) -> Images {
+    pub fn images(&self, observed: &ObservedRaftCluster) -> ClusterImages {
         images::for_members(&self.requested_images(observed), observed)
     }
 
     /// The images of the spec, or else the default images.
-    fn requested_images(&self, observed: &Observed) -> Images {
+    fn requested_images(&self, observed: &ObservedRaftCluster) -> ClusterImages {
         let spec = &self.cluster.spec.image;
         let default = self.default_images(observed);
-        Images {
+        ClusterImages {
             node: spec.node.clone().unwrap_or(default.node),
             replicator: spec.replicator.clone().unwrap_or(default.replicator),
         }
     }
 
     /// The default images, chosen once: those of the record, or of the last status if the record was lost, or else the operator's.
-    fn default_images(&self, observed: &Observed) -> Images {
+    fn default_images(&self, observed: &ObservedRaftCluster) -> ClusterImages {
         let recorded = &observed.record.default_images;
         let last = &observed.last_status.images;
         let choose = |candidates: [&String; 3]| {
             let first = candidates.into_iter().find(|image| !image.is_empty());
             first.cloned().unwrap_or_default()
         };
-        Images {
+        ClusterImages {
             node: choose([&recorded.node, &last.node, &self.default_images.node]),
             replicator: choose([
                 &recorded.replicator,
@@ -111,7 +111,7 @@ impl Desired<'_> {
     /// The first operation that the cluster has to keep, and would lose with the volumes of these nodes.
     pub fn history_lost_with(
         &self,
-        observed: &Observed,
+        observed: &ObservedRaftCluster,
         raft: &RaftStatusView<'_>,
         nodes: impl Fn(u32) -> bool,
     ) -> Option<u64> {
@@ -122,7 +122,7 @@ impl Desired<'_> {
 
     /// Whether the spec with these pinned settings gives a template that is in use. That is the template of the StatefulSet, or of its pods
     /// if the StatefulSet was deleted, or the last template that worked.
-    fn is_in_use(&self, observed: &Observed, kept: pod::PinnedSettings) -> bool {
+    fn is_in_use(&self, observed: &ObservedRaftCluster, kept: pod::PinnedPodSettings) -> bool {
         let template = pod::template_with(self.cluster, &self.images(observed), kept);
         let set = match &observed.stateful_set {
             Some(set) => set.revision.as_deref(),
@@ -133,7 +133,7 @@ impl Desired<'_> {
     }
 
     /// A member that does not respond to the leader for this time is not live.
-    pub fn patience(&self) -> Duration {
+    pub fn liveness_timeout(&self) -> Duration {
         const DEFAULT: Duration = Duration::from_secs(3);
         let max = self.cluster.spec.raft.election_timeout.max.parse();
         max.unwrap_or(DEFAULT).max(Duration::from_secs(1))
@@ -142,7 +142,7 @@ impl Desired<'_> {
 
 /// A problem that users have to know while it lasts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trouble {
+pub struct PlanProblem {
     /// Such as `RolloutStopped`.
     pub reason: &'static str,
     /// The problem, and what to do.
@@ -151,19 +151,19 @@ pub struct Trouble {
 
 /// The next actions, and the problem to report.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Plan {
+pub struct ClusterReconcilePlan {
     /// All objects in their wanted state.
-    pub objects: Vec<Resource>,
+    pub objects: Vec<DesiredKubeObject>,
     /// Steps without a risk, in any order.
-    pub chores: Vec<Step>,
-    /// Chores that have to wait. Their earlier failures stay reported.
-    pub postponed: Vec<Step>,
-    /// The single step that changes the cluster, after objects and chores.
-    pub step: Option<Step>,
+    pub housekeeping: Vec<ReconcileStep>,
+    /// Housekeeping steps that have to wait. Their earlier failures stay reported.
+    pub postponed: Vec<ReconcileStep>,
+    /// The single step that changes the cluster, after objects and housekeeping.
+    pub step: Option<ReconcileStep>,
     /// The condition that the plan waits for, if there is more to do.
-    pub waits: Option<String>,
+    pub waiting_for: Option<String>,
     /// The most urgent problem.
-    pub trouble: Option<Trouble>,
+    pub problem: Option<PlanProblem>,
     /// The wanted revision of pods.
     pub revision: Option<String>,
     /// Whether pods have to be rolled out for a new version of the operator, which needs the rollout lock.
@@ -172,16 +172,16 @@ pub struct Plan {
 
 /// The result of one rule.
 #[derive(Debug, Clone, PartialEq)]
-enum Verdict {
+enum PlanRuleDecision {
     /// This is the next step.
-    Do(Step),
+    Do(ReconcileStep),
     /// Later rules have to wait for this.
     Wait(String),
     /// The next rule decides.
     Pass,
 }
 
-impl Verdict {
+impl PlanRuleDecision {
     fn or_else(self, next: impl FnOnce() -> Self) -> Self {
         match self {
             Self::Pass => next(),
@@ -191,15 +191,19 @@ impl Verdict {
 }
 
 /// Plans the next actions.
-pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
-    let raft = raft_of(&observed.pods, desired.patience());
-    copy::hold(desired, observed, &raft)
-        .or_else(|| fields::hold(desired, observed, &raft))
+pub fn plan(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> ClusterReconcilePlan {
+    let raft = raft_of(&observed.pods, desired.liveness_timeout());
+    copy::halt_plan(desired, observed, &raft)
+        .or_else(|| fields::halt_plan(desired, observed, &raft))
         .unwrap_or_else(|| converge(desired, observed, raft))
 }
 
 /// The next actions towards a spec that is complete.
-fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>) -> Plan {
+fn converge(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: RaftStatusView<'_>,
+) -> ClusterReconcilePlan {
     let images = desired.images(observed);
     let wanted = template::wanted(desired, &images, observed);
     let feature_levels = observed.feature_levels();
@@ -207,43 +211,43 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
     let diverged_at = divergence::stop(&mut chosen, observed);
     dropped::pause(&mut chosen, desired.cluster, observed);
     let replicas = size::pods(desired, observed, &raft);
-    let data_trouble =
+    let data_problem =
         formation::mixed_data(observed, &raft).or_else(|| formation::lost_data(observed, replicas));
     let revision = pod::revision(&chosen.template);
-    let held = restart::held(revision, desired, observed, &raft);
-    let mut plan = Plan {
+    let held = restart::blocked_pods(revision, desired, observed, &raft);
+    let mut plan = ClusterReconcilePlan {
         objects: resources::supporting(
             desired.cluster,
             &images::for_clients(&images, observed),
             reachable::publish_unready(desired, observed),
         ),
-        chores: labels::labels(desired, observed, &raft),
+        housekeeping: labels::labels(desired, observed, &raft),
         revision: revision.map(str::to_owned),
         wants_rollout: chosen.wants_rollout,
-        trouble: data_trouble
+        problem: data_problem
             .clone()
             .or_else(|| quorum::lost(observed, &raft))
-            .or_else(|| terminating::trouble(&held, observed, &raft))
-            .or(chosen.trouble)
+            .or_else(|| terminating::problem(&held, observed, &raft))
+            .or(chosen.problem)
             .or_else(|| images::too_old(desired, observed, &feature_levels))
-            .or_else(|| members::stray_trouble(desired, observed, &raft)),
-        ..Plan::default()
+            .or_else(|| members::removed_member_problem(desired, observed, &raft)),
+        ..ClusterReconcilePlan::default()
     };
     let fields = observed.fields.iter();
     plan.objects
         .extend(fields.map(|fields| fields.resource(desired.cluster)));
-    plan.chores.extend(claims::claims(desired, observed, &raft));
-    plan.chores.extend(requests::annotations(desired, observed));
+    plan.housekeeping.extend(claims::claims(desired, observed, &raft));
+    plan.housekeeping.extend(requests::annotations(desired, observed));
     let is_claim_missing = requests::node_without_claim(desired, observed).is_some();
     let resizes = requests::changes(desired, observed, &raft);
     if is_claim_missing {
         plan.postponed = resizes;
     } else {
-        plan.chores.extend(resizes);
+        plan.housekeeping.extend(resizes);
     }
-    plan.chores.extend(copy::annotate_claims(desired, observed));
-    plan.chores.extend(files::refresh(observed));
-    let mut record = Record {
+    plan.housekeeping.extend(copy::annotate_claims(desired, observed));
+    plan.housekeeping.extend(files::refresh(observed));
+    let mut record = OperatorClusterRecord {
         restore: restore::state(desired, observed),
         default_images: desired.default_images(observed),
         good_template: chosen
@@ -261,9 +265,9 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
         ..observed.record.clone()
     };
     // While users have to decide which data to keep, no node is bootstrapped.
-    let formation = match &data_trouble {
-        Some(_) if raft.leader.is_some() => Verdict::Pass,
-        Some(trouble) => Verdict::Wait(trouble.message.clone()),
+    let formation = match &data_problem {
+        Some(_) if raft.leader.is_some() => PlanRuleDecision::Pass,
+        Some(problem) => PlanRuleDecision::Wait(problem.message.clone()),
         None => {
             let (formation, verdict) = formation::form(desired, observed, &raft, replicas);
             record.formation = formation;
@@ -274,8 +278,8 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
     let mode = observed.record.peer_tls.or(record.peer_tls);
     plan.objects.extend(tls::objects(desired, observed, mode));
     plan.objects.push(record.resource(desired.cluster));
-    if let Some(awaited) = tls::awaited(desired, observed) {
-        plan.waits = Some(awaited);
+    if let Some(awaited) = tls::pod_creation_blocker(desired, observed) {
+        plan.waiting_for = Some(awaited);
         return plan;
     }
     let set_with = |claims: &ClaimTemplate| {
@@ -290,9 +294,9 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
     };
     plan.objects
         .push(set_with(&claim_template::in_use(desired, observed)));
-    // A decision is recorded before it is carried out.
+    // A decision is recorded before it is applied.
     if record != observed.record {
-        plan.waits = Some("waits until the decision is recorded".into());
+        plan.waiting_for = Some("waits until the decision is recorded".into());
         return plan;
     }
     let replace_set = || claim_template::replace(revision, desired, observed, &raft, set_with);
@@ -301,25 +305,25 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
         .stateful_set
         .as_ref()
         .is_some_and(|set| set.revision == plan.revision);
-    let undecided = data_trouble.is_some() && raft.leader.is_none();
-    let restarts = Some(plan.revision.as_deref()).filter(|_| applied && !chosen.held && !undecided);
-    let without_vote = restarts.map_or(Verdict::Pass, |revision| {
-        restart::without_vote(revision, &held, observed, &raft)
+    let undecided = data_problem.is_some() && raft.leader.is_none();
+    let restarts = Some(plan.revision.as_deref()).filter(|_| applied && !chosen.is_paused && !undecided);
+    let without_vote = restarts.map_or(PlanRuleDecision::Pass, |revision| {
+        restart::restart_non_voters(revision, &held, observed, &raft)
     });
     let verdict = without_vote
-        // A wrong storage class keeps a new cluster from forming, and a refused size keeps a member from returning.
+        // A wrong storage class keeps a new cluster from forming, and a rejected size keeps a member from returning.
         .or_else(|| {
-            if observed.has_no_volume() || claim_template::is_refused(observed) {
+            if observed.has_no_volume() || claim_template::is_rejected(observed) {
                 replace_set()
             } else {
-                Verdict::Pass
+                PlanRuleDecision::Pass
             }
         })
         .or_else(|| formation)
         .or_else(|| members::change(desired, observed, &raft))
         .or_else(|| lost_volumes::replace(desired, observed, &raft))
         .or_else(|| {
-            restarts.map_or(Verdict::Pass, |revision| {
+            restarts.map_or(PlanRuleDecision::Pass, |revision| {
                 restart::next(revision, &held, desired, observed, &raft)
             })
         })
@@ -327,16 +331,16 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
         .or_else(|| terminating::wait(&held, observed))
         .or_else(|| members::wait_for_data(desired, observed, &raft));
     match verdict {
-        Verdict::Do(step) => plan.step = Some(step),
-        Verdict::Wait(why) => plan.waits = Some(why),
-        Verdict::Pass => {}
+        PlanRuleDecision::Do(step) => plan.step = Some(step),
+        PlanRuleDecision::Wait(why) => plan.waiting_for = Some(why),
+        PlanRuleDecision::Pass => {}
     }
     plan
 }
 
-/// The `kubectl rollout restart` that the operator ignores, because it dates from before the operator obeyed such requests. It is the one
+/// The `kubectl rollout restart` that the operator ignores, because it dates from before the operator applied such requests. It is the one
 /// in the record, or else the present one.
-fn ignored_restart(observed: &Observed) -> String {
+fn ignored_restart(observed: &ObservedRaftCluster) -> String {
     let present = || observed.stateful_set.as_ref()?.restarted_at.clone();
     let recorded = observed.record.ignored_restart.clone();
     recorded.or_else(present).unwrap_or_default()
@@ -344,13 +348,13 @@ fn ignored_restart(observed: &Observed) -> String {
 
 /// The StatefulSet with the chosen template.
 fn stateful_set(
-    desired: &Desired<'_>,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     template: &Value,
     replicas: u32,
-    origin: &Origin,
+    origin: &PodTemplateOrigin,
     claims: &ClaimTemplate,
-) -> Resource {
+) -> DesiredKubeObject {
     let mut resource = resources::stateful_set::build(desired.cluster, template, replicas, claims);
     if let Some(body) = &mut resource.body {
         let mut annotations = origin.annotations();

@@ -1,11 +1,11 @@
-//! Reports a lasting loss of the leader: which voters are missing, why, and what to do.
+//! Reports a prolonged loss of the leader: which voters are missing, why, and what to do.
 
 use std::collections::BTreeMap;
 
 use raftlog_health::{RaftStatusView, newest_configuration};
 
-use super::Trouble;
-use crate::controller::view::Observed;
+use super::PlanProblem;
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::controller::view::raft::hex;
 
@@ -13,17 +13,22 @@ use crate::controller::view::raft::hex;
 const ELECTION_SECONDS: u64 = 30;
 
 /// The cause, if no leader has been known for a while.
-pub(super) fn lost(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Trouble> {
+pub(super) fn lost(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) -> Option<PlanProblem> {
     let voters = voters(observed);
     if raft.leader.is_some() || observed.leaderless_seconds < ELECTION_SECONDS || voters.is_empty() {
         return None;
     }
     let missing: Vec<String> = voters
         .iter()
-        .filter_map(|(node, id)| Some(format!("node {node} {}", absence(observed.pods.get(node), id)?)))
+        .filter_map(|(node, id)| {
+            Some(format!(
+                "node {node} {}",
+                missing_reason(observed.pods.get(node), id)?
+            ))
+        })
         .collect();
     if unreachable(observed) {
-        return Some(Trouble {
+        return Some(PlanProblem {
             reason: "NodesUnreachable",
             message: "pods run, but the operator cannot connect to port 5002 of any, and changes nothing: check NetworkPolicies and the \
                       network"
@@ -31,7 +36,7 @@ pub(super) fn lost(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Tro
         });
     }
     if voters.len().saturating_sub(missing.len()) > voters.len() / 2 {
-        return Some(Trouble {
+        return Some(PlanProblem {
             reason: "NoLeader",
             message: format!(
                 "a majority of the {} voters responds but elects no leader: check that nodes reach each other at port 5002, and that \
@@ -40,7 +45,7 @@ pub(super) fn lost(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Tro
             ),
         });
     }
-    Some(Trouble {
+    Some(PlanProblem {
         reason: "QuorumLost",
         message: format!(
             "no leader without a majority of {} voters: {}. Restore them; if their data is permanently lost, follow 'Lost majority' in \
@@ -52,7 +57,7 @@ pub(super) fn lost(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Tro
 }
 
 /// Member IDs of voters by node number: from the last status, or else from the latest configuration that a node reports.
-fn voters(observed: &Observed) -> BTreeMap<u32, String> {
+fn voters(observed: &ObservedRaftCluster) -> BTreeMap<u32, String> {
     let last = &observed.last_status.members;
     let last: BTreeMap<u32, String> = last
         .iter()
@@ -71,7 +76,7 @@ fn voters(observed: &Observed) -> BTreeMap<u32, String> {
 }
 
 /// Why a voter is missing, if it is.
-fn absence(pod: Option<&PodView>, member_id: &str) -> Option<String> {
+fn missing_reason(pod: Option<&PodView>, member_id: &str) -> Option<String> {
     let Some(pod) = pod else {
         return Some("has no pod".into());
     };
@@ -87,7 +92,7 @@ fn absence(pod: Option<&PodView>, member_id: &str) -> Option<String> {
 }
 
 /// Whether kubelets reach nodes, but the operator reaches none.
-fn unreachable(observed: &Observed) -> bool {
+fn unreachable(observed: &ObservedRaftCluster) -> bool {
     let mut started = observed.pods.values().filter(|pod| pod.started).peekable();
     started.peek().is_some()
         && started.all(|pod| pod.unreachable)

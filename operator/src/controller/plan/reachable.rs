@@ -1,8 +1,8 @@
 //! Decides whether Services publish unready pods. Kubernetes removes a pod from its Services while any of its containers is unready. But
 //! a node serves without its state machine, and an operation that crashes all state machines must not make the cluster unreachable.
 
-use super::Desired;
-use crate::controller::view::Observed;
+use super::DesiredRaftCluster;
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 
 /// Kubernetes resets the back-off of a container after this time without a crash.
@@ -11,7 +11,7 @@ const BACK_OFF_SECONDS: i64 = 600;
 const RESTARTS_MIN: i32 = 2;
 
 /// Whether Services have to publish unready pods.
-pub(super) fn publish_unready(desired: &Desired<'_>, observed: &Observed) -> bool {
+pub(super) fn publish_unready(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> bool {
     let mut wanted = observed.pods.range(..=desired.replicas());
     wanted.any(|(_, pod)| !pod.deleting && serves_unready(pod))
 }

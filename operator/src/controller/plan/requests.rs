@@ -3,22 +3,27 @@
 
 use raftlog_health::RaftStatusView;
 
-use super::step::Step;
+use super::step::ReconcileStep;
 use super::terminating::held_by_pod;
-use super::{Desired, claims, growth};
-use crate::controller::view::Observed;
-use crate::controller::view::claim::{ClaimView, LargestRequest};
+use super::{DesiredRaftCluster, claims, growth};
+use crate::controller::view::ObservedRaftCluster;
+use crate::controller::view::claim::{LargestStorageRequest, VolumeClaimView};
 use crate::quantity::bytes;
 
 /// The requests that have to change.
-pub(super) fn changes(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Step> {
+pub(super) fn changes(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Vec<ReconcileStep> {
     let grown = growth::wanted_size(desired, observed);
-    let stays =
-        |node, claim: &ClaimView| claim.kept || !claims::is_unused(node, claim, desired, observed, raft);
+    let stays = |node, claim: &VolumeClaimView| {
+        claim.kept || !claims::is_unused(node, claim, desired, observed, raft)
+    };
     let all = observed.claims.iter();
     all.filter(|(node, claim)| claim.is_bound() && !claim.deleting && stays(**node, claim))
         .filter_map(|(_, claim)| {
-            Some(Step::GrowClaim {
+            Some(ReconcileStep::GrowClaim {
                 claim: claim.name.clone(),
                 uid: claim.uid.clone(),
                 size: next_request(claim, &grown, desired)?,
@@ -27,7 +32,7 @@ pub(super) fn changes(desired: &Desired<'_>, observed: &Observed, raft: &RaftSta
         .collect()
 }
 
-fn next_request(claim: &ClaimView, grown: &str, desired: &Desired<'_>) -> Option<String> {
+fn next_request(claim: &VolumeClaimView, grown: &str, desired: &DesiredRaftCluster<'_>) -> Option<String> {
     let requested = claim.requested_bytes()?;
     let limit = desired.size_limit();
     if claim.infeasible().is_some() && bytes(limit)? < requested {
@@ -44,7 +49,7 @@ fn next_request(claim: &ClaimView, grown: &str, desired: &Desired<'_>) -> Option
 }
 
 /// A member that waits for a new PVC. Nothing grows meanwhile, because that could take its share of a quota.
-pub fn node_without_claim(desired: &Desired<'_>, observed: &Observed) -> Option<u32> {
+pub fn node_without_claim(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> Option<u32> {
     let pods = observed
         .stateful_set
         .as_ref()
@@ -58,17 +63,20 @@ pub fn node_without_claim(desired: &Desired<'_>, observed: &Observed) -> Option<
 }
 
 /// Whether the PVC's request was lowered after the last change of the sizes in the spec.
-pub fn is_lowered(claim: &ClaimView, desired: &Desired<'_>) -> bool {
+pub fn is_lowered(claim: &VolumeClaimView, desired: &DesiredRaftCluster<'_>) -> bool {
     largest(claim, desired).is_some_and(|largest| claim.requested_bytes() < bytes(&largest.request))
 }
 
 /// Keeps the largest request in an annotation, from the first resize of a PVC on.
-pub(super) fn annotations(desired: &Desired<'_>, observed: &Observed) -> Vec<Step> {
+pub(super) fn annotations(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+) -> Vec<ReconcileStep> {
     let all = observed.claims.values();
     all.filter(|claim| !claim.deleting && (claim.is_growing() || claim.largest_request.is_some()))
         .filter_map(|claim| {
             let largest = largest(claim, desired)?;
-            (claim.largest_request.as_ref() != Some(&largest)).then(|| Step::AnnotateRequest {
+            (claim.largest_request.as_ref() != Some(&largest)).then(|| ReconcileStep::AnnotateRequest {
                 claim: claim.name.clone(),
                 uid: claim.uid.clone(),
                 largest,
@@ -77,7 +85,7 @@ pub(super) fn annotations(desired: &Desired<'_>, observed: &Observed) -> Vec<Ste
         .collect()
 }
 
-fn largest(claim: &ClaimView, desired: &Desired<'_>) -> Option<LargestRequest> {
+fn largest(claim: &VolumeClaimView, desired: &DesiredRaftCluster<'_>) -> Option<LargestStorageRequest> {
     let storage = &desired.cluster.spec.storage;
     let earlier = match &claim.largest_request {
         Some(noted) if noted.size == storage.size && noted.max_size == storage.max_size => {
@@ -87,7 +95,7 @@ fn largest(claim: &ClaimView, desired: &Desired<'_>) -> Option<LargestRequest> {
         None => claim.allocated.as_ref().filter(|_| claim.is_growing()),
     };
     let request = claim.size.iter().chain(earlier).max_by_key(|size| bytes(size))?;
-    Some(LargestRequest {
+    Some(LargestStorageRequest {
         request: request.clone(),
         size: storage.size.clone(),
         max_size: storage.max_size.clone(),

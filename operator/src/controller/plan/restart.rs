@@ -1,12 +1,12 @@
 //! Restarts pods that have an outdated template, or are older than the latest `kubectl rollout restart`, without losing the quorum: pods
-//! that do not vote at once, then unready voters by deletion, then ready voters by eviction, and the leader last. A pod
-//! whose restart would delete a volume that the cluster needs is held back. A state machine that works restarts only while all others work.
+//! that do not vote at once, then unready voters by deletion, then ready voters by eviction, and the leader last. A pod whose restart would
+//! delete a volume that the cluster needs is not restarted. A state machine that works restarts only while all others work.
 
 use raftlog_health::RaftStatusView;
 
-use super::step::Step;
-use super::{Desired, Verdict, terminating};
-use crate::controller::view::Observed;
+use super::step::ReconcileStep;
+use super::{DesiredRaftCluster, PlanRuleDecision, terminating};
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::controller::view::restarts::{differs, keeps_failing};
 use crate::resources::disruption_budget;
@@ -17,10 +17,10 @@ const UNREADY_SECONDS: i64 = 10;
 const ELECTION_SECONDS: u64 = 60;
 
 /// The node numbers of outdated pods that must not restart.
-pub(super) fn held(
+pub(super) fn blocked_pods(
     revision: Option<&str>,
-    desired: &Desired<'_>,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
 ) -> Vec<u32> {
     let nodes = outdated(revision, &[], observed).map(|(node, _)| node);
@@ -30,15 +30,15 @@ pub(super) fn held(
 }
 
 /// Restarts outdated pods whose vote is not needed.
-pub(super) fn without_vote(
+pub(super) fn restart_non_voters(
     revision: Option<&str>,
     held: &[u32],
-    observed: &Observed,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Verdict {
+) -> PlanRuleDecision {
     if raft.is_changing() {
         // Voters of the previous configuration still count.
-        return Verdict::Pass;
+        return PlanRuleDecision::Pass;
     }
     let mut outdated = outdated(revision, held, observed).rev();
     let without_vote = outdated.clone().find(|(node, pod)| !votes(*node, pod, raft));
@@ -58,7 +58,7 @@ pub(super) fn without_vote(
                 cause(pod, observed)
             ),
         ),
-        None => Verdict::Pass,
+        None => PlanRuleDecision::Pass,
     }
 }
 
@@ -71,30 +71,30 @@ fn had_time_to_elect(pod: &PodView) -> bool {
 pub(super) fn next(
     revision: Option<&str>,
     held: &[u32],
-    desired: &Desired<'_>,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Verdict {
+) -> PlanRuleDecision {
     let outdated = || outdated(revision, held, observed);
     // The highest ordinal comes first, as in rolling updates of a StatefulSet.
     let Some((_, pod)) = outdated().next_back() else {
-        return Verdict::Pass;
+        return PlanRuleDecision::Pass;
     };
     if raft.leader.is_none() {
-        return Verdict::Wait(format!(
+        return PlanRuleDecision::Wait(format!(
             "waits with the restart of {} until there is a leader",
             pod.name
         ));
     }
     if let Some(voter) = deleted_voter(observed, raft) {
-        return Verdict::Wait(format!(
+        return PlanRuleDecision::Wait(format!(
             "waits with the restart of {} until the pod of node {voter} is back",
             pod.name
         ));
     }
     if let Some((node, unready)) = outdated().rev().find(|(_, pod)| !pod.ready) {
         return match raft.voter_of(node) {
-            Some(_) if unready.unready_seconds < UNREADY_SECONDS => Verdict::Wait(format!(
+            Some(_) if unready.unready_seconds < UNREADY_SECONDS => PlanRuleDecision::Wait(format!(
                 "waits for {} to become ready before it restarts",
                 unready.name
             )),
@@ -103,14 +103,14 @@ pub(super) fn next(
                 unready,
                 &format!("{}, and it is not ready", cause(unready, observed)),
             ),
-            _ => Verdict::Wait(format!(
+            _ => PlanRuleDecision::Wait(format!(
                 "waits with the restart of {}: the others would have no quorum without it",
                 unready.name
             )),
         };
     }
     if let Some(condition) = missing_condition(observed, raft) {
-        return Verdict::Wait(format!(
+        return PlanRuleDecision::Wait(format!(
             "waits with the restart of {} until {condition}",
             pod.name
         ));
@@ -122,13 +122,13 @@ pub(super) fn next(
         .rev()
         .min_by_key(|(node, pod)| (!keeps_failing(pod), !differs(pod), leads(*node)));
     let Some((node, pod)) = first else {
-        return Verdict::Pass;
+        return PlanRuleDecision::Pass;
     };
     let mut others = raft
         .voters()
         .filter(|voter| voter.node != node && !keeps_failing(pod));
     if let Some(condition) = others.find_map(|voter| observed.awaited_of_state_machine(voter.node)) {
-        return Verdict::Wait(format!(
+        return PlanRuleDecision::Wait(format!(
             "waits with the restart of {} until {condition}",
             pod.name
         ));
@@ -143,7 +143,7 @@ pub(super) fn next(
 fn outdated<'a>(
     revision: Option<&str>,
     held: &[u32],
-    observed: &'a Observed,
+    observed: &'a ObservedRaftCluster,
 ) -> impl DoubleEndedIterator<Item = (u32, &'a PodView)> + Clone {
     let pods = observed
         .pods
@@ -154,7 +154,7 @@ fn outdated<'a>(
 }
 
 /// Why the pod restarts.
-fn cause(pod: &PodView, observed: &Observed) -> &'static str {
+fn cause(pod: &PodView, observed: &ObservedRaftCluster) -> &'static str {
     if observed.awaits_restart(pod) {
         "a restart was requested"
     } else {
@@ -163,7 +163,7 @@ fn cause(pod: &PodView, observed: &Observed) -> &'static str {
 }
 
 /// The node number of a voter whose pod is deleted or being deleted. The leader may still consider it live for a moment.
-fn deleted_voter(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<u32> {
+fn deleted_voter(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) -> Option<u32> {
     let deleted = |node: u32| observed.pods.get(&node).is_none_or(|pod| pod.deleting);
     raft.voters().map(|voter| voter.node).find(|node| deleted(*node))
 }
@@ -183,7 +183,7 @@ fn votes(node: u32, pod: &PodView, raft: &RaftStatusView<'_>) -> bool {
 }
 
 /// The condition that all voters have to meet before the next restart, if they do not.
-fn missing_condition(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<String> {
+fn missing_condition(observed: &ObservedRaftCluster, raft: &RaftStatusView<'_>) -> Option<String> {
     let single = is_single(raft);
     raft.voters().filter(|_| !single).find_map(|voter| {
         let pod = observed.pods.get(&voter.node);
@@ -203,16 +203,16 @@ fn is_single(raft: &RaftStatusView<'_>) -> bool {
     raft.voters().count() == 1
 }
 
-/// Transfers leadership first. The successor is up to date already, unless the leader restarts early because its state machine fails.
-/// A member whose state differs would hand leadership back.
+/// Transfers leadership first. The successor is up to date already, unless the leader restarts early because its state machine fails. A
+/// member whose state differs would transfer leadership back.
 fn restart_leader(
     pod: &PodView,
-    desired: &Desired<'_>,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-) -> Verdict {
+) -> PlanRuleDecision {
     let Some((leader, status)) = raft.leader else {
-        return Verdict::Pass;
+        return PlanRuleDecision::Pass;
     };
     let successor = raft.voters().find(|member| {
         member.member_id != status.member_id
@@ -223,7 +223,7 @@ fn restart_leader(
                 .is_some_and(|pod| pod.ready && !differs(pod))
     });
     match successor {
-        Some(successor) => Verdict::Do(Step::Transfer {
+        Some(successor) => PlanRuleDecision::Do(ReconcileStep::TransferLeadership {
             leader,
             to: successor.node,
             why: format!("node {} leads, as node {leader} restarts", successor.node),
@@ -232,17 +232,21 @@ fn restart_leader(
     }
 }
 
-fn delete(pod: &PodView, why: &str) -> Verdict {
-    Verdict::Do(Step::DeletePod {
+fn delete(pod: &PodView, why: &str) -> PlanRuleDecision {
+    PlanRuleDecision::Do(ReconcileStep::DeletePod {
         pod: pod.name.clone(),
         uid: pod.uid.clone(),
-        stray: false,
+        is_removed_member: false,
         why: why.to_owned(),
     })
 }
 
-fn evict(pod: &PodView, desired: &Desired<'_>, observed: &Observed) -> Verdict {
-    Verdict::Do(Step::EvictPod {
+fn evict(
+    pod: &PodView,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+) -> PlanRuleDecision {
+    PlanRuleDecision::Do(ReconcileStep::EvictPod {
         budget: disruption_budget::name(desired.cluster),
         pod: pod.name.clone(),
         uid: pod.uid.clone(),

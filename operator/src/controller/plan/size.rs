@@ -2,11 +2,15 @@
 
 use raftlog_health::RaftStatusView;
 
-use super::Desired;
-use crate::controller::view::Observed;
+use super::DesiredRaftCluster;
+use crate::controller::view::ObservedRaftCluster;
 use crate::resources::names::PODS_MAX;
 
-pub(super) fn pods(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> u32 {
+pub(super) fn pods(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> u32 {
     let wanted = desired.replicas();
     if raft.leader.is_some() {
         let members = raft

@@ -1,18 +1,18 @@
-//! The steps that the operator can carry out.
+//! The steps that the operator can apply.
 
 use std::collections::BTreeMap;
 
 use raftlog_net::home::HomeClusterName;
 use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest};
 
-use crate::controller::view::claim::LargestRequest;
-use crate::resources::Resource;
+use crate::controller::view::claim::LargestStorageRequest;
+use crate::resources::DesiredKubeObject;
 use crate::resources::stateful_set::ClaimTemplate;
 
 /// One step. It can be repeated, and identifies the view that it was decided on by the UID of an object or the version of a configuration:
-/// a stale step is refused.
+/// a stale step is rejected.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Step {
+pub enum ReconcileStep {
     /// Label a pod with its role, and restore the labels that select it.
     Label {
         /// The pod's name.
@@ -58,7 +58,7 @@ pub enum Step {
         /// The PVC's UID.
         uid: String,
         /// That request.
-        largest: LargestRequest,
+        largest: LargestStorageRequest,
     },
     /// Decide whether Kubernetes deletes a PVC with the RaftCluster.
     OwnClaim {
@@ -87,7 +87,7 @@ pub enum Step {
         /// The size and the storage class that new PVCs request.
         claims: ClaimTemplate,
         /// The new StatefulSet, which has to be possible before the deletion.
-        successor: Resource,
+        successor: DesiredKubeObject,
     },
     /// Delete the PVC of a lost volume and then its pod, so that the StatefulSet creates both again.
     ReplaceVolume {
@@ -99,7 +99,7 @@ pub enum Step {
         pod: String,
         /// The pod's UID.
         pod_uid: String,
-        /// Whether to delete the pod without its kubelet, which is silent.
+        /// Whether to delete the pod without its kubelet, which is unresponsive.
         force: bool,
         /// Message of the Event.
         why: String,
@@ -137,7 +137,7 @@ pub enum Step {
         why: String,
     },
     /// Transfer leadership.
-    Transfer {
+    TransferLeadership {
         /// Node number of the leader.
         leader: u32,
         /// Node number of its successor.
@@ -152,7 +152,7 @@ pub enum Step {
         /// The pod's UID.
         uid: String,
         /// Whether its member was removed from the cluster.
-        stray: bool,
+        is_removed_member: bool,
         /// The cause, for the Event.
         why: String,
     },
@@ -169,8 +169,8 @@ pub enum Step {
     },
 }
 
-impl Step {
-    /// The label of [`Step::GrowClaim`].
+impl ReconcileStep {
+    /// The label of [`ReconcileStep::GrowClaim`].
     pub const GROW: &str = "grow";
 
     /// The label of its kind in metrics.
@@ -187,7 +187,7 @@ impl Step {
             Self::ReplaceStatefulSet { .. } | Self::ReplaceVolume { .. } => "replace",
             Self::Bootstrap { .. } => "bootstrap",
             Self::ChangeMembership { .. } => "membership",
-            Self::Transfer { .. } => "transfer",
+            Self::TransferLeadership { .. } => "transfer",
             Self::DeletePod { .. } | Self::DeleteClaim { .. } => "delete",
             Self::EvictPod { .. } => "evict",
         }
@@ -215,7 +215,7 @@ impl Step {
             Self::ReplaceStatefulSet { name, .. } => format!("{} StatefulSet {name}", self.label()),
             Self::Bootstrap { node, .. } => format!("bootstrap node {node}"),
             Self::ChangeMembership { .. } => "membership".into(),
-            Self::Transfer { .. } => "leadership".into(),
+            Self::TransferLeadership { .. } => "leadership".into(),
         }
     }
 
@@ -231,7 +231,7 @@ impl Step {
             )),
             Self::ChangeMembership { why, .. } => Some(("MembershipChanged", why.clone())),
             Self::ReplaceVolume { why, .. } => Some(("VolumeReplaced", why.clone())),
-            Self::Transfer { why, .. } => Some(("LeadershipTransferred", why.clone())),
+            Self::TransferLeadership { why, .. } => Some(("LeadershipTransferred", why.clone())),
             Self::DeletePod { pod, why, .. } => Some(("PodDeleted", format!("deleted pod {pod}: {why}"))),
             Self::EvictPod { pod, why, .. } => Some(("PodEvicted", format!("evicted pod {pod}: {why}"))),
             Self::GrowClaim { claim, size, .. } => {

@@ -5,13 +5,13 @@ use raftlog_health::{RaftStatusView, history};
 use raftlog_proto::v1::NodeStatus;
 use serde_json::{Value, json};
 
-use super::{Desired, Trouble, tls};
-use crate::controller::view::Observed;
+use super::{DesiredRaftCluster, PlanProblem, tls};
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::stateful_set::Origin;
+use crate::controller::view::stateful_set::PodTemplateOrigin;
 use crate::crd::spec::RaftClusterSpec;
-use crate::crd::status::Images;
-use crate::resources::feature_levels::FeatureLevels;
+use crate::crd::status::ClusterImages;
+use crate::resources::feature_levels::KnownFeatureLevels;
 use crate::resources::meta::digest;
 use crate::resources::pod::{self, revision};
 use crate::resources::record::{self, FailedRollout};
@@ -22,39 +22,43 @@ const STUCK_SECONDS: i64 = 30;
 const UNREADY_SECONDS: i64 = 600;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Chosen {
+pub(super) struct ChosenPodTemplate {
     pub(super) template: Value,
     /// The spec that it was made for.
-    pub(super) origin: Origin,
+    pub(super) origin: PodTemplateOrigin,
     /// The last template that worked, for the record.
     pub(super) good_template: Option<Value>,
     /// The rollout that failed, for the record.
     pub(super) failed: Option<FailedRollout>,
-    pub(super) trouble: Option<Trouble>,
+    pub(super) problem: Option<PlanProblem>,
     /// Whether a rollout for a new version of the operator has begun or has to begin.
     pub(super) wants_rollout: bool,
     /// Whether no pod restarts: such a rollout has begun but another cluster holds the lock, or a rollout has stopped and is not undone.
-    pub(super) held: bool,
+    pub(super) is_paused: bool,
 }
 
 /// The template of the spec. A cluster keeps the defaults that it was created with: others would restart its pods, and a full Kubernetes
-/// node or a quota might then refuse their requests.
-pub(super) fn wanted(desired: &Desired<'_>, images: &Images, observed: &Observed) -> Value {
-    pod::template_with(desired.cluster, images, tls::kept(desired, observed))
+/// node or a quota might then reject their requests.
+pub(super) fn wanted(
+    desired: &DesiredRaftCluster<'_>,
+    images: &ClusterImages,
+    observed: &ObservedRaftCluster,
+) -> Value {
+    pod::template_with(desired.cluster, images, tls::pinned_settings(desired, observed))
 }
 
 /// Chooses between `wanted`, the template of the spec, and the last template that worked.
 pub(super) fn choose(
     wanted: Value,
-    desired: &Desired<'_>,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-    levels: &FeatureLevels,
-) -> Chosen {
+    levels: &KnownFeatureLevels,
+) -> ChosenPodTemplate {
     let recorded = &observed.record;
     let set = observed.stateful_set.as_ref();
     let last = set.map(|set| set.origin.clone()).unwrap_or_default();
-    let origin = Origin {
+    let origin = PodTemplateOrigin {
         generation: desired.cluster.metadata.generation,
         spec_digest: Some(spec_digest(&desired.cluster.spec)),
         by_operator: last.by_operator,
@@ -63,13 +67,13 @@ pub(super) fn choose(
     // of the operator may write the same spec differently.
     let by_spec =
         set.is_none() || (last.generation != origin.generation && last.spec_digest != origin.spec_digest);
-    let mut chosen = Chosen {
+    let mut chosen = ChosenPodTemplate {
         origin,
         good_template: recorded.good_template.clone(),
         failed: None,
-        trouble: None,
+        problem: None,
         wants_rollout: false,
-        held: false,
+        is_paused: false,
         template: wanted.clone(),
     };
     let Some(good) = recorded
@@ -83,9 +87,9 @@ pub(super) fn choose(
         chosen.origin.by_operator = false;
         return chosen;
     };
-    if let Some(image) = levels.doubtful(&pod::images_of(good)) {
+    if let Some(image) = levels.unverified_image(&pod::images_of(good)) {
         // The last working template cannot be restored, so the rollout continues whenever its pods recover.
-        chosen.trouble = stuck(&wanted, observed, raft).map(|(pod, why)| Trouble {
+        chosen.problem = stuck(&wanted, observed, raft).map(|(pod, why)| PlanProblem {
             reason: "RolloutStopped",
             message: format!(
                 "the rollout stopped, as pod {} did not start with the new template ({why}). The last working template is not restored, \
@@ -93,7 +97,7 @@ pub(super) fn choose(
                 pod.name, levels.level
             ),
         });
-        chosen.held = chosen.trouble.is_some();
+        chosen.is_paused = chosen.problem.is_some();
         if all_run(&wanted, desired, observed, raft) {
             chosen.good_template = record::if_it_fits(wanted);
         }
@@ -101,7 +105,7 @@ pub(super) fn choose(
         return chosen;
     }
     if let Some(failed) = failed(&wanted, observed, raft, levels) {
-        chosen.trouble = Some(Trouble {
+        chosen.problem = Some(PlanProblem {
             reason: "RolloutStopped",
             message: format!(
                 "the rollout stopped, and the last working template is restored: {}; correct the spec, or change podAnnotations to \
@@ -119,7 +123,7 @@ pub(super) fn choose(
     } else if !rolls {
         chosen.origin.by_operator = true;
     }
-    let has_to_wait = desired.rollout_of.is_some();
+    let has_to_wait = desired.rollout_lock_holder.is_some();
     chosen.wants_rollout = chosen.origin.by_operator;
     if chosen.wants_rollout && !rolls && has_to_wait {
         chosen.template = good.clone();
@@ -127,7 +131,7 @@ pub(super) fn choose(
         chosen.good_template = record::if_it_fits(wanted);
         chosen.wants_rollout = false;
     } else {
-        chosen.held = chosen.wants_rollout && has_to_wait;
+        chosen.is_paused = chosen.wants_rollout && has_to_wait;
     }
     chosen
 }
@@ -156,9 +160,9 @@ fn spec_digest(spec: &RaftClusterSpec) -> String {
 /// The failure of the template's rollout, if it failed before or fails now.
 fn failed(
     wanted: &Value,
-    observed: &Observed,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
-    levels: &FeatureLevels,
+    levels: &KnownFeatureLevels,
 ) -> Option<FailedRollout> {
     let revision = revision(wanted)?;
     let recorded = observed.record.failed.as_ref();
@@ -172,7 +176,7 @@ fn failed(
         .as_ref()
         .is_none_or(|problem| problem.reason == "CrashLoopBackOff");
     let images = pod::images_of(wanted);
-    let doubt = levels.doubtful(&images).filter(|_| has_run).map(|image| {
+    let doubt = levels.unverified_image(&images).filter(|_| has_run).map(|image| {
         format!(
             ", and {image} may be too old for the cluster's feature level {}, which cannot be lowered",
             levels.level
@@ -191,7 +195,7 @@ fn failed(
 /// A pod with that template that did not start in time. An unschedulable pod does not count: a Kubernetes node may return.
 fn stuck<'a>(
     template: &Value,
-    observed: &'a Observed,
+    observed: &'a ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
 ) -> Option<(&'a PodView, String)> {
     observed
@@ -232,7 +236,12 @@ fn copies_log(status: &NodeStatus, raft: &RaftStatusView<'_>) -> bool {
 }
 
 /// Whether all wanted pods have that template, are ready and vote, and their state machines work.
-fn all_run(template: &Value, desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> bool {
+fn all_run(
+    template: &Value,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> bool {
     (1..=desired.replicas()).all(|node| {
         observed.pods.get(&node).is_some_and(|pod| {
             let member = pod.node.as_ref().and_then(|status| raft.member(status.member_id));

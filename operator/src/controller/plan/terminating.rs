@@ -2,24 +2,29 @@
 
 use raftlog_health::RaftStatusView;
 
-use super::{Desired, Trouble, Verdict};
-use crate::controller::view::Observed;
-use crate::controller::view::claim::ClaimView;
+use super::{DesiredRaftCluster, PlanProblem, PlanRuleDecision};
+use crate::controller::view::ObservedRaftCluster;
+use crate::controller::view::claim::VolumeClaimView;
 use crate::controller::view::pod::PodView;
 
 /// Reason: a PVC is in Terminating.
 pub const VOLUME_TERMINATING: &str = "VolumeTerminating";
 
 /// The PVC of a node and its pod, if only that pod keeps the PVC from being deleted.
-pub fn held_by_pod(node: u32, observed: &Observed) -> Option<(&ClaimView, &PodView)> {
+pub fn held_by_pod(node: u32, observed: &ObservedRaftCluster) -> Option<(&VolumeClaimView, &PodView)> {
     let claim = observed.claims.get(&node)?;
     let pod = observed.pods.get(&node)?;
-    let is_scheduled = pod.machine.is_some() || pod.node.is_some();
+    let is_scheduled = pod.kube_node.is_some() || pod.node.is_some();
     (claim.deleting && is_scheduled && !pod.deleting).then_some((claim, pod))
 }
 
 /// Whether a restart of the node's pod would delete a volume that the cluster needs. Other terminating volumes count as gone.
-pub fn is_needed(node: u32, desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> bool {
+pub fn is_needed(
+    node: u32,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> bool {
     if held_by_pod(node, observed).is_none() {
         return false;
     }
@@ -32,10 +37,10 @@ pub fn is_needed(node: u32, desired: &Desired<'_>, observed: &Observed, raft: &R
 }
 
 /// Postpones the restart of the `held` pods, which are outdated but have volumes that the cluster needs.
-pub(super) fn wait(held: &[u32], observed: &Observed) -> Verdict {
+pub(super) fn wait(held: &[u32], observed: &ObservedRaftCluster) -> PlanRuleDecision {
     let first = held.iter().find_map(|node| held_by_pod(*node, observed));
-    first.map_or(Verdict::Pass, |(claim, pod)| {
-        Verdict::Wait(format!(
+    first.map_or(PlanRuleDecision::Pass, |(claim, pod)| {
+        PlanRuleDecision::Wait(format!(
             "waits with the restart of {}: PVC {} is in Terminating, and the cluster needs its volume",
             pod.name, claim.name
         ))
@@ -43,19 +48,23 @@ pub(super) fn wait(held: &[u32], observed: &Observed) -> Verdict {
 }
 
 /// Reports that these outdated pods cannot restart even when all members have caught up.
-pub(super) fn trouble(held: &[u32], observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Trouble> {
+pub(super) fn problem(
+    held: &[u32],
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Option<PlanProblem> {
     if raft.leader.is_none() || raft.is_majority(|voter| !observed.is_terminating(voter.node)) {
         return None;
     }
     let (claim, pod) = held.iter().find_map(|node| held_by_pod(*node, observed))?;
-    Some(Trouble {
+    Some(PlanProblem {
         reason: VOLUME_TERMINATING,
         message: warning(claim, pod, raft),
     })
 }
 
-/// The danger to a volume that the cluster needs, and the way out.
-pub fn warning(claim: &ClaimView, pod: &PodView, raft: &RaftStatusView<'_>) -> String {
+/// Describes the danger to a volume that the cluster needs, and the remedy.
+pub fn warning(claim: &VolumeClaimView, pod: &PodView, raft: &RaftStatusView<'_>) -> String {
     let way_out = if raft.voters().count() == 1 {
         "set spec.replicas to 3, so that other members get the data, or "
     } else {

@@ -3,46 +3,49 @@
 use raftlog_health::RaftStatusView;
 use raftlog_tls::TlsMode;
 
-use super::{Desired, restore};
+use super::{DesiredRaftCluster, restore};
 use crate::ca::mode;
-use crate::controller::view::Observed;
-use crate::controller::view::tls::{members, needs_certificates, target};
-use crate::resources::bootstrap::Stage;
-use crate::resources::pod::{self, PinnedSettings, revision};
+use crate::controller::view::ObservedRaftCluster;
+use crate::controller::view::tls::{members, needs_certificates, target_mode};
+use crate::resources::bootstrap::RestoreContainerStage;
+use crate::resources::pod::{self, PinnedPodSettings, revision};
 use crate::resources::tls::has_certificates;
-use crate::resources::{Resource, tls};
+use crate::resources::{DesiredKubeObject, tls};
 
 /// The settings that the cluster's template has to keep. A template never loses its certificates, because a pod without them could not join
 /// the others. It gets them only once they exist, because a node does not start without its access file.
-pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
-    let kept = present(desired, observed);
+pub(super) fn pinned_settings(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+) -> PinnedPodSettings {
+    let kept = current_settings(desired, observed);
     let may_change = observed.stateful_set.is_none() || is_ready(desired, observed);
-    PinnedSettings {
+    PinnedPodSettings {
         certificates: kept.certificates || (may_change && has_tls(desired, observed)),
         ..kept
     }
 }
 
-/// The fields of [`PinnedSettings`] that the pods of a released operator may lack.
-struct Newer {
+/// The fields of [`PinnedPodSettings`] that the pods of a released operator may lack.
+struct NewerPodSettings {
     http_api: bool,
     ends_retain_all: bool,
 }
 
 /// The properties of the template in use, or else of the last that worked, or else those of a new cluster.
-fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
+fn current_settings(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> PinnedPodSettings {
     let in_use = observed.stateful_set.as_ref().map(|set| set.has_certificates);
     let recorded = || observed.record.good_template.as_ref().map(has_certificates);
-    let with = |Newer {
+    let with = |NewerPodSettings {
                     http_api,
                     ends_retain_all,
                 }| {
-        let mut kept = PinnedSettings {
+        let mut kept = PinnedPodSettings {
             defaults: observed.pod_defaults(),
             certificates: in_use
                 .or_else(recorded)
                 .unwrap_or(desired.certificates_by_default),
-            restore: Stage::Over,
+            restore: RestoreContainerStage::Finished,
             http_api,
             ends_retain_all,
         };
@@ -54,7 +57,7 @@ fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
         .fields
         .as_ref()
         .is_some_and(|fields| fields.retains_all.is_some());
-    let released = [false, true].map(|http_api| Newer {
+    let released = [false, true].map(|http_api| NewerPodSettings {
         http_api,
         ends_retain_all: has_retained,
     });
@@ -63,21 +66,21 @@ fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
         .map(with)
         .find(|released| desired.is_in_use(observed, *released))
         .unwrap_or_else(|| {
-            with(Newer {
+            with(NewerPodSettings {
                 http_api: true,
                 ends_retain_all: true,
             })
         })
 }
 
-fn is_ready(desired: &Desired<'_>, observed: &Observed) -> bool {
+fn is_ready(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> bool {
     observed.certificates.is_some() || !needs_certificates(desired.cluster)
 }
 
 /// Whether the operator maintains certificates for the cluster. A running cluster gets them when its spec asks for them, or when its pods
 /// restart anyway.
-pub fn has_tls(desired: &Desired<'_>, observed: &Observed) -> bool {
-    let kept = present(desired, observed);
+pub fn has_tls(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> bool {
+    let kept = current_settings(desired, observed);
     let asks = || tls::is_wanted(desired.cluster);
     let restarts = || {
         let images = desired.images(observed);
@@ -88,19 +91,19 @@ pub fn has_tls(desired: &Desired<'_>, observed: &Observed) -> bool {
     kept.certificates || asks() || has_mode(observed) || (desired.certificates_by_default && restarts())
 }
 
-fn has_mode(observed: &Observed) -> bool {
+fn has_mode(observed: &ObservedRaftCluster) -> bool {
     observed.record.peer_tls.is_some_and(|mode| mode > TlsMode::Allow)
 }
 
 /// Whether the operator reads and writes the cluster's Secrets. Without the flag for certificates, it may lack the RBAC permission, and a
 /// cluster without TLS does not need them.
-pub fn uses_secrets(desired: &Desired<'_>, observed: &Observed) -> bool {
+pub fn uses_secrets(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> bool {
     let cluster = desired.cluster;
     let mode = || {
         observed
             .record
             .peer_tls
-            .or_else(|| first_mode(observed, target(cluster)))
+            .or_else(|| first_mode(observed, target_mode(cluster)))
     };
     has_tls(desired, observed)
         && (desired.certificates_by_default || needs_certificates(cluster) || mode() != Some(TlsMode::Off))
@@ -108,14 +111,14 @@ pub fn uses_secrets(desired: &Desired<'_>, observed: &Observed) -> bool {
 
 /// The next mode; `None` while the mode in force is unknown.
 pub(super) fn next_mode(
-    desired: &Desired<'_>,
-    observed: &Observed,
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
     raft: &RaftStatusView<'_>,
 ) -> Option<TlsMode> {
     if !has_tls(desired, observed) || !is_ready(desired, observed) {
         return observed.record.peer_tls;
     }
-    let target = target(desired.cluster);
+    let target = target_mode(desired.cluster);
     let members = members(desired.cluster, observed, raft);
     let Some(current) = observed.record.peer_tls else {
         return first_mode(observed, target);
@@ -131,7 +134,7 @@ pub(super) fn next_mode(
 
 /// The mode of a new cluster is the mode of its spec, and that of a cluster without certificates is off. If the record was lost, it is the
 /// lowest that a node reports: all nodes understand that.
-fn first_mode(observed: &Observed, target: TlsMode) -> Option<TlsMode> {
+fn first_mode(observed: &ObservedRaftCluster, target: TlsMode) -> Option<TlsMode> {
     match &observed.stateful_set {
         Some(set) if !set.has_certificates => return Some(TlsMode::Off),
         None if !observed.is_formed() => return Some(target),
@@ -144,10 +147,14 @@ fn first_mode(observed: &Observed, target: TlsMode) -> Option<TlsMode> {
 }
 
 /// The ConfigMaps with CAs and access rules. `mode` is the recorded mode.
-pub(super) fn objects(desired: &Desired<'_>, observed: &Observed, mode: Option<TlsMode>) -> Vec<Resource> {
+pub(super) fn objects(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+    mode: Option<TlsMode>,
+) -> Vec<DesiredKubeObject> {
     let cluster = desired.cluster;
     let certificates = observed.certificates.iter();
-    let mut objects: Vec<Resource> = certificates
+    let mut objects: Vec<DesiredKubeObject> = certificates
         .flat_map(|certificates| {
             [
                 tls::peer_trust(cluster, &certificates.peer_cas),
@@ -161,7 +168,10 @@ pub(super) fn objects(desired: &Desired<'_>, observed: &Observed, mode: Option<T
 }
 
 /// Why no pod may be created yet: without its files, a node would begin without TLS.
-pub(super) fn awaited(desired: &Desired<'_>, observed: &Observed) -> Option<String> {
+pub(super) fn pod_creation_blocker(
+    desired: &DesiredRaftCluster<'_>,
+    observed: &ObservedRaftCluster,
+) -> Option<String> {
     let is_new = observed.stateful_set.is_none();
     let lacks = observed.certificates.is_none() && needs_certificates(desired.cluster);
     (is_new && lacks && has_tls(desired, observed))

@@ -73,10 +73,10 @@ pub struct ConditionState {
     /// Its type.
     pub kind: &'static str,
     /// Whether it is true; none if that is unknown.
-    pub is: Option<bool>,
-    /// A word for scripts.
+    pub is_true: Option<bool>,
+    /// The machine-readable reason, one word.
     pub reason: String,
-    /// A sentence for people.
+    /// The human-readable message.
     pub message: String,
 }
 
@@ -85,7 +85,7 @@ impl ConditionState {
     pub fn new(kind: &'static str, is: bool, reason: &str, message: impl Into<String>) -> Self {
         Self {
             kind,
-            is: Some(is),
+            is_true: Some(is),
             reason: reason.to_owned(),
             message: message.into(),
         }
@@ -94,13 +94,13 @@ impl ConditionState {
     /// A condition of which the operator cannot tell whether it is true.
     pub fn unknown(kind: &'static str, reason: &str, message: impl Into<String>) -> Self {
         Self {
-            is: None,
+            is_true: None,
             ..Self::new(kind, false, reason, message)
         }
     }
 
     fn status(&self) -> &'static str {
-        match self.is {
+        match self.is_true {
             Some(true) => "True",
             Some(false) => "False",
             None => "Unknown",
@@ -109,7 +109,7 @@ impl ConditionState {
 }
 
 /// The conditions of a RaftCluster that the operator cannot serve: most of them are unknown.
-pub fn refused(reason: &str, message: &str) -> Vec<ConditionState> {
+pub fn rejected(reason: &str, message: &str) -> Vec<ConditionState> {
     let all = TYPES.map(|kind| match kind {
         // A cluster that cannot be watched may still be ready.
         "Ready" if reason != CANNOT_WATCH => ConditionState::new(kind, false, reason, message),
@@ -131,7 +131,7 @@ pub fn deleted(message: &str) -> Vec<ConditionState> {
 }
 
 /// Adds the time of each condition's last transition.
-pub fn dated(
+pub fn with_transition_times(
     states: Vec<ConditionState>,
     previous: &[Condition],
     generation: Option<i64>,
@@ -175,10 +175,10 @@ mod tests {
             ("RecordDamaged", Some(false)),
             (CANNOT_WATCH, None),
         ] {
-            let refused = refused(reason, "message");
-            let kinds: Vec<&str> = refused.iter().map(|state| state.kind).collect();
+            let rejected = rejected(reason, "message");
+            let kinds: Vec<&str> = rejected.iter().map(|state| state.kind).collect();
             assert_eq!(kinds, TYPES);
-            for state in &refused {
+            for state in &rejected {
                 let expected = match state.kind {
                     "Ready" => ready,
                     STALLED => ready.map(|_| true),
@@ -186,15 +186,15 @@ mod tests {
                     _ => None,
                 };
                 assert_eq!(
-                    (state.is, state.reason.as_str()),
+                    (state.is_true, state.reason.as_str()),
                     (expected, reason),
                     "{}",
                     state.kind
                 );
             }
         }
-        let dated = dated(
-            refused("InvalidSpec", "message"),
+        let dated = with_transition_times(
+            rejected("InvalidSpec", "message"),
             &[],
             Some(1),
             Timestamp::UNIX_EPOCH,
@@ -207,13 +207,13 @@ mod tests {
         let ready = |is, reason| vec![ConditionState::new("Ready", is, reason, "")];
         let then = Timestamp::from_second(100).unwrap();
         let now = Timestamp::from_second(200).unwrap();
-        let previous = dated(ready(true, "A"), &[], Some(1), then);
-        let same = dated(ready(true, "B"), &previous, Some(2), now);
+        let previous = with_transition_times(ready(true, "A"), &[], Some(1), then);
+        let same = with_transition_times(ready(true, "B"), &previous, Some(2), now);
         assert_eq!(
             (same[0].last_transition_time.0, same[0].reason.as_str()),
             (then, "B")
         );
-        let other = dated(ready(false, "B"), &previous, Some(2), now);
+        let other = with_transition_times(ready(false, "B"), &previous, Some(2), now);
         assert_eq!(other[0].last_transition_time.0, now);
     }
 }

@@ -9,28 +9,28 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 
-use crate::controller::observe::listener::Key;
+use crate::controller::observe::listener::NamespacedName;
 
 /// Values of the label `status`, and the status of a condition that each stands for.
 const STATUSES: [(&str, &str); 3] = [("true", "True"), ("false", "False"), ("unknown", "Unknown")];
 
 /// The type and status of each condition, by RaftCluster.
-type Conditions = BTreeMap<Key, Vec<(String, String)>>;
+type ConditionsByCluster = BTreeMap<NamespacedName, Vec<(String, String)>>;
 
 /// The conditions of all RaftClusters. Clones share their values.
 #[derive(Debug, Clone, Default)]
-pub struct ConditionMetric(Arc<Mutex<Conditions>>);
+pub struct ConditionMetric(Arc<Mutex<ConditionsByCluster>>);
 
 impl ConditionMetric {
     /// The conditions of the RaftCluster `key`.
-    pub fn of(&self, key: Key) -> ClusterConditions {
-        ClusterConditions {
+    pub fn of(&self, key: NamespacedName) -> ConditionMetricHandle {
+        ConditionMetricHandle {
             metric: self.clone(),
             key,
         }
     }
 
-    fn clusters(&self) -> MutexGuard<'_, Conditions> {
+    fn clusters(&self) -> MutexGuard<'_, ConditionsByCluster> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -41,7 +41,7 @@ impl TypedMetric for ConditionMetric {
 
 impl EncodeMetric for ConditionMetric {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        for (Key { namespace, name }, conditions) in &*self.clusters() {
+        for (NamespacedName { namespace, name }, conditions) in &*self.clusters() {
             for (condition, present) in conditions {
                 for (status, meaning) in STATUSES {
                     let labels = [
@@ -69,12 +69,12 @@ impl EncodeMetric for ConditionMetric {
 
 /// The conditions of one RaftCluster, which the metric shows until this is dropped.
 #[derive(Debug)]
-pub struct ClusterConditions {
+pub struct ConditionMetricHandle {
     metric: ConditionMetric,
-    key: Key,
+    key: NamespacedName,
 }
 
-impl ClusterConditions {
+impl ConditionMetricHandle {
     /// Replaces the conditions.
     pub fn set(&self, conditions: &[Condition]) {
         let conditions = conditions.iter();
@@ -85,7 +85,7 @@ impl ClusterConditions {
     }
 }
 
-impl Drop for ClusterConditions {
+impl Drop for ConditionMetricHandle {
     fn drop(&mut self) {
         self.metric.clusters().remove(&self.key);
     }
@@ -97,11 +97,11 @@ mod tests {
     use prometheus_client::registry::Registry;
     use raftlog_telemetry::exposition::{MetricsFormat, encode};
 
-    use super::super::condition::{ConditionState, dated};
+    use super::super::condition::{ConditionState, with_transition_times};
     use super::*;
 
-    fn key(name: &str) -> Key {
-        Key {
+    fn key(name: &str) -> NamespacedName {
+        NamespacedName {
             namespace: "shop".into(),
             name: name.into(),
         }
@@ -109,10 +109,10 @@ mod tests {
 
     fn conditions(all: &[(&'static str, Option<bool>)]) -> Vec<Condition> {
         let states = all.iter().map(|(kind, is)| ConditionState {
-            is: *is,
+            is_true: *is,
             ..ConditionState::new(kind, true, "Reason", "message")
         });
-        dated(states.collect(), &[], Some(1), Timestamp::UNIX_EPOCH)
+        with_transition_times(states.collect(), &[], Some(1), Timestamp::UNIX_EPOCH)
     }
 
     #[test]

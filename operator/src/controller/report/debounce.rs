@@ -1,18 +1,18 @@
-//! Reports only states that last: many pass by themselves.
+//! Reports only states that persist, because many are transient.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// A state is reported once it has lasted for this time.
-const LASTS: Duration = Duration::from_secs(30);
+const DEBOUNCE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The start of each present state.
 #[derive(Debug, Clone)]
-pub(in crate::controller) struct Debounce<T> {
+pub(in crate::controller) struct StateDebouncer<T> {
     since: BTreeMap<T, Instant>,
 }
 
-impl<T> Default for Debounce<T> {
+impl<T> Default for StateDebouncer<T> {
     fn default() -> Self {
         Self {
             since: BTreeMap::new(),
@@ -20,7 +20,7 @@ impl<T> Default for Debounce<T> {
     }
 }
 
-impl<T: Ord> Debounce<T> {
+impl<T: Ord> StateDebouncer<T> {
     /// Takes all present states; returns the first that has lasted long enough.
     pub(in crate::controller) fn update(
         &mut self,
@@ -33,7 +33,7 @@ impl<T: Ord> Debounce<T> {
             (state, since)
         });
         self.since = dated.collect();
-        let lasts = |since: Instant| now.saturating_duration_since(since) >= LASTS;
+        let lasts = |since: Instant| now.saturating_duration_since(since) >= DEBOUNCE_PERIOD;
         self.since
             .iter()
             .find_map(|(state, since)| lasts(*since).then_some(state))
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn each_state_has_a_time_of_its_own() {
-        let mut debounce = Debounce::default();
+        let mut debounce = StateDebouncer::default();
         let start = Instant::now();
         for (seconds, states, expected) in [
             (0, &["a"][..], None),
@@ -61,8 +61,8 @@ mod tests {
             (72, &["b"], Some("b")),
         ] {
             let now = start + Duration::from_secs(seconds);
-            let lasting = debounce.update(states.iter().copied(), now).copied();
-            assert_eq!(lasting, expected, "after {seconds} s");
+            let permanent = debounce.update(states.iter().copied(), now).copied();
+            assert_eq!(permanent, expected, "after {seconds} s");
         }
     }
 }

@@ -7,10 +7,10 @@ use raftlog_health::member;
 use crate::controller::view::pod::PodView;
 use crate::crd::status::{DiskStatus, MemberStatus, RaftClusterStatus};
 
-/// A volume is filling from this use on.
+/// A volume counts as filling once this percentage of it is used.
 const FILLING_PERCENT: i64 = 80;
 /// A filling volume has enough free space again below this use.
-const RELIEVED_PERCENT: i64 = 75;
+const RECOVERED_PERCENT: i64 = 75;
 
 /// Reason of the Event about a filling volume.
 pub const DISK_FILLING: &str = "DiskFilling";
@@ -22,7 +22,7 @@ pub fn disks(pods: &BTreeMap<u32, PodView>, last: &RaftClusterStatus) -> BTreeMa
         let used = pod.node.as_ref().and_then(member::disk_percent).map(i64::from);
         let disk = used.map(|used_percent| {
             let threshold = if last.is_some_and(|last| last.filling) {
-                RELIEVED_PERCENT
+                RECOVERED_PERCENT
             } else {
                 FILLING_PERCENT
             };
@@ -74,7 +74,7 @@ pub fn new_warning(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::fixture::World;
+    use crate::controller::fixture::RaftClusterFixture;
 
     fn member(pod: &str, disk: Option<DiskStatus>) -> MemberStatus {
         MemberStatus {
@@ -104,7 +104,7 @@ mod tests {
             (Some(21), 79, false, false),
             (Some(0), 100, true, true),
         ] {
-            let mut world = World::formed(3);
+            let mut world = RaftClusterFixture::formed(3);
             world.status(2, |status| {
                 (status.disk_bytes, status.disk_free_bytes) = free.map_or((0, 0), |free| (100, free));
             });

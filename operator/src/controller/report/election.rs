@@ -1,4 +1,4 @@
-//! Holds back the Events about conditions that every change of leader changes for a moment. The status shows them at once.
+//! Defers the Events about conditions that every change of leader changes for a moment. The status shows them at once.
 
 use std::time::{Duration, Instant};
 
@@ -8,39 +8,39 @@ use super::conditions::availability::{NO_LEADER, NO_MAJORITY};
 use crate::crd::status::RaftClusterStatus;
 
 /// The conditions that an election changes.
-const HELD: [&str; 3] = ["Ready", "Available", "QuorumAtRisk"];
+const DEFERRED_CONDITIONS: [&str; 3] = ["Ready", "Available", "QuorumAtRisk"];
 /// An election takes up to this many election timeouts.
 const TIMEOUTS_PER_ELECTION: u32 = 2;
 /// Pods are ready again this long after an election.
 const PROBED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The election in progress, if any.
+/// Defers Events while an election is in progress.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Election {
-    /// The conditions before it, which Events have announced, and its start.
+pub(super) struct ElectionEventFilter {
+    /// The conditions that Events had announced before the election, and its start; none without an election.
     before: Option<(Vec<Condition>, Instant)>,
 }
 
 /// The two statuses whose differences deserve Events.
 #[derive(Debug, Clone)]
-pub(super) struct Change {
+pub(super) struct StatusTransition {
     /// The status that Events have announced.
     pub(super) from: RaftClusterStatus,
     /// The status to announce.
     pub(super) to: RaftClusterStatus,
-    /// Whether it has differences that were held back, which no later change has again.
-    pub(super) is_late: bool,
+    /// Whether it contains deferred differences, which no later transition repeats.
+    pub(super) has_deferred: bool,
 }
 
-impl Election {
-    /// Takes the last status and the present status. `patience` is the longest election timeout.
+impl ElectionEventFilter {
+    /// Takes the last status and the present status. `timeout` is the longest election timeout.
     pub(super) fn update(
         &mut self,
         last: &RaftClusterStatus,
         status: &RaftClusterStatus,
-        patience: Duration,
+        timeout: Duration,
         now: Instant,
-    ) -> Change {
+    ) -> StatusTransition {
         let available = find(&status.conditions, "Available");
         let elects =
             available.is_some_and(|available| [NO_LEADER, NO_MAJORITY].contains(&&*available.reason));
@@ -49,23 +49,23 @@ impl Election {
             self.before = Some((last.conditions.clone(), now));
         }
         let Some((before, since)) = &self.before else {
-            return Change {
+            return StatusTransition {
                 from: last.clone(),
                 to: status.clone(),
-                is_late: false,
+                has_deferred: false,
             };
         };
         let value = |conditions, kind| find(conditions, kind).map(|condition| &condition.status);
-        let is_as_before = HELD
+        let is_as_before = DEFERRED_CONDITIONS
             .iter()
             .all(|kind| value(before, kind) == value(&status.conditions, kind));
         let has_other_cause = !elects && available.is_none_or(|available| available.status != "True");
-        let lasts = now.saturating_duration_since(*since) >= patience * TIMEOUTS_PER_ELECTION + PROBED_WITHIN;
+        let lasts = now.saturating_duration_since(*since) >= timeout * TIMEOUTS_PER_ELECTION + PROBED_WITHIN;
         let is_over = is_as_before || has_other_cause || lasts;
-        let change = Change {
+        let change = StatusTransition {
             from: with_held(last, before),
             to: with_held(status, if is_over { &status.conditions } else { before }),
-            is_late: is_over,
+            has_deferred: is_over,
         };
         if is_over {
             self.before = None;
@@ -73,7 +73,7 @@ impl Election {
         change
     }
 
-    /// Whether Events are held back.
+    /// Whether Events are deferred.
     pub(super) fn is_undecided(&self) -> bool {
         self.before.is_some()
     }
@@ -88,7 +88,7 @@ fn with_held(status: &RaftClusterStatus, held: &[Condition]) -> RaftClusterStatu
     let mut status = status.clone();
     for condition in &mut status.conditions {
         let kind = condition.type_.as_str();
-        if let Some(held) = find(held, kind).filter(|_| HELD.contains(&kind)) {
+        if let Some(held) = find(held, kind).filter(|_| DEFERRED_CONDITIONS.contains(&kind)) {
             condition.clone_from(held);
         }
     }
@@ -100,7 +100,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::controller::report::condition::{ConditionState, dated};
+    use crate::controller::report::condition::{ConditionState, with_transition_times};
     use crate::controller::report::transitions::transitions;
 
     const FINE: (&str, bool) = ("LeaderAndMajority", true);
@@ -115,7 +115,7 @@ mod tests {
             ConditionState::new("QuorumAtRisk", reason == NO_LEADER, "A", ""),
         ];
         RaftClusterStatus {
-            conditions: dated(conditions, &[], None, Timestamp::UNIX_EPOCH),
+            conditions: with_transition_times(conditions, &[], None, Timestamp::UNIX_EPOCH),
             ..RaftClusterStatus::default()
         }
     }
@@ -137,7 +137,7 @@ mod tests {
                 (41, FINE, "Ready Available"),
             ],
         ] {
-            let mut election = Election::default();
+            let mut election = ElectionEventFilter::default();
             let mut last = status(FINE);
             let start = Instant::now();
             for (seconds, state, expected) in steps {

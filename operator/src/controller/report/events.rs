@@ -16,7 +16,7 @@ use raftlog_process::hostname;
 use tracing::field::{DisplayValue, display};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::api::{CallError, call};
+use crate::api::{KubeApiError, call};
 use crate::resources::meta::MANAGER;
 
 /// The same Event is not published again within this time.
@@ -30,13 +30,13 @@ const ACTION: &str = "Reconcile";
 
 /// Publishes Events. Clones share their state.
 #[derive(Clone)]
-pub struct Events {
+pub struct KubeEventRecorder {
     client: Client,
     instance: String,
-    recent: Arc<Mutex<Recent>>,
+    recent: Arc<Mutex<RecentEventCache>>,
 }
 
-impl Events {
+impl KubeEventRecorder {
     /// Publishes Events in the name of this process.
     pub fn new(client: Client) -> Self {
         Self {
@@ -71,8 +71,8 @@ impl Events {
         kind: EventType,
         reason: &str,
         note: &str,
-    ) -> Result<(), CallError> {
-        let note = cut(note);
+    ) -> Result<(), KubeApiError> {
+        let note = truncate(note);
         let digest = digest(about, reason, note);
         if !self.recent().add(digest, Instant::now()) {
             return Ok(());
@@ -89,10 +89,10 @@ impl Events {
 
     /// Lets the next such Event be published, however recent the last is.
     pub fn forget(&self, about: &ObjectReference, reason: &str, note: &str) {
-        self.recent().remove(digest(about, reason, cut(note)));
+        self.recent().remove(digest(about, reason, truncate(note)));
     }
 
-    fn recent(&self) -> MutexGuard<'_, Recent> {
+    fn recent(&self) -> MutexGuard<'_, RecentEventCache> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -108,11 +108,11 @@ pub fn log_fields<'a>(
 
 /// Recently published Events: their digests, and when each was published.
 #[derive(Debug, Default)]
-struct Recent {
+struct RecentEventCache {
     at: BTreeMap<u64, Instant>,
 }
 
-impl Recent {
+impl RecentEventCache {
     /// Returns whether the Event has to be published, and remembers it.
     fn add(&mut self, digest: u64, now: Instant) -> bool {
         self.at
@@ -141,7 +141,7 @@ fn digest(about: &ObjectReference, reason: &str, note: &str) -> u64 {
 }
 
 /// The part of a note that an Event can hold.
-fn cut(note: &str) -> &str {
+fn truncate(note: &str) -> &str {
     note.get(..note.floor_char_boundary(NOTE_BYTES_MAX))
         .unwrap_or_default()
 }
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn only_identical_events_are_suppressed() {
-        let mut recent = Recent::default();
+        let mut recent = RecentEventCache::default();
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let other = ObjectReference {
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn the_oldest_event_is_forgotten_first() {
-        let mut recent = Recent::default();
+        let mut recent = RecentEventCache::default();
         let now = Instant::now();
         for digest in 0..5_000 {
             assert!(recent.add(digest, now + Duration::from_millis(digest)));
@@ -237,7 +237,7 @@ mod tests {
             ("x".repeat(5_000), 1_000),
             ("x".to_owned() + &"é".repeat(5_000), 999),
         ] {
-            assert_eq!(cut(&note).len(), bytes);
+            assert_eq!(truncate(&note).len(), bytes);
         }
     }
 

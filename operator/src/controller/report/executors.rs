@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use super::condition::EXECUTOR_FAILING;
-use crate::controller::view::executor::{self, Failure, FailureState};
+use crate::controller::view::executor::{self, ExecutorFailureState, PodExecutorFailure};
 use crate::controller::view::pod::PodView;
 use crate::crd::status::{ExecutorFailureStatus, MemberStatus, RaftClusterStatus};
 
@@ -22,7 +22,7 @@ pub struct FailingExecutor {
     /// Its pod.
     pub pod: String,
     /// The latest failure.
-    pub failure: Failure,
+    pub failure: PodExecutorFailure,
     /// Since when this operation fails.
     pub since: Timestamp,
     /// Whether the failure is reported.
@@ -89,7 +89,7 @@ impl FailingExecutors {
         &mut self,
         node: u32,
         pod: &PodView,
-        failure: Failure,
+        failure: PodExecutorFailure,
         last_members: &[MemberStatus],
         now: Instant,
         clock: Timestamp,
@@ -104,7 +104,7 @@ impl FailingExecutors {
         let first_failure = known.as_ref().map_or(now, |known| known.first_failure);
         let lasts = now.saturating_duration_since(first_failure) >= REPORTED_AFTER;
         let was_reported = known.is_some_and(|known| known.reported);
-        let reported = was_reported || lasts || failure.state == FailureState::Stopped;
+        let reported = was_reported || lasts || failure.state == ExecutorFailureState::Stopped;
         let failing = FailingExecutor {
             pod: pod.name.clone(),
             failure,
@@ -143,13 +143,13 @@ fn restore(member: &MemberStatus, pod: &PodView, now: Instant) -> Option<(u32, F
     let executor = member.executor.as_ref()?;
     let failure = executor.failure.as_ref()?;
     let state = if executor.stopped {
-        FailureState::Stopped
+        ExecutorFailureState::Stopped
     } else {
-        FailureState::Retrying
+        ExecutorFailureState::Retrying
     };
     let failing = FailingExecutor {
         pod: pod.name.clone(),
-        failure: Failure {
+        failure: PodExecutorFailure {
             state,
             kind: executor.kind.clone(),
             index: u64::try_from(failure.index).ok()?,
@@ -183,13 +183,13 @@ mod tests {
     use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, ReplicatorStatus};
 
     use super::*;
-    use crate::controller::fixture::World;
+    use crate::controller::fixture::RaftClusterFixture;
     use crate::controller::report::failure_message::describe;
-    use crate::controller::view::container::Problem;
+    use crate::controller::view::container::PodProblem;
     use crate::controller::view::state_machine::StateMachineView;
     use crate::crd::status::ExecutorState;
 
-    fn set_executor(world: &mut World, node: u32, failure: Option<(u64, &str)>, stopped: bool) {
+    fn set_executor(world: &mut RaftClusterFixture, node: u32, failure: Option<(u64, &str)>, stopped: bool) {
         world.status(node, |status| {
             status.commit_index = 50;
             status.replicator = Some(ReplicatorStatus {
@@ -211,12 +211,17 @@ mod tests {
         });
     }
 
-    fn set_machine(world: &mut World, node: u32, problem: Option<&str>, runs_seconds: Option<i64>) {
+    fn set_state_machine(
+        world: &mut RaftClusterFixture,
+        node: u32,
+        problem: Option<&str>,
+        runs_seconds: Option<i64>,
+    ) {
         world.pod(node).state_machine = Some(StateMachineView {
             ready: runs_seconds.is_some(),
             others_ready: true,
             runs_seconds,
-            problem: problem.map(|reason| Problem {
+            problem: problem.map(|reason| PodProblem {
                 reason: reason.into(),
                 message: "container state-machine: ended with exit code 3".into(),
                 of_container: true,
@@ -225,12 +230,12 @@ mod tests {
         });
     }
 
-    struct Tracker {
+    struct FailingExecutorsFixture {
         executors: FailingExecutors,
         start: Instant,
     }
 
-    impl Tracker {
+    impl FailingExecutorsFixture {
         fn new() -> Self {
             Self {
                 executors: FailingExecutors::default(),
@@ -239,7 +244,7 @@ mod tests {
         }
 
         /// Updates the tracker `seconds` after its start; returns reason and message of the report.
-        fn at(&mut self, seconds: u64, world: &World) -> Option<(String, String)> {
+        fn at(&mut self, seconds: u64, world: &RaftClusterFixture) -> Option<(String, String)> {
             let now = self.start + Duration::from_secs(seconds);
             let clock = Timestamp::from_second(1_000 + i64::try_from(seconds).unwrap()).unwrap();
             let last_status = RaftClusterStatus::default();
@@ -253,8 +258,8 @@ mod tests {
 
     #[test]
     fn lasting_failures_are_reported_until_the_executor_has_recovered() {
-        let mut world = World::formed(3);
-        let mut tracker = Tracker::new();
+        let mut world = RaftClusterFixture::formed(3);
+        let mut tracker = FailingExecutorsFixture::new();
         for (seconds, fails, reported) in [
             (0, true, false),
             (9, true, false),
@@ -279,10 +284,10 @@ mod tests {
 
     #[test]
     fn the_message_names_pod_operation_time_and_advice() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         set_executor(&mut world, 2, Some((42, "HTTP 503")), false);
         set_executor(&mut world, 3, Some((40, "HTTP 503")), false);
-        let mut tracker = Tracker::new();
+        let mut tracker = FailingExecutorsFixture::new();
         tracker.at(0, &world);
         let (reason, message) = tracker.at(10, &world).unwrap();
         assert_eq!(reason, "Failing");
@@ -306,12 +311,12 @@ mod tests {
             ("{onFailure: Skip, maxAttempts: 99}", "skips the operation after"),
             ("{}", "with retry.onFailure: Park"),
         ] {
-            let mut world = World::formed(3);
+            let mut world = RaftClusterFixture::formed(3);
             world.set_spec(&format!(
                 "replicator: {{executor: {{http: {{url: 'http://a', retry: {retry}}}}}}}"
             ));
             set_executor(&mut world, 2, Some((42, "HTTP 503")), false);
-            let mut tracker = Tracker::new();
+            let mut tracker = FailingExecutorsFixture::new();
             tracker.at(0, &world);
             let (_, message) = tracker.at(10, &world).unwrap();
             assert!(message.contains(part), "{retry}: {message}");
@@ -320,9 +325,9 @@ mod tests {
 
     #[test]
     fn a_stopped_executor_is_reported_at_once_and_first() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         set_executor(&mut world, 1, Some((42, "HTTP 503")), false);
-        let mut tracker = Tracker::new();
+        let mut tracker = FailingExecutorsFixture::new();
         tracker.at(0, &world);
         set_executor(&mut world, 3, Some((7, "HTTP 400")), true);
         let (reason, message) = tracker.at(10, &world).unwrap();
@@ -336,16 +341,16 @@ mod tests {
 
     #[test]
     fn a_crashing_container_is_reported_with_the_next_operation() {
-        let mut world = World::formed(3);
-        let mut tracker = Tracker::new();
+        let mut world = RaftClusterFixture::formed(3);
+        let mut tracker = FailingExecutorsFixture::new();
         set_executor(&mut world, 2, Some((0, "UNAVAILABLE")), false);
-        set_machine(&mut world, 2, Some("CrashLoopBackOff"), None);
+        set_state_machine(&mut world, 2, Some("CrashLoopBackOff"), None);
         assert_eq!(tracker.at(0, &world), None);
         // It runs for a moment in between.
-        set_machine(&mut world, 2, None, Some(1));
+        set_state_machine(&mut world, 2, None, Some(1));
         set_executor(&mut world, 2, None, false);
         tracker.at(5, &world);
-        set_machine(&mut world, 2, Some("CrashLoopBackOff"), None);
+        set_state_machine(&mut world, 2, Some("CrashLoopBackOff"), None);
         set_executor(&mut world, 2, Some((0, "UNAVAILABLE")), false);
         tracker.at(6, &world);
         let (reason, message) = tracker.at(16, &world).unwrap();
@@ -361,28 +366,28 @@ mod tests {
         assert!(tracker.at(60, &world).is_some());
         world.pod(2).deleting = false;
         world.pod(2).node = None;
-        set_machine(&mut world, 2, None, None);
+        set_state_machine(&mut world, 2, None, None);
         assert!(tracker.at(90, &world).is_some());
         world.add_pod(2);
         set_executor(&mut world, 2, None, false);
-        set_machine(&mut world, 2, None, Some(1));
+        set_state_machine(&mut world, 2, None, Some(1));
         assert!(tracker.at(91, &world).is_some());
         assert_eq!(tracker.at(111, &world), None);
     }
 
     #[test]
     fn a_container_that_is_being_created_does_not_fail() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         set_executor(&mut world, 2, Some((0, "UNAVAILABLE")), false);
-        set_machine(&mut world, 2, None, None);
-        let mut tracker = Tracker::new();
+        set_state_machine(&mut world, 2, None, None);
+        let mut tracker = FailingExecutorsFixture::new();
         tracker.at(0, &world);
         assert_eq!(tracker.at(100, &world), None);
     }
 
     #[test]
     fn a_restarted_operator_keeps_the_time_of_a_failure() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         let failure = |index| ExecutorFailureStatus {
             index,
             since: "1970-01-01T00:00:07Z".into(),
@@ -415,9 +420,9 @@ mod tests {
 
     #[test]
     fn a_restarted_operator_keeps_a_reported_failure_until_the_executor_has_recovered() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         set_executor(&mut world, 2, Some((42, "HTTP 503")), false);
-        let mut tracker = Tracker::new();
+        let mut tracker = FailingExecutorsFixture::new();
         tracker.at(0, &world);
         let (reason, message) = tracker.at(10, &world).unwrap();
         let member = MemberStatus {
@@ -446,7 +451,7 @@ mod tests {
         let start = Instant::now();
         for (last_status, reported) in [(last_status("True"), true), (last_status("False"), false)] {
             let mut executors = FailingExecutors::default();
-            let mut at = |seconds, world: &World| {
+            let mut at = |seconds, world: &RaftClusterFixture| {
                 let now = start + Duration::from_secs(seconds);
                 let clock = Timestamp::from_second(2_000).unwrap();
                 describe(
@@ -456,7 +461,7 @@ mod tests {
                 .is_some()
             };
             assert_eq!(at(0, &world), reported);
-            let mut recovered = World::formed(3);
+            let mut recovered = RaftClusterFixture::formed(3);
             set_executor(&mut recovered, 2, None, false);
             assert_eq!(at(5, &recovered), reported);
             assert_eq!(at(24, &recovered), reported);
@@ -466,9 +471,9 @@ mod tests {
 
     #[test]
     fn executors_of_deleted_pods_are_forgotten() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         set_executor(&mut world, 3, Some((42, "HTTP 503")), true);
-        let mut tracker = Tracker::new();
+        let mut tracker = FailingExecutorsFixture::new();
         assert!(tracker.at(0, &world).is_some());
         world.observed.pods.remove(&3);
         assert_eq!(tracker.at(1, &world), None);

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 
 use super::executors::FailingExecutor;
-use crate::controller::view::executor::FailureState;
-use crate::crd::executor::{Executor, OnFailure};
+use crate::controller::view::executor::ExecutorFailureState;
+use crate::crd::executor::{ExecutorSpec, FailurePolicySpec};
 
 /// Reason and message of the condition; none if no failure is reported.
 pub(super) fn describe(
     failing: &BTreeMap<u32, FailingExecutor>,
-    executor: &Executor,
+    executor: &ExecutorSpec,
 ) -> Option<(String, String)> {
     let reported = || failing.values().filter(|failing| failing.reported);
     // Failures that do not end by themselves come first.
     let urgency = |failing: &&FailingExecutor| match failing.failure.state {
-        FailureState::Stopped => 0,
-        FailureState::ContainerDown(_) => 1,
-        FailureState::Retrying => 2,
+        ExecutorFailureState::Stopped => 0,
+        ExecutorFailureState::ContainerDown(_) => 1,
+        ExecutorFailureState::Retrying => 2,
     };
     let first = reported().min_by_key(urgency)?;
     let others: Vec<&str> = reported()
@@ -29,9 +29,9 @@ pub(super) fn describe(
     };
     let message = format!("{}{others}; {}", sentence(first), advice(first, executor));
     let reason = match &first.failure.state {
-        FailureState::Stopped => "Stopped".to_owned(),
-        FailureState::Retrying => "Failing".to_owned(),
-        FailureState::ContainerDown(reason) => reason.clone(),
+        ExecutorFailureState::Stopped => "Stopped".to_owned(),
+        ExecutorFailureState::Retrying => "Failing".to_owned(),
+        ExecutorFailureState::ContainerDown(reason) => reason.clone(),
     };
     Some((reason, message))
 }
@@ -50,8 +50,8 @@ fn sentence(failing: &FailingExecutor) -> String {
         attempts => format!(", after {attempts} attempts"),
     };
     let verb = match failure.state {
-        FailureState::Stopped => "has stopped",
-        FailureState::Retrying | FailureState::ContainerDown(_) => "fails",
+        ExecutorFailureState::Stopped => "has stopped",
+        ExecutorFailureState::Retrying | ExecutorFailureState::ContainerDown(_) => "fails",
     };
     let cause = match failure.message.as_str() {
         "" => String::new(),
@@ -60,47 +60,47 @@ fn sentence(failing: &FailingExecutor) -> String {
     format!("the executor of {pod} {verb}{operation} since {since}{attempts}{cause}")
 }
 
-fn advice(failing: &FailingExecutor, executor: &Executor) -> String {
+fn advice(failing: &FailingExecutor, executor: &ExecutorSpec) -> String {
     let pod = &failing.pod;
     match (&failing.failure.state, failing.failure.kind.as_str()) {
-        (FailureState::Stopped, _) => format!(
+        (ExecutorFailureState::Stopped, _) => format!(
             "it executes nothing more: correct the cause, then run kubectl exec {pod} --container node -- /raftctl executor resume, or \
              kubectl delete pod {pod}; with retry.onFailure: Park or Skip, other operations would continue"
         ),
-        (FailureState::ContainerDown(reason), _) if reason == "CrashLoopBackOff" => format!(
+        (ExecutorFailureState::ContainerDown(reason), _) if reason == "CrashLoopBackOff" => format!(
             "run kubectl logs {pod} --container state-machine --previous for details, and correct \
              spec.replicator.executor.stateMachine: the operator restarts the pods. Nodes serve meanwhile, and no operation is lost"
         ),
-        (FailureState::ContainerDown(_), _) => {
+        (ExecutorFailureState::ContainerDown(_), _) => {
             "correct spec.replicator.executor.stateMachine, or the object that the message mentions. Nodes serve meanwhile, and no \
              operation is lost"
                 .into()
         }
-        (FailureState::Retrying, "state-machine") => {
+        (ExecutorFailureState::Retrying, "state-machine") => {
             format!("it retries until it succeeds: run kubectl logs {pod} --container state-machine for details")
         }
-        (FailureState::Retrying, "log") => {
+        (ExecutorFailureState::Retrying, "log") => {
             "it retries until it succeeds, and no operation is lost: check where the container's output goes".into()
         }
-        (FailureState::Retrying, _) => retrying(executor).into(),
+        (ExecutorFailureState::Retrying, _) => retrying(executor).into(),
     }
 }
 
-/// The words for the fate of an operation that the executor http or exec retries.
-fn retrying(executor: &Executor) -> &'static str {
+/// Describes what happens to an operation that the executor http or exec retries.
+fn retrying(executor: &ExecutorSpec) -> &'static str {
     let http = executor.http.as_ref().map(|http| &http.retry);
     let retry = http.or(executor.exec.as_ref().map(|exec| &exec.retry));
     match retry.map(|retry| (retry.on_failure, retry.max_attempts)) {
-        Some((OnFailure::Park, _)) => {
+        Some((FailurePolicySpec::Park, _)) => {
             "it retries, and parks an operation only while other subjects succeed or when it gives up: check the endpoint or command"
         }
-        Some((OnFailure::Skip, None)) => {
+        Some((FailurePolicySpec::Skip, None)) => {
             "it retries, and later operations wait: check the endpoint or command, or set retry.maxAttempts to skip such operations"
         }
-        Some((OnFailure::Skip, Some(_))) => {
+        Some((FailurePolicySpec::Skip, Some(_))) => {
             "it retries, and skips the operation after retry.maxAttempts: check the endpoint or command"
         }
-        Some((OnFailure::Stop, _)) | None => {
+        Some((FailurePolicySpec::Stop, _)) | None => {
             "it retries, and later operations wait: check the endpoint or command; with retry.onFailure: Park, other subjects would continue"
         }
     }

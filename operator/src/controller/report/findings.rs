@@ -6,18 +6,18 @@ use raftlog_health::{ClusterHealth, DeploymentAdvice, FindingImpact, FindingKind
 
 use super::condition::ConditionState;
 use super::conditions::space::DISK_STALLED;
-use super::debounce::Debounce;
+use super::debounce::StateDebouncer;
 use crate::crd::status::RaftClusterStatus;
 use crate::resources::names;
 
-/// The operator uses no sentence of a finding: those speak of hosts, and have numbers that would change the status all the time.
+/// The operator uses no message of a finding: those refer to hosts, and have numbers that would change the status all the time.
 const NO_ADVICE: DeploymentAdvice = DeploymentAdvice {
     when_unreachable: |_| "",
     when_operator_managed: |_| None,
 };
 
 /// The condition that shows a problem. All but the last have rules of their own, which also know pods, volumes and rollouts.
-enum ShownBy {
+enum ConditionForProblem {
     Available,
     Ready,
     Degraded,
@@ -36,7 +36,7 @@ enum ShownBy {
 }
 
 /// This `match` has no wildcard, so a new problem does not compile until it has a condition.
-fn shown_by(problem: FindingKind) -> ShownBy {
+fn condition_for(problem: FindingKind) -> ConditionForProblem {
     match problem {
         FindingKind::Tls
         | FindingKind::NoAnswer
@@ -46,13 +46,13 @@ fn shown_by(problem: FindingKind) -> ShownBy {
         | FindingKind::Election
         | FindingKind::NoMajority
         | FindingKind::NoLeaderDisconnected
-        | FindingKind::NoRoom => ShownBy::Available,
+        | FindingKind::NoRoom => ConditionForProblem::Available,
         FindingKind::WrongEndpoint
         | FindingKind::DuplicateId
         | FindingKind::DataLost
         | FindingKind::NotAdded
         | FindingKind::Removed
-        | FindingKind::ExecutorsDiffer => ShownBy::Ready,
+        | FindingKind::ExecutorsDiffer => ConditionForProblem::Ready,
         FindingKind::DifferentClusters
         | FindingKind::WithoutLeader
         | FindingKind::Disconnected
@@ -66,23 +66,23 @@ fn shown_by(problem: FindingKind) -> ShownBy {
         | FindingKind::SecurityFiles
         | FindingKind::DiskFull
         | FindingKind::LogFull
-        | FindingKind::SnapshotsFail => ShownBy::Degraded,
+        | FindingKind::SnapshotsFail => ConditionForProblem::Degraded,
         FindingKind::ExecutionStalled | FindingKind::ExecutionLags | FindingKind::Restoring => {
-            ShownBy::ExecutionLagging
+            ConditionForProblem::ExecutionLagging
         }
         FindingKind::ExecutorStopped | FindingKind::ExecutorFails | FindingKind::ExecutorAway => {
-            ShownBy::ExecutorFailing
+            ConditionForProblem::ExecutorFailing
         }
-        FindingKind::Parked | FindingKind::ParkingFull => ShownBy::OperationsParked,
+        FindingKind::Parked | FindingKind::ParkingFull => ConditionForProblem::OperationsParked,
         FindingKind::ResultsChanged
         | FindingKind::ResultsDiffer
         | FindingKind::OutputsDiffer
-        | FindingKind::ValuesDropped => ShownBy::StateDiverged,
+        | FindingKind::ValuesDropped => ConditionForProblem::StateDiverged,
         FindingKind::RetentionDiffers
         | FindingKind::ChunkDamaged
         | FindingKind::HistoryCopying
         | FindingKind::HistoryLacking
-        | FindingKind::HistoryLost => ShownBy::HistoryIncomplete,
+        | FindingKind::HistoryLost => ConditionForProblem::HistoryIncomplete,
         FindingKind::ConsumerOutOfRange
         | FindingKind::ConsumerTooManyQueues
         | FindingKind::ConsumerChunkDamaged
@@ -94,30 +94,30 @@ fn shown_by(problem: FindingKind) -> ShownBy {
         | FindingKind::ConsumerLongLease
         | FindingKind::ConsumerWaitsForWorker
         | FindingKind::ConsumerUnserved
-        | FindingKind::ConsumerBehind => ShownBy::RaftConsumer,
-        FindingKind::LogTimeAhead => ShownBy::Finding {
+        | FindingKind::ConsumerBehind => ConditionForProblem::RaftConsumer,
+        FindingKind::LogTimeAhead => ConditionForProblem::Finding {
             reason: "LogTimeAhead",
             message: "the time of the log is ahead of the members' clocks, so new operations get a time in the future: check the clocks \
                       of the Kubernetes nodes",
         },
-        FindingKind::LogTimeBehind => ShownBy::Finding {
+        FindingKind::LogTimeBehind => ConditionForProblem::Finding {
             reason: "LogTimeBehind",
             message: "the members' clocks have jumped ahead of the time of the log, which follows them within 20 minutes and cannot go \
                       back: check the clocks of the Kubernetes nodes now, and restart no pod while they are wrong",
         },
-        FindingKind::ClocksDiffer => ShownBy::Finding {
+        FindingKind::ClocksDiffer => ConditionForProblem::Finding {
             reason: "ClocksDiffer",
             message: "the clock differs from those of the other members: synchronize the clocks of the Kubernetes nodes",
         },
-        FindingKind::DiskStalled | FindingKind::NoLeaderDisksStalled => ShownBy::Finding {
+        FindingKind::DiskStalled | FindingKind::NoLeaderDisksStalled => ConditionForProblem::Finding {
             reason: DISK_STALLED,
             message: "the disk completes no writes: check the volume",
         },
-        FindingKind::ParkingUnavailable => ShownBy::Finding {
+        FindingKind::ParkingUnavailable => ConditionForProblem::Finding {
             reason: "ParkingUnavailable",
             message: "no operation can be parked, so a subject that fails holds up the others: check the feature level and the volume",
         },
-        FindingKind::Skipped => ShownBy::Finding {
+        FindingKind::Skipped => ConditionForProblem::Finding {
             reason: "OperationsSkipped",
             message: "the replicator has skipped operations since its start, and does not try them again: read its log",
         },
@@ -126,16 +126,16 @@ fn shown_by(problem: FindingKind) -> ShownBy {
 
 /// A finding that no other rule of the operator reports. The most urgent sorts first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Concern {
+struct UncoveredFinding {
     /// `raftctl health` still calls the cluster healthy.
     is_notice: bool,
     reason: &'static str,
     message: String,
 }
 
-impl Concern {
+impl UncoveredFinding {
     fn of(finding: &HealthFinding, cluster: &str) -> Option<Self> {
-        let ShownBy::Finding { reason, message } = shown_by(finding.problem) else {
+        let ConditionForProblem::Finding { reason, message } = condition_for(finding.problem) else {
             return None;
         };
         let mut pods: Vec<String> = finding
@@ -164,28 +164,28 @@ impl Concern {
 
 /// Follows the findings of one cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Findings {
-    debounce: Debounce<Concern>,
+pub struct HealthFindingTracker {
+    debounce: StateDebouncer<UncoveredFinding>,
 }
 
-impl Findings {
+impl HealthFindingTracker {
     /// Condition Degraded for the most urgent finding that has lasted for a while. A finding of the `last` status need not last again, so
     /// a restart of the operator ends no problem.
     pub fn update(
         &mut self,
-        situation: &ClusterHealth<'_>,
+        health: &ClusterHealth<'_>,
         cluster: &str,
         last: &RaftClusterStatus,
         now: Instant,
     ) -> Option<ConditionState> {
-        let findings = raftlog_health::findings(situation, NO_ADVICE);
-        let concerns: Vec<Concern> = findings
+        let findings = raftlog_health::findings(health, NO_ADVICE);
+        let concerns: Vec<UncoveredFinding> = findings
             .iter()
-            .filter_map(|finding| Concern::of(finding, cluster))
+            .filter_map(|finding| UncoveredFinding::of(finding, cluster))
             .collect();
-        let lasting = self.debounce.update(concerns.iter().cloned(), now);
+        let permanent = self.debounce.update(concerns.iter().cloned(), now);
         let reported = concerns.iter().filter(|concern| concern.is_in(last));
-        let concern = reported.chain(lasting).min()?;
+        let concern = reported.chain(permanent).min()?;
         Some(ConditionState::new(
             "Degraded",
             !concern.is_notice,

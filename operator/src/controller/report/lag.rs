@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use raftlog_health::member;
 
-use super::debounce::Debounce;
+use super::debounce::StateDebouncer;
 use crate::controller::view::pod::PodView;
 
 /// A replicator lags if it is more operations behind than this, or if its node finds it too slow.
@@ -13,11 +13,11 @@ pub const LAG_OPERATIONS: u64 = 1_000;
 
 /// Lagging replicators by node number.
 #[derive(Debug, Clone, Default)]
-pub struct Lag {
-    debounce: Debounce<u32>,
+pub struct ExecutionLagTracker {
+    debounce: StateDebouncer<u32>,
 }
 
-impl Lag {
+impl ExecutionLagTracker {
     /// The name of a pod whose replicator has lagged for a while.
     pub fn update<'a>(&mut self, pods: &'a BTreeMap<u32, PodView>, now: Instant) -> Option<&'a str> {
         let behind = pods.iter().filter(|(_, pod)| is_behind(pod, pods));
@@ -45,11 +45,11 @@ mod tests {
     use raftlog_proto::v1::{ExecutionBacklog, ExecutionPace, ExecutorStatus, ReplicatorStatus};
 
     use super::*;
-    use crate::controller::fixture::World;
+    use crate::controller::fixture::RaftClusterFixture;
 
     #[test]
     fn a_single_operation_that_hangs_is_lag() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         for (pace, expected) in [(ExecutionPace::KeepsUp, false), (ExecutionPace::Stalled, true)] {
             world.status(2, |status| {
                 status.commit_index = 1;
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_follower_is_not_blamed_for_what_the_leader_has_to_execute() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         for (node, expected) in [(1, true), (2, false)] {
             world.status(node, |status| {
                 status.commit_index = 5_000;
@@ -97,8 +97,8 @@ mod tests {
 
     #[test]
     fn only_lasting_lag_is_reported() {
-        let mut lag = Lag::default();
-        let mut world = World::formed(3);
+        let mut lag = ExecutionLagTracker::default();
+        let mut world = RaftClusterFixture::formed(3);
         let start = Instant::now();
         let states = [
             (0, 2, 5_000, true, None),

@@ -3,15 +3,18 @@
 use raftlog_health::member;
 use raftlog_proto::v1::{Member, NodeStatus, Role};
 
-use super::conditions::Context;
+use super::conditions::ClusterStatusContext;
 use super::executors::FailingExecutor;
-use crate::controller::view::executor::FailureState;
+use crate::controller::view::executor::ExecutorFailureState;
 use crate::controller::view::pod::PodView;
 use crate::controller::view::raft::hex;
 use crate::crd::status::{ExecutorState, MemberStatus};
 
 /// Members as the leader reports them; without a leader, the last known members in their present state.
-pub(super) fn members(context: &Context<'_>, last_members: &[MemberStatus]) -> Vec<MemberStatus> {
+pub(super) fn members(
+    context: &ClusterStatusContext<'_>,
+    last_members: &[MemberStatus],
+) -> Vec<MemberStatus> {
     if context.raft.leader.is_some() {
         let members = context.raft.members().iter();
         return members.map(|member| current(context, member)).collect();
@@ -25,7 +28,7 @@ pub(super) fn members(context: &Context<'_>, last_members: &[MemberStatus]) -> V
         .collect()
 }
 
-fn current(context: &Context<'_>, member: &Member) -> MemberStatus {
+fn current(context: &ClusterStatusContext<'_>, member: &Member) -> MemberStatus {
     let pod = context
         .observed
         .pods
@@ -75,7 +78,8 @@ fn executor(pod: Option<&PodView>, failing: Option<&FailingExecutor>) -> Option<
         return None;
     }
     let known_kind = || failing.map_or_else(String::new, |failing| failing.failure.kind.clone());
-    let has_stopped = || failing.is_some_and(|failing| failing.failure.state == FailureState::Stopped);
+    let has_stopped =
+        || failing.is_some_and(|failing| failing.failure.state == ExecutorFailureState::Stopped);
     Some(ExecutorState {
         kind: current.map_or_else(known_kind, |executor| executor.kind.clone()),
         stopped: current.map_or_else(has_stopped, |executor| executor.stopped),

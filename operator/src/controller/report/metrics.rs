@@ -6,7 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::condition_metric::ConditionMetric;
-use crate::api::Calls;
+use crate::api::ApiCallCounters;
 use crate::controller::view::results::ComparisonLabel;
 
 /// Label `step`.
@@ -18,7 +18,7 @@ pub struct StepLabel {
 
 /// Labels `step` and `reason`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ErrorLabel {
+pub struct StepErrorLabel {
     /// The kind of step.
     pub step: &'static str,
     /// The reason of its failure.
@@ -36,13 +36,13 @@ pub struct ClusterLabel {
 
 raftlog_metrics::declare! {
     /// The metrics of reconciliation and leadership.
-    pub struct Metrics {
+    pub struct OperatorMetrics {
         /// Calls to the API server by verb
-        pub calls: Calls = "raftlog_operator_api_calls",
+        pub calls: ApiCallCounters = "raftlog_operator_api_calls",
         /// Successful steps
         pub steps: Family<StepLabel, Counter> = "raftlog_operator_steps",
         /// Failed steps by reason
-        pub errors: Family<ErrorLabel, Counter> = "raftlog_operator_step_errors",
+        pub errors: Family<StepErrorLabel, Counter> = "raftlog_operator_step_errors",
         /// Reconciliations of all clusters
         pub reconciliations: Counter = "raftlog_operator_reconciliations",
         /// Comparisons of the state machines of a cluster by result: equal, different, allowed (the application declares that results may

@@ -1,6 +1,5 @@
 //! Reports on clusters: status, conditions, Events, log lines and metrics.
 
-pub mod absence;
 pub mod condition;
 pub mod condition_metric;
 pub mod conditions;
@@ -15,6 +14,7 @@ pub mod lag;
 mod members;
 pub mod memory;
 pub mod metrics;
+pub mod missing_nodes;
 pub mod outcomes;
 pub mod reporter;
 pub mod stall;

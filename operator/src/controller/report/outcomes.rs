@@ -5,30 +5,30 @@ use std::time::Instant;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::EventType;
 
-use super::events::Events;
-use super::metrics::{ErrorLabel, Metrics, StepLabel};
-use crate::controller::apply::error::StepError;
-use crate::controller::apply::failures::{Attempt, Failures};
+use super::events::KubeEventRecorder;
+use super::metrics::{OperatorMetrics, StepErrorLabel, StepLabel};
+use crate::controller::apply::error::ReconcileStepError;
+use crate::controller::apply::failures::{FailedStepAttempt, StepFailureTracker};
 
-/// The places in which the outcomes of the steps of one RaftCluster or RaftConsumer are recorded.
-pub struct Outcomes<'a> {
+/// Records the outcomes of the steps of one RaftCluster or RaftConsumer.
+pub struct StepOutcomeRecorder<'a> {
     /// The resource.
     pub about: &'a ObjectReference,
     /// Its failed steps.
-    pub failures: &'a mut Failures,
+    pub failures: &'a mut StepFailureTracker,
     /// Counters.
-    pub metrics: &'a Metrics,
+    pub metrics: &'a OperatorMetrics,
     /// Publishes Events.
-    pub events: &'a Events,
+    pub events: &'a KubeEventRecorder,
 }
 
-impl Outcomes<'_> {
+impl StepOutcomeRecorder<'_> {
     /// Records the result of a step, and publishes its Event or its failure; returns whether it changed anything.
-    pub async fn note(
+    pub async fn record(
         &mut self,
         step: &'static str,
         subject: String,
-        result: Result<bool, StepError>,
+        result: Result<bool, ReconcileStepError>,
         event: Option<(&'static str, String)>,
     ) -> bool {
         match result {
@@ -45,12 +45,12 @@ impl Outcomes<'_> {
                 changed
             }
             Err(error) => {
-                let attempt = Attempt::new(step, &error);
+                let attempt = FailedStepAttempt::new(step, &error);
                 let reason = attempt.reason;
                 let message = attempt.message.clone();
                 self.metrics
                     .errors
-                    .get_or_create(&ErrorLabel { step, reason })
+                    .get_or_create(&StepErrorLabel { step, reason })
                     .inc();
                 if self.failures.failed(subject, attempt, Instant::now()) {
                     self.events

@@ -12,26 +12,26 @@ use raftlog_health::ClusterHealth;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::absence::Absence;
-use super::condition_metric::{ClusterConditions, ConditionMetric};
-use super::conditions::Context;
+use super::condition_metric::{ConditionMetric, ConditionMetricHandle};
+use super::conditions::ClusterStatusContext;
 use super::disks;
-use super::election::Election;
-use super::events::Events;
+use super::election::ElectionEventFilter;
+use super::events::KubeEventRecorder;
 use super::executors::FailingExecutors;
-use super::findings::Findings;
-use super::lag::Lag;
-use super::memory::ReportedKills;
-use super::stall::Stall;
+use super::findings::HealthFindingTracker;
+use super::lag::ExecutionLagTracker;
+use super::memory::ReportedOomKills;
+use super::missing_nodes::MissingNodeTracker;
+use super::stall::DiskStallTracker;
 use super::status;
 use super::transitions::{self, transitions};
-use super::waits::Waits;
-use crate::api::{CallError, call};
-use crate::controller::apply::failures::{Attempt, Failures};
-use crate::controller::observe::listener::Key;
-use crate::controller::observe::stored::{self, Refusal, raft_clusters};
-use crate::controller::plan::{Desired, Plan};
-use crate::controller::view::Observed;
+use super::waits::WaitEventFilter;
+use crate::api::{KubeApiError, call};
+use crate::controller::apply::failures::{FailedStepAttempt, StepFailureTracker};
+use crate::controller::observe::listener::NamespacedName;
+use crate::controller::observe::stored::{self, ResourceRejection, raft_clusters};
+use crate::controller::plan::{ClusterReconcilePlan, DesiredRaftCluster};
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::raft::{observations, raft_of};
 use crate::crd::status::RaftClusterStatus;
 use crate::resources::meta::MANAGER;
@@ -45,7 +45,7 @@ const STATE_MACHINE_ADDED: &str = "the added state machine applies the whole his
      are appended and delivered once its pod leads: unless that is wanted, return to the previous spec, and emit only for later operations";
 
 /// Whether the spec has a state machine that a pod with operations lacks.
-fn adds_state_machine(desired: &Desired<'_>, observed: &Observed) -> bool {
+fn adds_state_machine(desired: &DesiredRaftCluster<'_>, observed: &ObservedRaftCluster) -> bool {
     desired.cluster.spec.replicator.executor().state_machine.is_some()
         && observed
             .responding()
@@ -53,65 +53,70 @@ fn adds_state_machine(desired: &Desired<'_>, observed: &Observed) -> bool {
 }
 
 /// Reports on one RaftCluster.
-pub struct Reporter {
+pub struct ClusterStatusReporter {
     client: Client,
-    events: Events,
-    key: Key,
-    conditions: ClusterConditions,
-    lag: Lag,
-    stall: Stall,
-    findings: Findings,
-    absence: Absence,
+    events: KubeEventRecorder,
+    key: NamespacedName,
+    conditions: ConditionMetricHandle,
+    lag: ExecutionLagTracker,
+    stall: DiskStallTracker,
+    findings: HealthFindingTracker,
+    missing_nodes: MissingNodeTracker,
     executors: FailingExecutors,
-    election: Election,
-    waits: Waits,
+    election: ElectionEventFilter,
+    waits: WaitEventFilter,
     /// The Event about an added state machine is published.
     adds_state_machine: bool,
-    kills: ReportedKills,
+    kills: ReportedOomKills,
     written: Option<(RaftClusterStatus, Instant)>,
 }
 
-impl Reporter {
+impl ClusterStatusReporter {
     /// Creates the reporter of the RaftCluster `key`.
-    pub fn new(client: Client, events: Events, conditions: &ConditionMetric, key: Key) -> Self {
+    pub fn new(
+        client: Client,
+        events: KubeEventRecorder,
+        conditions: &ConditionMetric,
+        key: NamespacedName,
+    ) -> Self {
         Self {
             client,
             events,
             conditions: conditions.of(key.clone()),
             key,
-            lag: Lag::default(),
-            stall: Stall::default(),
-            findings: Findings::default(),
-            absence: Absence::default(),
+            lag: ExecutionLagTracker::default(),
+            stall: DiskStallTracker::default(),
+            findings: HealthFindingTracker::default(),
+            missing_nodes: MissingNodeTracker::default(),
             executors: FailingExecutors::default(),
-            election: Election::default(),
-            waits: Waits::default(),
+            election: ElectionEventFilter::default(),
+            waits: WaitEventFilter::default(),
             adds_state_machine: false,
-            kills: ReportedKills::default(),
+            kills: ReportedOomKills::default(),
             written: None,
         }
     }
 
-    /// Begins with another RaftCluster of the same name.
+    /// Resets the state for a new RaftCluster of the same name.
     pub fn reset(&mut self) {
         self.written = None;
-        self.lag = Lag::default();
-        self.stall = Stall::default();
-        self.findings = Findings::default();
-        self.absence = Absence::default();
+        self.lag = ExecutionLagTracker::default();
+        self.stall = DiskStallTracker::default();
+        self.findings = HealthFindingTracker::default();
+        self.missing_nodes = MissingNodeTracker::default();
         self.executors = FailingExecutors::default();
-        self.election = Election::default();
+        self.election = ElectionEventFilter::default();
         self.waits.clear();
     }
 
-    /// Begins with another spec: a wait is reported again.
+    /// Handles a new spec, for which waits are reported again.
     pub fn spec_changed(&mut self) {
         self.waits.clear();
     }
 
     /// Whether a missing node, a missing leader or an executor is about to be reported, or an executor to count as recovered.
     pub fn is_undecided(&self) -> bool {
-        self.executors.is_undecided() || self.absence.is_undecided() || self.election.is_undecided()
+        self.executors.is_undecided() || self.missing_nodes.is_undecided() || self.election.is_undecided()
     }
 
     /// The status that was written last, by this or an earlier process. The cached status may be older.
@@ -126,43 +131,45 @@ impl Reporter {
     /// for.
     pub async fn report(
         &mut self,
-        desired: &Desired<'_>,
-        observed: &Observed,
-        plan: &Plan,
+        desired: &DesiredRaftCluster<'_>,
+        observed: &ObservedRaftCluster,
+        plan: &ClusterReconcilePlan,
         watch_failure: Option<&str>,
-        failures: &mut Failures,
+        failures: &mut StepFailureTracker,
         last: &RaftClusterStatus,
     ) {
         let now = Instant::now();
         let clock = Timestamp::now();
-        let raft = raft_of(&observed.pods, desired.patience());
+        let raft = raft_of(&observed.pods, desired.liveness_timeout());
         let disks = disks::disks(&observed.pods, last);
         let nodes = observations(&observed.pods, &raft);
-        let situation = ClusterHealth::new(&nodes);
-        let finding = self.findings.update(&situation, &self.key.name, last, now);
-        let context = Context {
+        let health = ClusterHealth::new(&nodes);
+        let finding = self.findings.update(&health, &self.key.name, last, now);
+        let context = ClusterStatusContext {
             now: clock,
             desired,
             observed,
             raft: &raft,
-            situation: &situation,
+            situation: &health,
             plan,
             failures,
             watch_failure,
             lagging: self.lag.update(&observed.pods, now),
-            is_stalled: self.stall.update(&situation, now),
+            is_stalled: self.stall.update(&health, now),
             finding: finding.as_ref(),
             disks: &disks,
-            missing: self.absence.update(desired, observed, &raft, last, now),
+            missing: self.missing_nodes.update(desired, observed, &raft, last, now),
             failing: self.executors.update(&observed.pods, last, now, clock),
         };
         let status = status::status(&context, last, clock);
-        let change = self.election.update(last, &status, desired.patience(), now);
+        let change = self
+            .election
+            .update(last, &status, desired.liveness_timeout(), now);
         let about = desired.cluster.object_ref(&());
         if self
             .write_status(desired.cluster.uid(), last, status, failures)
             .await
-            || change.is_late
+            || change.has_deferred
         {
             for (kind, reason, message) in transitions(&change.from, &change.to) {
                 // Each of these is a real change of the status, so its Event is published even if it repeats a recent one. Otherwise the
@@ -172,7 +179,7 @@ impl Reporter {
             }
         }
         self.kills
-            .publish(&observed.memory_kills, &about, &self.events)
+            .publish(&observed.oom_kills, &about, &self.events)
             .await;
         let adds = adds_state_machine(desired, observed);
         if !std::mem::replace(&mut self.adds_state_machine, adds) && adds {
@@ -184,30 +191,30 @@ impl Reporter {
             )
             .await;
         }
-        if let Some(message) = self.waits.update(plan.waits.as_deref(), Instant::now()) {
+        if let Some(message) = self.waits.update(plan.waiting_for.as_deref(), Instant::now()) {
             self.publish(&about, EventType::Normal, "Waiting", &message).await;
         }
     }
 
     /// Reports that the operator cannot serve the RaftCluster.
-    pub async fn report_refusal(
+    pub async fn report_rejection(
         &mut self,
         object: &DynamicObject,
-        refusal: &Refusal,
-        failures: &mut Failures,
+        rejection: &ResourceRejection,
+        failures: &mut StepFailureTracker,
         last: &RaftClusterStatus,
     ) {
-        let status = status::refused(refusal, object.metadata.generation, last, Timestamp::now());
-        let is_new = transitions::is_new_refusal(last, refusal);
+        let status = status::rejected(rejection, object.metadata.generation, last, Timestamp::now());
+        let is_new = transitions::is_new_rejection(last, rejection);
         if self.write_status(object.uid(), last, status, failures).await && is_new {
             let about = object.object_ref(&raft_clusters());
-            self.publish(&about, EventType::Warning, refusal.reason, &refusal.message)
+            self.publish(&about, EventType::Warning, rejection.reason, &rejection.message)
                 .await;
         }
     }
 
     /// Reports that finalizers keep a deleted RaftCluster.
-    pub async fn report_deletion(&mut self, object: &DynamicObject, failures: &mut Failures) {
+    pub async fn report_deletion(&mut self, object: &DynamicObject, failures: &mut StepFailureTracker) {
         let finalizers = object.metadata.finalizers.as_deref().unwrap_or_default();
         if finalizers.is_empty() {
             return;
@@ -232,7 +239,7 @@ impl Reporter {
         uid: Option<String>,
         last: &RaftClusterStatus,
         status: RaftClusterStatus,
-        failures: &mut Failures,
+        failures: &mut StepFailureTracker,
     ) -> bool {
         self.conditions.set(&status.conditions);
         let now = Instant::now();
@@ -243,9 +250,9 @@ impl Reporter {
         let client = &self.client;
         let key = &self.key;
         let resource = raft_clusters();
-        let reduced = status.for_released_definitions();
+        let reduced = status.for_older_crds();
         let written = apply_status(client, &resource, key, uid.as_deref(), &status, &reduced).await;
-        let is_written = note_status(written, key, failures, now);
+        let is_written = record_status_write(written, key, failures, now);
         if is_written {
             self.written = Some((status, now));
         }
@@ -253,19 +260,19 @@ impl Reporter {
     }
 }
 
-/// Replaces the status of the resource with that UID. The API server refuses a whole status for one field that its CRD lacks, so the
+/// Replaces the status of the resource with that UID. The API server rejects a whole status for one field that its CRD lacks, so the
 /// `reduced` forms for older CRDs are then tried in turn.
 pub async fn apply_status<S: Serialize + Sync>(
     client: &Client,
     resource: &ApiResource,
-    key: &Key,
+    key: &NamespacedName,
     uid: Option<&str>,
     status: &S,
     reduced: &[S],
-) -> Result<(), CallError> {
+) -> Result<(), KubeApiError> {
     let mut written = replace_status(client, resource, key, uid, json!(status)).await;
     for status in reduced {
-        if !written.as_ref().is_err_and(CallError::may_be_undeclared_field) {
+        if !written.as_ref().is_err_and(KubeApiError::may_be_undeclared_field) {
             break;
         }
         written = replace_status(client, resource, key, uid, json!(status)).await;
@@ -276,10 +283,10 @@ pub async fn apply_status<S: Serialize + Sync>(
 async fn replace_status(
     client: &Client,
     resource: &ApiResource,
-    key: &Key,
+    key: &NamespacedName,
     uid: Option<&str>,
     status: Value,
-) -> Result<(), CallError> {
+) -> Result<(), KubeApiError> {
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &key.namespace, resource);
     let patch = Patch::Apply(json!({
         "apiVersion": resource.api_version,
@@ -289,7 +296,7 @@ async fn replace_status(
     }));
     let parameters = PatchParams::apply(MANAGER).force();
     // A tool that has restored the status owns its fields too, so an apply does not remove them. It may also leave a part of a former
-    // member behind, which the API server then refuses as incomplete.
+    // member behind, which the API server then rejects as incomplete.
     let outdated = match call(api.patch_status(&key.name, &parameters, &patch)).await {
         Ok(written) => outdated_fields(&written.data["status"], &status),
         Err(error) if error.lacks_field_below("status.members") => vec!["members".to_owned()],
@@ -317,7 +324,12 @@ fn outdated_fields(stored: &Value, applied: &Value) -> Vec<String> {
 }
 
 /// Records the result of [`apply_status`]; returns whether the status was written.
-pub fn note_status(written: Result<(), CallError>, key: &Key, failures: &mut Failures, now: Instant) -> bool {
+pub fn record_status_write(
+    written: Result<(), KubeApiError>,
+    key: &NamespacedName,
+    failures: &mut StepFailureTracker,
+    now: Instant,
+) -> bool {
     let Err(error) = written else {
         failures.succeeded(STATUS);
         return true;
@@ -326,7 +338,7 @@ pub fn note_status(written: Result<(), CallError>, key: &Key, failures: &mut Fai
         "cannot write the status of {}/{}: {error}",
         key.namespace, key.name
     );
-    let attempt = Attempt {
+    let attempt = FailedStepAttempt {
         step: STATUS,
         reason: "StatusFailed",
         message: message.clone(),

@@ -4,18 +4,18 @@ use std::time::Instant;
 
 use raftlog_health::{ClusterHealth, WriteAvailability};
 
-use super::debounce::Debounce;
+use super::debounce::StateDebouncer;
 
 /// Since when writes have waited.
 #[derive(Debug, Clone, Default)]
-pub struct Stall {
-    debounce: Debounce<()>,
+pub struct DiskStallTracker {
+    debounce: StateDebouncer<()>,
 }
 
-impl Stall {
+impl DiskStallTracker {
     /// Whether writes have waited for a while.
-    pub fn update(&mut self, situation: &ClusterHealth<'_>, now: Instant) -> bool {
-        let writes_wait = situation.writes() == WriteAvailability::Stalled;
+    pub fn update(&mut self, health: &ClusterHealth<'_>, now: Instant) -> bool {
+        let writes_wait = health.writes() == WriteAvailability::Stalled;
         self.debounce.update(writes_wait.then_some(()), now).is_some()
     }
 }

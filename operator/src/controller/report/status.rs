@@ -5,21 +5,25 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use super::condition::{self, EXECUTOR_FAILING};
-use super::conditions::{self, Context};
+use super::conditions::{self, ClusterStatusContext};
 use super::disks::fullest;
 use super::members::{index, members, remembered};
-use crate::ca::Seconds;
-use crate::controller::observe::stored::Refusal;
-use crate::controller::view::Observed;
+use crate::ca::UnixSeconds;
+use crate::controller::observe::stored::ResourceRejection;
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::raft::hex;
 use crate::crd::status::{ArchiveStatus, RaftClusterStatus, TlsStatus};
-use crate::resources::meta::{Component, selector_text};
+use crate::resources::meta::{WorkloadComponent, selector_text};
 
 /// A status in which only indexes changed is written at most this often.
 const INDEXES_EVERY: Duration = Duration::from_secs(10);
 
 /// The present status. `last` is the previous status.
-pub fn status(context: &Context<'_>, last: &RaftClusterStatus, now: Timestamp) -> RaftClusterStatus {
+pub fn status(
+    context: &ClusterStatusContext<'_>,
+    last: &RaftClusterStatus,
+    now: Timestamp,
+) -> RaftClusterStatus {
     let cluster = context.desired.cluster;
     let generation = cluster.metadata.generation;
     let pods = || context.observed.pods.values();
@@ -39,7 +43,7 @@ pub fn status(context: &Context<'_>, last: &RaftClusterStatus, now: Timestamp) -
         replicas: number(pods().count()),
         ready_replicas: number(ready),
         ready: format!("{wanted_ready}/{}", cluster.spec.replicas),
-        selector: selector_text(cluster, Component::Node),
+        selector: selector_text(cluster, WorkloadComponent::Node),
         cluster_id: cluster_id.or_else(|| last.cluster_id.clone()),
         leader: leader_node
             .and_then(|node| context.observed.pods.get(&node))
@@ -56,15 +60,16 @@ pub fn status(context: &Context<'_>, last: &RaftClusterStatus, now: Timestamp) -
         members: members(context, &last.members),
         tls: tls(context),
         archive: archive(context, last.archive),
-        conditions: condition::dated(conditions, &last.conditions, generation, now),
+        conditions: condition::with_transition_times(conditions, &last.conditions, generation, now),
     }
 }
 
-fn tls(context: &Context<'_>) -> Option<TlsStatus> {
-    let Observed {
+fn tls(context: &ClusterStatusContext<'_>) -> Option<TlsStatus> {
+    let ObservedRaftCluster {
         certificates, record, ..
     } = context.observed;
-    let time = |expires: Option<Seconds>| Timestamp::from_second(expires?).ok().map(|time| time.to_string());
+    let time =
+        |expires: Option<UnixSeconds>| Timestamp::from_second(expires?).ok().map(|time| time.to_string());
     let certificates = certificates.as_ref();
     let spec = context.desired.cluster.spec.tls.as_ref();
     let is_own = spec.is_none_or(|tls| tls.secret_name.is_empty());
@@ -78,7 +83,7 @@ fn tls(context: &Context<'_>) -> Option<TlsStatus> {
 }
 
 /// The status of the archive. It keeps the last values while a new operator or a new archiver does not know them.
-fn archive(context: &Context<'_>, last: Option<ArchiveStatus>) -> Option<ArchiveStatus> {
+fn archive(context: &ClusterStatusContext<'_>, last: Option<ArchiveStatus>) -> Option<ArchiveStatus> {
     context.desired.cluster.spec.archive.as_ref()?;
     let status = context
         .observed
@@ -108,22 +113,27 @@ pub fn deleted(message: &str, last: &RaftClusterStatus, now: Timestamp) -> RaftC
         ready_replicas: 0,
         ready: format!("0/{}", last.ready.rsplit('/').next().unwrap_or_default()),
         members: members.map(|member| remembered(None, None, member)).collect(),
-        conditions: condition::dated(condition::deleted(message), &last.conditions, generation, now),
+        conditions: condition::with_transition_times(
+            condition::deleted(message),
+            &last.conditions,
+            generation,
+            now,
+        ),
         ..last.clone()
     }
 }
 
 /// The status of a RaftCluster that the operator cannot serve: only conditions change.
-pub fn refused(
-    refusal: &Refusal,
+pub fn rejected(
+    rejection: &ResourceRejection,
     generation: Option<i64>,
     last: &RaftClusterStatus,
     now: Timestamp,
 ) -> RaftClusterStatus {
-    let conditions = condition::refused(refusal.reason, &refusal.message);
+    let conditions = condition::rejected(rejection.reason, &rejection.message);
     RaftClusterStatus {
         observed_generation: generation,
-        conditions: condition::dated(conditions, &last.conditions, generation, now),
+        conditions: condition::with_transition_times(conditions, &last.conditions, generation, now),
         ..last.clone()
     }
 }
@@ -181,29 +191,29 @@ mod tests {
     use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, ReplicatorStatus};
 
     use super::*;
-    use crate::controller::apply::failures::Failures;
-    use crate::controller::fixture::World;
+    use crate::controller::apply::failures::StepFailureTracker;
+    use crate::controller::fixture::RaftClusterFixture;
     use crate::controller::report::disks;
     use crate::controller::report::executors::FailingExecutors;
     use crate::controller::view::raft::{observations, raft_of};
 
-    fn first_status(world: &World) -> RaftClusterStatus {
+    fn first_status(world: &RaftClusterFixture) -> RaftClusterStatus {
         next_status(world, &RaftClusterStatus::default())
     }
 
-    fn next_status(world: &World, last: &RaftClusterStatus) -> RaftClusterStatus {
+    fn next_status(world: &RaftClusterFixture, last: &RaftClusterStatus) -> RaftClusterStatus {
         let desired = world.desired();
         let mut executors = FailingExecutors::default();
-        let raft = raft_of(&world.observed.pods, desired.patience());
+        let raft = raft_of(&world.observed.pods, desired.liveness_timeout());
         let nodes = observations(&world.observed.pods, &raft);
-        let context = Context {
+        let context = ClusterStatusContext {
             now: Timestamp::UNIX_EPOCH,
             desired: &desired,
             observed: &world.observed,
             raft: &raft,
             situation: &raftlog_health::ClusterHealth::new(&nodes),
             plan: &world.plan(),
-            failures: &Failures::default(),
+            failures: &StepFailureTracker::default(),
             watch_failure: None,
             lagging: None,
             is_stalled: false,
@@ -217,7 +227,7 @@ mod tests {
 
     #[test]
     fn status_has_leader_term_and_members() {
-        let status = first_status(&World::formed(3));
+        let status = first_status(&RaftClusterFixture::formed(3));
         assert_eq!(status.ready, "3/3");
         assert_eq!(status.leader.as_deref(), Some("demo-0"));
         assert_eq!(status.term, Some(2));
@@ -246,7 +256,7 @@ mod tests {
 
     #[test]
     fn level_and_history_stay_in_the_status_while_nodes_are_away() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         for (node, first) in [(1, 1), (2, 500), (3, 1)] {
             world.retain_from(node, first);
             world.status(node, |status| status.feature_level = 3);
@@ -260,7 +270,7 @@ mod tests {
             let firsts: Vec<_> = status.members.iter().map(|member| member.first_index).collect();
             assert_eq!(firsts, [Some(1), Some(500), Some(1)]);
         }
-        let released = serde_json::json!(last.for_released_definitions()).to_string();
+        let released = serde_json::json!(last.for_older_crds()).to_string();
         assert!(
             !released.contains("firstIndex") && !released.contains("featureLevel"),
             "{released}"
@@ -269,7 +279,7 @@ mod tests {
 
     #[test]
     fn without_a_leader_members_have_their_present_state() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         let last = first_status(&world);
         world.disconnect(1);
         world.status(2, |status| status.leader = None);
@@ -293,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_deleted_cluster_with_a_finalizer_is_not_available() {
-        let last = first_status(&World::formed(3));
+        let last = first_status(&RaftClusterFixture::formed(3));
         let status = deleted("a finalizer keeps it", &last, Timestamp::UNIX_EPOCH);
         assert_eq!((status.ready.as_str(), status.leader), ("0/3", None));
         assert!(
@@ -313,7 +323,7 @@ mod tests {
 
     #[test]
     fn only_changed_indexes_wait() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         let last = first_status(&world);
         let now = Instant::now();
         assert!(!is_due(&last, &last, None, now));
@@ -328,7 +338,7 @@ mod tests {
     /// The schema allows spec.storage.size to return to it.
     #[test]
     fn the_size_of_the_smallest_volume_is_in_the_status() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         for (size, capacity, expected) in [
             (Some("2Gi"), None, "1Gi"),
             (Some("500Mi"), None, "500Mi"),
@@ -349,7 +359,7 @@ mod tests {
 
     #[test]
     fn the_use_of_volumes_is_in_the_status_and_waits_like_an_index() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         let mut next = |free, last: &RaftClusterStatus| {
             world.status(2, |status| {
                 status.disk_bytes = 100;
@@ -371,8 +381,8 @@ mod tests {
 
     #[test]
     fn members_have_the_state_of_their_executor() {
-        let mut world = World::formed(3);
-        let set_executor = |world: &mut World, executed_index, attempts| {
+        let mut world = RaftClusterFixture::formed(3);
+        let set_executor = |world: &mut RaftClusterFixture, executed_index, attempts| {
             world.status(2, |status| {
                 status.replicator = Some(ReplicatorStatus {
                     connected: true,

@@ -13,7 +13,7 @@ use super::conditions::quorum::MAJORITY_ON_ONE_MACHINE;
 use super::conditions::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
 use super::conditions::space::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
 use super::disks::{self, DISK_FILLING};
-use crate::controller::observe::stored::Refusal;
+use crate::controller::observe::stored::ResourceRejection;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::images::IMAGE_TOO_OLD;
@@ -51,13 +51,13 @@ const ALWAYS_REPORTED: [&str; 9] = [
 /// Reasons of Degraded after which another reason is worse.
 const MILD: [&str; 4] = [NODE_MISSING, OOM_KILLED, SNAPSHOTS_FAIL, RESTORE_SKIPPED];
 
-/// Whether the last status does not report this refusal.
-pub fn is_new_refusal(last: &RaftClusterStatus, refusal: &Refusal) -> bool {
+/// Whether the last status does not report this rejection.
+pub fn is_new_rejection(last: &RaftClusterStatus, rejection: &ResourceRejection) -> bool {
     !last.conditions.iter().any(|condition| {
         condition.type_ == "Degraded"
             && condition.status == "True"
-            && condition.reason == refusal.reason
-            && condition.message == refusal.message
+            && condition.reason == rejection.reason
+            && condition.message == rejection.message
     })
 }
 
@@ -354,21 +354,21 @@ mod tests {
 
     #[test]
     fn a_refusal_is_reported_once() {
-        let refusal = |reason, message: &str| Refusal {
+        let rejection = |reason, message: &str| ResourceRejection {
             reason,
             message: message.to_owned(),
         };
         let last = with_condition("Degraded", "True", "InvalidSpec");
-        for (refusal, expected) in [
-            (refusal("InvalidSpec", "message"), false),
-            (refusal("InvalidSpec", "other"), true),
-            (refusal("RecordDamaged", "message"), true),
+        for (rejection, expected) in [
+            (rejection("InvalidSpec", "message"), false),
+            (rejection("InvalidSpec", "other"), true),
+            (rejection("RecordDamaged", "message"), true),
         ] {
-            assert_eq!(is_new_refusal(&last, &refusal), expected, "{refusal:?}");
+            assert_eq!(is_new_rejection(&last, &rejection), expected, "{rejection:?}");
         }
-        assert!(is_new_refusal(
+        assert!(is_new_rejection(
             &RaftClusterStatus::default(),
-            &refusal("InvalidSpec", "message")
+            &rejection("InvalidSpec", "message")
         ));
     }
 }

@@ -3,30 +3,30 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use super::debounce::Debounce;
+use super::debounce::StateDebouncer;
 
 /// Remembered messages. Beyond this number, all of them may be reported again.
 const REPORTED_MAX: usize = 64;
 
 /// The present wait of a cluster, and those that were reported.
 #[derive(Debug, Clone, Default)]
-pub struct Waits {
-    debounce: Debounce<String>,
+pub struct WaitEventFilter {
+    debounce: StateDebouncer<String>,
     reported: BTreeSet<String>,
 }
 
-impl Waits {
+impl WaitEventFilter {
     /// Takes the present wait, if any; returns its message when it has to be reported.
     pub fn update(&mut self, message: Option<&str>, now: Instant) -> Option<String> {
-        let lasting = self.debounce.update(message.map(str::to_owned), now)?;
-        if self.reported.contains(lasting) {
+        let permanent = self.debounce.update(message.map(str::to_owned), now)?;
+        if self.reported.contains(permanent) {
             return None;
         }
         if self.reported.len() >= REPORTED_MAX {
             self.reported.clear();
         }
-        self.reported.insert(lasting.clone());
-        Some(lasting.clone())
+        self.reported.insert(permanent.clone());
+        Some(permanent.clone())
     }
 
     /// Forgets all waits: each may be reported again.
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn a_lasting_wait_is_reported_once() {
-        let mut waits = Waits::default();
+        let mut waits = WaitEventFilter::default();
         let start = Instant::now();
         let leader = Some("waits until a leader is elected");
         let pod = Some("waits for the nodes of demo-2");
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn the_number_of_remembered_messages_is_limited() {
-        let mut waits = Waits::default();
+        let mut waits = WaitEventFilter::default();
         let mut now = Instant::now();
         for number in 0..1_000 {
             let text = format!("waits for {number}");

@@ -6,44 +6,44 @@ use jiff::Timestamp;
 use kube::{Resource as _, ResourceExt as _};
 use raftlog_tls::{TlsClient, TlsMode};
 
-use super::Task;
-use crate::ca::Seconds;
-use crate::controller::apply::certificates::{Circumstances, Inputs};
-use crate::controller::apply::error::StepError;
-use crate::controller::observe::dialer::Dial;
-use crate::controller::plan::{Desired, tls::uses_secrets};
+use super::ClusterReconciler;
+use crate::ca::UnixSeconds;
+use crate::controller::apply::certificates::{CertificateContext, CertificateInputs};
+use crate::controller::apply::error::ReconcileStepError;
+use crate::controller::observe::dialer::DialMode;
+use crate::controller::plan::{DesiredRaftCluster, tls::uses_secrets};
 use crate::controller::report::metrics::ClusterLabel;
-use crate::controller::view::Observed;
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::raft::raft_of;
-use crate::controller::view::tls::{Certificates, members};
+use crate::controller::view::tls::{ClusterCertificates, members};
 use crate::crd::RaftCluster;
-use crate::crd::tls::ClientTls;
+use crate::crd::tls::ClientTlsSpec;
 use crate::resources::meta::{RENEW, REVOKE};
-use crate::resources::record::Record;
+use crate::resources::record::OperatorClusterRecord;
 use crate::resources::tls::cas_of;
-use crate::resources::{Kind, bootstrap, names};
+use crate::resources::{KubeObjectKind, bootstrap, names};
 
 /// Subject of failures to maintain certificates.
 pub(super) const CERTIFICATES: &str = "certificates";
 
-impl Task {
+impl ClusterReconciler {
     /// Returns the certificates, which change only if `may_write`; none if the cluster has none.
     pub(super) async fn maintain_certificates(
         &mut self,
-        desired: &Desired<'_>,
-        observed: &Observed,
+        desired: &DesiredRaftCluster<'_>,
+        observed: &ObservedRaftCluster,
         may_write: bool,
-    ) -> Option<Certificates> {
+    ) -> Option<ClusterCertificates> {
         if !uses_secrets(desired, observed) {
             self.failures.succeeded(CERTIFICATES);
-            self.dialer.set(Dial::Plaintext);
-            self.to_replicators.set(Dial::Plaintext);
-            self.count_expiry(None);
+            self.dialer.set(DialMode::Plaintext);
+            self.to_replicators.set(DialMode::Plaintext);
+            self.set_expiry_metric(None);
             return None;
         }
         if self.failures.may_try(CERTIFICATES, Instant::now()) {
             let cluster = desired.cluster;
-            let result = match self.circumstances(desired, observed) {
+            let result = match self.certificate_context(desired, observed) {
                 Ok(now) => {
                     if may_write {
                         self.certificates.update(&now).await
@@ -53,27 +53,28 @@ impl Task {
                 }
                 Err(error) => Err(error),
             };
-            self.conclude(cluster, CERTIFICATES, CERTIFICATES.into(), result, None)
+            self.record_outcome(cluster, CERTIFICATES, CERTIFICATES.into(), result, None)
                 .await;
-            for (kind, reason, message) in self.certificates.take_news() {
+            for (kind, reason, message) in self.certificates.take_events() {
                 self.reporter
                     .publish(&cluster.object_ref(&()), kind, reason, &message)
                     .await;
             }
         }
-        self.dialer.set(dial(
+        self.dialer.set(dial_mode(
             self.certificates.client().cloned(),
             desired.cluster,
             &observed.record,
         ));
-        self.to_replicators.set(self.dial_replicators(desired.cluster));
+        self.to_replicators
+            .set(self.replicator_dial_mode(desired.cluster));
         let certificates = self.certificates.certificates().cloned();
-        self.count_expiry(certificates.as_ref());
+        self.set_expiry_metric(certificates.as_ref());
         certificates
     }
 
     /// Sets the metric of the certificate that expires first, or removes it.
-    pub(super) fn count_expiry(&self, certificates: Option<&Certificates>) {
+    pub(super) fn set_expiry_metric(&self, certificates: Option<&ClusterCertificates>) {
         let label = ClusterLabel {
             namespace: self.key.namespace.clone(),
             raftcluster: self.key.name.clone(),
@@ -90,39 +91,40 @@ impl Task {
         }
     }
 
-    /// The way to connect to replicators. They recognize the operator by its certificate, and then refuse it nothing.
-    fn dial_replicators(&self, cluster: &RaftCluster) -> Dial {
+    /// The dial mode for replicators. They recognize the operator by its certificate, and then grant it every permission.
+    fn replicator_dial_mode(&self, cluster: &RaftCluster) -> DialMode {
         let tls = cluster.spec.tls.as_ref();
         let clients = tls.map(|tls| tls.clients).unwrap_or_default();
         match (self.certificates.client_of_replicators().cloned(), clients) {
-            (None, _) | (_, ClientTls::Off) => Dial::Plaintext,
-            (Some(client), ClientTls::Allow) => Dial::Either(client),
-            (Some(client), ClientTls::Require) => Dial::Tls(client),
+            (None, _) | (_, ClientTlsSpec::Off) => DialMode::Plaintext,
+            (Some(client), ClientTlsSpec::Allow) => DialMode::TlsOrPlaintext(client),
+            (Some(client), ClientTlsSpec::Require) => DialMode::Tls(client),
         }
     }
 
-    fn circumstances<'a>(
+    fn certificate_context<'a>(
         &self,
-        desired: &Desired<'a>,
-        observed: &Observed,
-    ) -> Result<Circumstances<'a>, StepError> {
+        desired: &DesiredRaftCluster<'a>,
+        observed: &ObservedRaftCluster,
+    ) -> Result<CertificateContext<'a>, ReconcileStepError> {
         let cluster = desired.cluster;
         let now = Timestamp::now().as_second();
-        let reached =
-            |annotation| Ok::<_, StepError>(time_in(cluster, annotation)?.filter(|time| *time <= now));
+        let reached = |annotation| {
+            Ok::<_, ReconcileStepError>(time_in(cluster, annotation)?.filter(|time| *time <= now))
+        };
         let revoke_before = reached(REVOKE)?;
         let has_earlier_data = bootstrap::origin(cluster).is_some() || observed.has_kept_data();
         let published = |name: String| {
-            let config_map = self.observer.object(Kind::ConfigMap, &name);
+            let config_map = self.observer.object(KubeObjectKind::ConfigMap, &name);
             config_map
                 .map(|config_map| cas_of(&config_map))
                 .unwrap_or_default()
         };
-        let raft = raft_of(&observed.pods, desired.patience());
-        Ok(Circumstances {
+        let raft = raft_of(&observed.pods, desired.liveness_timeout());
+        Ok(CertificateContext {
             cluster,
             now,
-            facts: Inputs {
+            inputs: CertificateInputs {
                 generation: cluster.metadata.generation,
                 renew_before: reached(RENEW)?.max(revoke_before),
                 revoke_before,
@@ -138,25 +140,25 @@ impl Task {
 
 /// Chooses between TLS and plaintext for connections to nodes. Their TLS mode is unknown if the record was lost. Even if the spec requires
 /// TLS, the images of a new cluster may know none: then the operator has to learn that from the nodes before it can form the cluster.
-fn dial(client: Option<TlsClient>, cluster: &RaftCluster, record: &Record) -> Dial {
+fn dial_mode(client: Option<TlsClient>, cluster: &RaftCluster, record: &OperatorClusterRecord) -> DialMode {
     match (client, record.peer_tls) {
-        (None, _) | (_, Some(TlsMode::Off | TlsMode::Allow)) => Dial::Plaintext,
+        (None, _) | (_, Some(TlsMode::Off | TlsMode::Allow)) => DialMode::Plaintext,
         (Some(client), Some(TlsMode::Require))
             if cluster.spec.tls.is_some() && record.good_template.is_some() =>
         {
-            Dial::Tls(client)
+            DialMode::Tls(client)
         }
-        (Some(client), _) => Dial::Either(client),
+        (Some(client), _) => DialMode::TlsOrPlaintext(client),
     }
 }
 
 /// The time in an annotation of the RaftCluster, if it has that.
-fn time_in(cluster: &RaftCluster, annotation: &str) -> Result<Option<Seconds>, StepError> {
+fn time_in(cluster: &RaftCluster, annotation: &str) -> Result<Option<UnixSeconds>, ReconcileStepError> {
     let Some(text) = cluster.annotations().get(annotation) else {
         return Ok(None);
     };
     let time: Result<Timestamp, _> = text.parse();
-    let time = time.map_err(|_| StepError::Certificate {
+    let time = time.map_err(|_| ReconcileStepError::Certificate {
         cluster: cluster.name_any(),
         message: format!("annotation {annotation} is not a time: write for example 2027-01-31T12:00:00Z"),
     })?;
@@ -192,15 +194,15 @@ mod tests {
         let roots = [der(&ca.pair().certificate).unwrap()];
         let client = TlsClient::new(&roots, None).unwrap();
         let dial = |spec: &str, mode, has_worked: bool| {
-            let record = Record {
+            let record = OperatorClusterRecord {
                 peer_tls: mode,
                 good_template: has_worked.then(|| json!({})),
-                ..Record::default()
+                ..OperatorClusterRecord::default()
             };
-            match dial(Some(client.clone()), &cluster(spec), &record) {
-                Dial::Plaintext => "plaintext",
-                Dial::Either(_) => "either",
-                Dial::Tls(_) => "tls",
+            match dial_mode(Some(client.clone()), &cluster(spec), &record) {
+                DialMode::Plaintext => "plaintext",
+                DialMode::TlsOrPlaintext(_) => "either",
+                DialMode::Tls(_) => "tls",
             }
         };
         for (spec, mode, has_worked, expected) in [

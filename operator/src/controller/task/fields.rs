@@ -8,16 +8,16 @@ use kube::runtime::events::EventType;
 use kube::{Api, Resource as _};
 use serde_json::{Value, json};
 
-use super::Task;
+use super::ClusterReconciler;
 use crate::api::call;
 use crate::controller::observe::spec_check::SpecCheck;
-use crate::controller::observe::stored::{Refusal, raft_clusters};
+use crate::controller::observe::stored::{ResourceRejection, raft_clusters};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::{self, RETAIN_ALL};
-use crate::controller::view::Observed;
+use crate::controller::view::ObservedRaftCluster;
 use crate::crd::RaftCluster;
-use crate::resources::fields::FieldRecord;
-use crate::resources::{Kind, names, tls};
+use crate::resources::fields::SpecFieldRecord;
+use crate::resources::{KubeObjectKind, names, tls};
 use crate::text::excerpt;
 
 /// The field manager of a request that is never stored. It owns no field, so the request removes none.
@@ -25,22 +25,22 @@ const DRY_RUN_MANAGER: &str = "raft-operator-dry-run";
 
 /// Whether a task has followed the spec since its last record of fields. During a gap, an older CRD may have come and gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Witness {
+pub(super) enum SpecWatchContinuity {
     /// A watch fails, so the cached spec may be outdated.
-    Blind,
+    WatchFailing,
     /// The task is new, or there was a gap.
-    Absent,
+    Interrupted,
     /// There was no gap.
-    Present,
+    Continuous,
 }
 
-impl Task {
+impl ClusterReconciler {
     /// Notes whether a watch fails. A watch counts as working before it has delivered what it missed, so the spec is checked again then.
     pub(super) fn note_watches(&mut self, has_failure: bool) {
         if has_failure {
-            self.witness = Witness::Blind;
-        } else if self.witness == Witness::Blind {
-            self.witness = Witness::Absent;
+            self.continuity = SpecWatchContinuity::WatchFailing;
+        } else if self.continuity == SpecWatchContinuity::WatchFailing {
+            self.continuity = SpecWatchContinuity::Interrupted;
             self.spec_check = SpecCheck::default();
         }
     }
@@ -50,19 +50,20 @@ impl Task {
     pub(super) async fn follow_fields(
         &mut self,
         cluster: &mut RaftCluster,
-        observed: &mut Observed,
-    ) -> Result<(), Refusal> {
+        observed: &mut ObservedRaftCluster,
+    ) -> Result<(), ResourceRejection> {
         let stored = self
             .observer
-            .own_object(Kind::ConfigMap, &names::fields(&self.key.name));
+            .own_object(KubeObjectKind::ConfigMap, &names::fields(&self.key.name));
         let last = self.fields.clone();
         let last = last
-            .or_else(|| FieldRecord::parse(stored.as_ref()?))
-            .or_else(|| self.fields_of_released(observed))
+            .or_else(|| SpecFieldRecord::parse(stored.as_ref()?))
+            .or_else(|| self.legacy_field_record(observed))
             .unwrap_or_default();
-        fields::restore_executor(cluster, &last).map_err(|error| Refusal::invalid_spec(error.to_string()))?;
-        let mut removed = fields::removed(&last, cluster, self.witness == Witness::Present);
-        if !removed.is_empty() && !self.definition_has(&removed).await? {
+        fields::restore_executor(cluster, &last)
+            .map_err(|error| ResourceRejection::invalid_spec(error.to_string()))?;
+        let mut removed = fields::removed(&last, cluster, self.continuity == SpecWatchContinuity::Continuous);
+        if !removed.is_empty() && !self.crd_has(&removed).await? {
             removed.clear();
         }
         let record = fields::next(&last, cluster, observed, &removed);
@@ -77,20 +78,24 @@ impl Task {
         fields::complete(cluster, &record);
         observed.fields = (stored.is_some() || !record.is_empty()).then(|| record.clone());
         self.fields = Some(record);
-        if self.witness == Witness::Absent {
-            self.witness = Witness::Present;
+        if self.continuity == SpecWatchContinuity::Interrupted {
+            self.continuity = SpecWatchContinuity::Continuous;
         }
         Ok(())
     }
 
-    fn fields_of_released(&self, observed: &Observed) -> Option<FieldRecord> {
+    fn legacy_field_record(&self, observed: &ObservedRaftCluster) -> Option<SpecFieldRecord> {
         let name = &self.key.name;
-        let set = self.observer.own_object(Kind::StatefulSet, name)?;
-        let access = self.observer.own_object(Kind::ConfigMap, &names::access(name));
+        let set = self.observer.own_object(KubeObjectKind::StatefulSet, name)?;
+        let access = self
+            .observer
+            .own_object(KubeObjectKind::ConfigMap, &names::access(name));
         let file = access.as_ref().and_then(tls::access_file_of);
-        let archiver = self.observer.own_object(Kind::Deployment, &names::archive(name));
+        let archiver = self
+            .observer
+            .own_object(KubeObjectKind::Deployment, &names::archive(name));
         let good_template = observed.record.good_template.as_ref();
-        Some(fields::of_released(
+        Some(fields::infer_legacy_record(
             &set,
             good_template,
             file.as_ref(),
@@ -98,9 +103,9 @@ impl Task {
         ))
     }
 
-    /// Whether the CRD has all these fields. The operator may not read the CRD, but server-side apply refuses a field that it lacks, also
+    /// Whether the CRD has all these fields. The operator may not read the CRD, but server-side apply rejects a field that it lacks, also
     /// in a dry run for the status.
-    async fn definition_has(&self, fields: &BTreeSet<String>) -> Result<bool, Refusal> {
+    async fn crd_has(&self, fields: &BTreeSet<String>) -> Result<bool, ResourceRejection> {
         let resource = raft_clusters();
         let mut body = json!({
             "apiVersion": resource.api_version,
@@ -117,7 +122,7 @@ impl Task {
         match call(api.patch_status(&self.key.name, &parameters, &Patch::Apply(&body))).await {
             Ok(_) => Ok(true),
             Err(error) if error.may_be_undeclared_field() => Ok(false),
-            Err(error) => Err(Refusal {
+            Err(error) => Err(ResourceRejection {
                 reason: CANNOT_WATCH,
                 message: format!(
                     "the operator cannot check whether the CRD has the fields that the spec no longer has, and changes nothing: {}; check \

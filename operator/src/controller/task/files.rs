@@ -5,18 +5,20 @@ use std::time::Instant;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::Task;
-use crate::controller::view::Observed;
+use super::ClusterReconciler;
+use crate::controller::view::ObservedRaftCluster;
 use crate::crd::RaftCluster;
 use crate::resources::meta::digest;
-use crate::resources::{Kind, access, names};
+use crate::resources::{KubeObjectKind, access, names};
 
-impl Task {
+impl ClusterReconciler {
     /// Adds the files that are stored, and whether pods apply the access rules of the spec.
-    pub(super) fn observe_files(&mut self, cluster: &RaftCluster, observed: &mut Observed) {
+    pub(super) fn observe_files(&mut self, cluster: &RaftCluster, observed: &mut ObservedRaftCluster) {
         // This uses the stored files and not the wanted ones, because a kubelet can only fetch what is stored.
         let stored = [names::access, names::peer_trust, names::ca].map(|name| {
-            let config_map = self.observer.object(Kind::ConfigMap, &name(&cluster.name_any()));
+            let config_map = self
+                .observer
+                .object(KubeObjectKind::ConfigMap, &name(&cluster.name_any()));
             config_map.and_then(|config_map| config_map.get("data").cloned())
         });
         let issued = observed
@@ -36,10 +38,10 @@ impl Task {
     }
 
     /// Whether files are on their way to a pod. Their arrival wakes no task.
-    pub(super) fn awaits_files(&self, cluster: &RaftCluster, observed: &Observed) -> bool {
+    pub(super) fn awaits_files(&self, cluster: &RaftCluster, observed: &ObservedRaftCluster) -> bool {
         let mut pods = observed.pods.values().filter(|pod| !pod.deleting);
         let is_halfway =
             observed.files.is_some() && !cluster.spec.paused && pods.any(|pod| pod.files.is_halfway());
-        is_halfway || self.access.is_eager(Instant::now())
+        is_halfway || self.access.polls_fast(Instant::now())
     }
 }

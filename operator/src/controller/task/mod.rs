@@ -1,4 +1,4 @@
-//! The task of one RaftCluster. It observes the cluster, plans the next step, carries it out and reports, after every change.
+//! The task of one RaftCluster. It observes the cluster, plans the next step, applies it and reports, after every change.
 
 mod certificates;
 mod fields;
@@ -13,137 +13,137 @@ use kube::Client;
 use kube::core::DynamicObject;
 use tokio::sync::Notify;
 
-use self::fields::Witness;
-use super::apply::applier::Applier;
-use super::apply::certificates::CertificateKeeper;
-use super::apply::failures::Failures;
-use super::observe::access::{AccessWatch, Applied};
-use super::observe::archiver::ArchiverWatch;
-use super::observe::cache::Cache;
-use super::observe::dialer::Dialer;
-use super::observe::listener::Key;
+use self::fields::SpecWatchContinuity;
+use super::apply::applier::StepApplier;
+use super::apply::certificates::CertificateManager;
+use super::apply::failures::StepFailureTracker;
+use super::observe::access::{AccessRulesPoller, AccessRulesState};
+use super::observe::archiver::ArchiverPoller;
+use super::observe::cache::KubeObjectCache;
+use super::observe::dialer::PodDialer;
+use super::observe::listener::NamespacedName;
 use super::observe::spec_check::SpecCheck;
-use super::observe::stored::Refusal;
+use super::observe::stored::ResourceRejection;
 use super::observe::watches::CANNOT_WATCH;
-use super::plan::lost_volumes::Losses;
-use super::plan::{self, Desired, Plan, claim_template};
-use super::report::events::Events;
-use super::report::metrics::Metrics;
-use super::report::reporter::Reporter;
+use super::plan::lost_volumes::VolumeLossTracker;
+use super::plan::{self, ClusterReconcilePlan, DesiredRaftCluster, claim_template};
+use super::report::events::KubeEventRecorder;
+use super::report::metrics::OperatorMetrics;
+use super::report::reporter::ClusterStatusReporter;
 use super::rollout_lock::RolloutLock;
-use super::supervisor::Work;
-use super::view::Observed;
-use super::view::observer::Observer;
+use super::supervisor::ResourceController;
+use super::view::ObservedRaftCluster;
+use super::view::observer::RaftClusterObserver;
 use super::view::pod::PodView;
 use super::view::raft::raft_of;
-use super::view::results::{Comparisons, ResultWatch};
+use super::view::results::{DivergenceCheckLimiter, DivergenceMonitor};
 use crate::crd::RaftCluster;
-use crate::crd::status::{Images, RaftClusterStatus};
-use crate::resources::fields::FieldRecord;
+use crate::crd::status::{ClusterImages, RaftClusterStatus};
+use crate::resources::fields::SpecFieldRecord;
 use crate::resources::names;
 
 /// Changes within this time are reconciled together.
-pub(super) const BATCH: Duration = Duration::from_millis(50);
-/// Pause after a step: by then its effect may be visible.
-pub(super) const AFTER_STEP: Duration = Duration::from_millis(200);
-/// Pause while the plan waits for something that wakes no task, such as the passing of time.
-const WHILE_WAITING: Duration = Duration::from_secs(1);
-/// Pause while there is no leader: changes of pods and nodes wake the task.
-const WHILE_LEADERLESS: Duration = Duration::from_secs(5);
-/// Pause while nothing is to be done: only indexes change.
-const WHILE_SETTLED: Duration = Duration::from_secs(10);
-/// Pause until the cache shows the latest writes, or nodes have responded for the first time.
-const WHILE_UNSEEN: Duration = Duration::from_millis(200);
-/// Pause after a spec could not be checked. A newer spec wakes the task.
-const WHILE_UNCHECKED: Duration = Duration::from_secs(2);
+pub(super) const BATCH_WINDOW: Duration = Duration::from_millis(50);
+/// Requeue delay after a step: by then its effect may be visible.
+pub(super) const REQUEUE_AFTER_STEP: Duration = Duration::from_millis(200);
+/// Requeue delay while the plan waits for something that wakes no task, such as the passing of time.
+const REQUEUE_WHILE_WAITING: Duration = Duration::from_secs(1);
+/// Requeue delay while there is no leader: changes of pods and nodes wake the task.
+const REQUEUE_WHILE_LEADERLESS: Duration = Duration::from_secs(5);
+/// Requeue delay while nothing is to be done: only indexes change.
+const REQUEUE_WHILE_SETTLED: Duration = Duration::from_secs(10);
+/// Requeue delay until the cache shows the latest writes, or nodes have responded for the first time.
+const REQUEUE_WHILE_STALE: Duration = Duration::from_millis(200);
+/// Requeue delay after a spec could not be checked. A newer spec wakes the task.
+const REQUEUE_WHILE_UNCHECKED: Duration = Duration::from_secs(2);
 /// A new task decides nothing before all nodes have responded, or this time has passed.
-const FIRST_RESPONSES: Duration = Duration::from_secs(4);
+const FIRST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The parts that all tasks share.
 #[derive(Clone)]
-pub struct Shared {
+pub struct ControllerContext {
     /// Calls the API server.
     pub client: Client,
     /// API objects.
-    pub cache: Arc<Cache>,
+    pub cache: Arc<KubeObjectCache>,
     /// Publishes Events.
-    pub events: Events,
+    pub events: KubeEventRecorder,
     /// Counters.
-    pub metrics: Metrics,
+    pub metrics: OperatorMetrics,
     /// Images of RaftClusters that name none.
-    pub default_images: Images,
+    pub default_images: ClusterImages,
     /// Whether clusters whose spec does not mention TLS have certificates: new clusters from the start, others from the next restart of
     /// their pods on.
     pub certificates_by_default: bool,
     /// Limits rollouts for a new version of the operator to one cluster at a time.
     pub rollout_lock: RolloutLock,
     /// Limits comparisons of results to a few clusters at a time.
-    pub comparisons: Comparisons,
+    pub comparisons: DivergenceCheckLimiter,
 }
 
-impl Work for Shared {
+impl ResourceController for ControllerContext {
     const KIND: &'static str = "RaftCluster";
 
-    async fn run(&self, key: Key, wake: Arc<Notify>) {
-        Box::pin(Task::new(self.clone(), key, wake).run()).await;
+    async fn run(&self, key: NamespacedName, wake: Arc<Notify>) {
+        Box::pin(ClusterReconciler::new(self.clone(), key, wake).run()).await;
     }
 
-    fn exists(&self, key: &Key) -> bool {
+    fn exists(&self, key: &NamespacedName) -> bool {
         self.cache.cluster(key).is_some()
     }
 }
 
-/// The task.
-pub struct Task {
-    shared: Shared,
-    key: Key,
+/// Reconciles one RaftCluster, in a task of its own.
+pub struct ClusterReconciler {
+    shared: ControllerContext,
+    key: NamespacedName,
     wake: Arc<Notify>,
     spec_check: SpecCheck,
-    observer: Observer,
-    results: ResultWatch,
-    archiver: ArchiverWatch,
-    access: AccessWatch,
-    applier: Applier,
-    dialer: Dialer,
-    to_replicators: Dialer,
-    certificates: CertificateKeeper,
-    reporter: Reporter,
-    failures: Failures,
+    observer: RaftClusterObserver,
+    results: DivergenceMonitor,
+    archiver: ArchiverPoller,
+    access: AccessRulesPoller,
+    applier: StepApplier,
+    dialer: PodDialer,
+    to_replicators: PodDialer,
+    certificates: CertificateManager,
+    reporter: ClusterStatusReporter,
+    failures: StepFailureTracker,
     generation: Option<i64>,
     started: Instant,
     /// Since when no leader is known.
     leaderless_since: Option<Instant>,
-    losses: Losses,
-    refused_size: Option<String>,
+    volume_losses: VolumeLossTracker,
+    rejected_size: Option<String>,
     /// The record of the spec's fields; none before this task has seen the spec.
-    fields: Option<FieldRecord>,
-    witness: Witness,
+    fields: Option<SpecFieldRecord>,
+    continuity: SpecWatchContinuity,
 }
 
-impl Task {
+impl ClusterReconciler {
     /// Creates the task of the RaftCluster `key`. `wake` is notified of changes.
-    pub fn new(shared: Shared, key: Key, wake: Arc<Notify>) -> Self {
+    pub fn new(shared: ControllerContext, key: NamespacedName, wake: Arc<Notify>) -> Self {
         let client = shared.client.clone();
         let cache = Arc::clone(&shared.cache);
-        let dialer = Dialer::default();
-        let to_replicators = Dialer::default();
+        let dialer = PodDialer::default();
+        let to_replicators = PodDialer::default();
         Self {
             spec_check: SpecCheck::default(),
-            observer: Observer::new(
+            observer: RaftClusterObserver::new(
                 client.clone(),
                 dialer.clone(),
                 cache,
                 key.clone(),
                 Arc::clone(&wake),
             ),
-            results: ResultWatch::new(shared.comparisons.clone(), to_replicators.clone()),
-            archiver: ArchiverWatch::default(),
-            access: AccessWatch::default(),
-            applier: Applier::new(client.clone(), key.namespace.clone(), String::new()),
+            results: DivergenceMonitor::new(shared.comparisons.clone(), to_replicators.clone()),
+            archiver: ArchiverPoller::default(),
+            access: AccessRulesPoller::default(),
+            applier: StepApplier::new(client.clone(), key.namespace.clone(), String::new()),
             dialer,
             to_replicators,
-            certificates: CertificateKeeper::new(client.clone(), key.namespace.clone(), String::new()),
-            reporter: Reporter::new(
+            certificates: CertificateManager::new(client.clone(), key.namespace.clone(), String::new()),
+            reporter: ClusterStatusReporter::new(
                 client,
                 shared.events.clone(),
                 &shared.metrics.conditions,
@@ -152,14 +152,14 @@ impl Task {
             shared,
             key,
             wake,
-            failures: Failures::default(),
+            failures: StepFailureTracker::default(),
             generation: None,
             started: Instant::now(),
             leaderless_since: None,
-            losses: Losses::default(),
-            refused_size: None,
+            volume_losses: VolumeLossTracker::default(),
+            rejected_size: None,
             fields: None,
-            witness: Witness::Absent,
+            continuity: SpecWatchContinuity::Interrupted,
         }
     }
 
@@ -170,10 +170,10 @@ impl Task {
             let pause = self.reconcile(&object).await;
             // `Notify` keeps a notification that arrives during the reconciliation.
             let _ = tokio::time::timeout(pause, self.wake.notified()).await;
-            tokio::time::sleep(BATCH).await;
+            tokio::time::sleep(BATCH_WINDOW).await;
         }
         self.shared.rollout_lock.release(&self.key);
-        self.count_expiry(None);
+        self.set_expiry_metric(None);
     }
 
     /// Returns the pause until the next reconciliation, unless a change wakes the task.
@@ -181,20 +181,20 @@ impl Task {
         if object.metadata.deletion_timestamp.is_some() {
             self.shared.rollout_lock.release(&self.key);
             self.reporter.report_deletion(object, &mut self.failures).await;
-            return WHILE_SETTLED;
+            return REQUEUE_WHILE_SETTLED;
         }
         // This comes first: the last written status may be that of an earlier RaftCluster of the same name.
         self.reset_after_change(&object.metadata);
         let last_status = self.reporter.last_status(object);
         match Box::pin(self.try_reconcile(object, &last_status)).await {
             Ok(pause) => pause,
-            Err(refusal) => {
-                self.witness = self.witness.min(Witness::Absent);
+            Err(rejection) => {
+                self.continuity = self.continuity.min(SpecWatchContinuity::Interrupted);
                 self.shared.rollout_lock.release(&self.key);
                 self.reporter
-                    .report_refusal(object, &refusal, &mut self.failures, &last_status)
+                    .report_rejection(object, &rejection, &mut self.failures, &last_status)
                     .await;
-                WHILE_SETTLED
+                REQUEUE_WHILE_SETTLED
             }
         }
     }
@@ -205,24 +205,24 @@ impl Task {
         let uid = metadata.uid.clone().unwrap_or_default();
         if self.applier.owner() != uid {
             let client = self.shared.client.clone();
-            self.applier = Applier::new(client.clone(), self.key.namespace.clone(), uid.clone());
-            self.certificates = CertificateKeeper::new(client, self.key.namespace.clone(), uid.clone());
+            self.applier = StepApplier::new(client.clone(), self.key.namespace.clone(), uid.clone());
+            self.certificates = CertificateManager::new(client, self.key.namespace.clone(), uid.clone());
             self.applier.dialer = self.dialer.clone();
             self.observer.reset(uid);
             self.results.reset();
-            self.archiver = ArchiverWatch::default();
+            self.archiver = ArchiverPoller::default();
             self.reporter.reset();
             self.failures.clear();
             self.leaderless_since = None;
-            self.losses = Losses::default();
-            self.refused_size = None;
+            self.volume_losses = VolumeLossTracker::default();
+            self.rejected_size = None;
             self.fields = None;
-            self.witness = Witness::Absent;
+            self.continuity = SpecWatchContinuity::Interrupted;
         }
         if self.generation != metadata.generation {
             self.generation = metadata.generation;
             self.failures.clear();
-            self.refused_size = None;
+            self.rejected_size = None;
             self.observer.spec_changed();
             self.reporter.spec_changed();
         }
@@ -232,7 +232,7 @@ impl Task {
         &mut self,
         object: &DynamicObject,
         last_status: &RaftClusterStatus,
-    ) -> Result<Duration, Refusal> {
+    ) -> Result<Duration, ResourceRejection> {
         let watch_failure = self.shared.cache.failure();
         self.note_watches(watch_failure.is_some());
         let Some(mut cluster) = self
@@ -240,15 +240,15 @@ impl Task {
             .complete(&self.shared.client, &self.key, object)
             .await?
         else {
-            return Ok(WHILE_UNCHECKED);
+            return Ok(REQUEUE_WHILE_UNCHECKED);
         };
 
         if let Some(message) = watch_failure.clone().filter(|_| !self.shared.cache.is_complete()) {
             let reason = CANNOT_WATCH;
-            return Err(Refusal { reason, message });
+            return Err(ResourceRejection { reason, message });
         }
         if watch_failure.is_none() && !self.applier.sees_own_writes(&self.shared.cache) {
-            return Ok(WHILE_UNSEEN);
+            return Ok(REQUEUE_WHILE_STALE);
         }
         let observed_at = Instant::now();
         let mut observed = self.observer.observe(&cluster.spec, last_status).await?;
@@ -259,20 +259,20 @@ impl Task {
             .await)
     }
 
-    /// Plans, carries out the plan and reports.
+    /// Plans, applies the plan and reports.
     async fn serve(
         &mut self,
         cluster: &RaftCluster,
-        mut observed: Observed,
+        mut observed: ObservedRaftCluster,
         last_status: &RaftClusterStatus,
         observed_at: Instant,
         watch_failure: Option<&str>,
     ) -> Duration {
         let default_images = self.shared.default_images.clone();
-        let mut desired = Desired {
+        let mut desired = DesiredRaftCluster {
             cluster,
             default_images: &default_images,
-            rollout_of: self.shared.rollout_lock.other_holder(&self.key),
+            rollout_lock_holder: self.shared.rollout_lock.other_holder(&self.key),
             new_cluster_id: rand::random_range(1..=u64::MAX),
             certificates_by_default: self.shared.certificates_by_default,
         };
@@ -287,16 +287,17 @@ impl Task {
         let is_unasked = observed
             .access
             .values()
-            .any(|applied| *applied == Applied::Unasked);
-        if self.started.elapsed() < FIRST_RESPONSES && (is_unasked || observed.pods.values().any(is_pending))
+            .any(|applied| *applied == AccessRulesState::Pending);
+        if self.started.elapsed() < FIRST_RESPONSES_TIMEOUT
+            && (is_unasked || observed.pods.values().any(is_pending))
         {
-            return WHILE_UNSEEN;
+            return REQUEUE_WHILE_STALE;
         }
-        let raft = raft_of(&observed.pods, desired.patience());
+        let raft = raft_of(&observed.pods, desired.liveness_timeout());
         let has_leader = raft.leader.is_some();
-        let lost_seconds = self
-            .losses
-            .update(&observed, &raft, watch_failure.is_none(), Instant::now());
+        let lost_seconds =
+            self.volume_losses
+                .update(&observed, &raft, watch_failure.is_none(), Instant::now());
         observed.lost_seconds = lost_seconds;
         let results = if cluster.spec.replicator.executor().state_machine.is_some() {
             self.results.update(&observed.pods, &raft, Instant::now())
@@ -307,31 +308,31 @@ impl Task {
         observed.results = results;
         observed.restarts = self.results.restarts();
         observed.archive = cluster.spec.archive.as_ref().map(|_| {
-            let Key { namespace, name } = &self.key;
+            let NamespacedName { namespace, name } = &self.key;
             let host = format!("{}.{namespace}.svc", names::archive(name));
             let committed = raft.leader.map(|(_, leader)| leader.commit_index);
             self.archiver.update(&host, committed, Instant::now())
         });
         observed.leaderless_seconds = self.leaderless_seconds(has_leader, &observed);
-        if let Some(size) = claim_template::refused_size(&observed) {
-            self.refused_size = Some(size.to_owned());
+        if let Some(size) = claim_template::rejected_size(&observed) {
+            self.rejected_size = Some(size.to_owned());
         }
-        observed.refused_size.clone_from(&self.refused_size);
-        observed.growth_refusal = self.failures.growth_refusal();
+        observed.rejected_size.clone_from(&self.rejected_size);
+        observed.growth_rejection = self.failures.growth_rejection();
         let mut plan = plan::plan(&desired, &observed);
-        let held_back = self.hold_back(&mut plan, &observed, watch_failure.is_some());
+        let held_back = self.suppress_step(&mut plan, &observed, watch_failure.is_some());
         let has_lock = self.acquire_lock(cluster, &plan, &observed);
-        if !has_lock && plan.wants_rollout && desired.rollout_of.is_none() {
+        if !has_lock && plan.wants_rollout && desired.rollout_lock_holder.is_none() {
             let other = self.shared.rollout_lock.other_holder(&self.key);
-            desired.rollout_of = Some(other.unwrap_or_else(|| "another cluster".into()));
+            desired.rollout_lock_holder = Some(other.unwrap_or_else(|| "another cluster".into()));
             plan = plan::plan(&desired, &observed);
         }
         let changed = if cluster.spec.paused {
-            plan.waits = None;
+            plan.waiting_for = None;
             plan.step = None;
             false
         } else {
-            !held_back && self.carry_out(cluster, &plan, &observed, observed_at).await
+            !held_back && self.apply_plan(cluster, &plan, &observed, observed_at).await
         };
         self.reporter
             .report(
@@ -343,18 +344,18 @@ impl Task {
                 last_status,
             )
             .await;
-        let waits = plan.waits.is_some() || plan.trouble.is_some() || self.reporter.is_undecided();
+        let waits = plan.waiting_for.is_some() || plan.problem.is_some() || self.reporter.is_undecided();
         match (changed, has_leader, waits) {
-            (true, _, _) => AFTER_STEP,
-            _ if self.awaits_files(cluster, &observed) => WHILE_WAITING,
-            (false, false, _) => WHILE_LEADERLESS,
-            (false, true, true) => WHILE_WAITING,
-            (false, true, false) => WHILE_SETTLED,
+            (true, _, _) => REQUEUE_AFTER_STEP,
+            _ if self.awaits_files(cluster, &observed) => REQUEUE_WHILE_WAITING,
+            (false, false, _) => REQUEUE_WHILE_LEADERLESS,
+            (false, true, true) => REQUEUE_WHILE_WAITING,
+            (false, true, false) => REQUEUE_WHILE_SETTLED,
         }
     }
 
     /// The time for which no leader has been known; 0 before the cluster is formed.
-    fn leaderless_seconds(&mut self, has_leader: bool, observed: &Observed) -> u64 {
+    fn leaderless_seconds(&mut self, has_leader: bool, observed: &ObservedRaftCluster) -> u64 {
         self.leaderless_since = if has_leader || !observed.is_formed() {
             None
         } else {
@@ -364,7 +365,12 @@ impl Task {
     }
 
     /// Whether the cluster may roll out pods for a new version of the operator now. A paused cluster does not take the lock.
-    fn acquire_lock(&self, cluster: &RaftCluster, plan: &Plan, observed: &Observed) -> bool {
+    fn acquire_lock(
+        &self,
+        cluster: &RaftCluster,
+        plan: &ClusterReconcilePlan,
+        observed: &ObservedRaftCluster,
+    ) -> bool {
         let rollout_lock = &self.shared.rollout_lock;
         if plan.wants_rollout && !cluster.spec.paused {
             let set = observed.stateful_set.as_ref();
@@ -376,7 +382,12 @@ impl Task {
     }
 
     /// Removes the step from the plan if a watch fails, or if objects of an earlier RaftCluster still exist; returns whether it did.
-    fn hold_back(&self, plan: &mut Plan, observed: &Observed, watch_fails: bool) -> bool {
+    fn suppress_step(
+        &self,
+        plan: &mut ClusterReconcilePlan,
+        observed: &ObservedRaftCluster,
+        watch_fails: bool,
+    ) -> bool {
         let leftover = plan.objects.iter().find(|resource| {
             let object = self.observer.object(resource.kind, &resource.name);
             object.is_some_and(|object| self.observer.is_of_predecessor(&object))
@@ -391,7 +402,7 @@ impl Task {
         let held_back = watch_fails || waits.is_some();
         if held_back {
             plan.step = None;
-            plan.waits = waits;
+            plan.waiting_for = waits;
             // Other clusters need not wait for this cluster.
             plan.wants_rollout = false;
         }

@@ -1,4 +1,4 @@
-//! Carries out a plan: objects first, then chores, then the step that changes the cluster.
+//! Applies a plan: objects first, then housekeeping, then the step that changes the cluster.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,68 +8,68 @@ use kube::Resource as _;
 use serde_json::Value;
 
 use super::certificates::CERTIFICATES;
-use super::{Shared, Task};
+use super::{ClusterReconciler, ControllerContext};
 use crate::controller::apply::drift;
-use crate::controller::apply::error::{CONTESTED, StepError};
-use crate::controller::plan::Plan;
-use crate::controller::plan::step::Step;
-use crate::controller::report::outcomes::Outcomes;
+use crate::controller::apply::error::{CONTESTED, ReconcileStepError};
+use crate::controller::plan::ClusterReconcilePlan;
+use crate::controller::plan::step::ReconcileStep;
+use crate::controller::report::outcomes::StepOutcomeRecorder;
 use crate::controller::report::reporter::STATUS;
-use crate::controller::view::Observed;
+use crate::controller::view::ObservedRaftCluster;
 use crate::crd::RaftCluster;
-use crate::resources::{Kind, Resource, home};
+use crate::resources::{DesiredKubeObject, KubeObjectKind, home};
 
-/// A step is carried out only if the view that it was decided on is younger than this.
-const DECIDED_WITHIN: Duration = Duration::from_secs(1);
+/// A step is applied only if the view that it was decided on is younger than this.
+const VIEW_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The result of applying all objects.
-struct Applied {
+struct ApplyObjectsOutcome {
     /// Whether all objects that the step depends on are in the wanted state.
     complete: bool,
     /// Whether anything was written.
     changed: bool,
 }
 
-impl Task {
+impl ClusterReconciler {
     /// Returns whether anything was changed.
-    pub(super) async fn carry_out(
+    pub(super) async fn apply_plan(
         &mut self,
         cluster: &RaftCluster,
-        plan: &Plan,
-        observed: &Observed,
+        plan: &ClusterReconcilePlan,
+        observed: &ObservedRaftCluster,
         observed_at: Instant,
     ) -> bool {
-        let Applied {
+        let ApplyObjectsOutcome {
             complete,
             mut changed,
         } = self.apply_objects(cluster, &plan.objects).await;
         let mut subjects: BTreeSet<String> = plan.objects.iter().map(ToString::to_string).collect();
-        subjects.extend(plan.postponed.iter().map(Step::subject));
+        subjects.extend(plan.postponed.iter().map(ReconcileStep::subject));
         let ips: BTreeMap<u32, String> = observed
             .pods
             .iter()
             .filter_map(|(node, pod)| Some((*node, pod.ip.clone()?)))
             .collect();
         let step = plan.step.as_ref().filter(|_| complete && !changed);
-        for step in plan.chores.iter().chain(step) {
+        for step in plan.housekeeping.iter().chain(step) {
             let subject = step.subject();
             subjects.insert(subject.clone());
-            if plan.step.as_ref() == Some(step) && observed_at.elapsed() >= DECIDED_WITHIN {
-                // The chores took long: the next reconciliation decides again.
+            if plan.step.as_ref() == Some(step) && observed_at.elapsed() >= VIEW_AGE_MAX {
+                // Housekeeping took long: the next reconciliation decides again.
                 changed = true;
                 continue;
             }
             if self.failures.may_try(&subject, Instant::now()) {
-                let result = self.applier.carry_out(step, &ips).await;
+                let result = self.applier.apply_step(step, &ips).await;
                 if result.is_ok() {
-                    self.count_deleted_stray(step, observed);
-                    if let Step::ReplaceStatefulSet { uid, .. } = step {
+                    self.count_removed_member_restart(step, observed);
+                    if let ReconcileStep::ReplaceStatefulSet { uid, .. } = step {
                         self.observer.expect_successor_of(uid);
                     }
                 }
                 let result = result.map(|()| true);
                 changed |= self
-                    .conclude(cluster, step.label(), subject, result, step.event())
+                    .record_outcome(cluster, step.label(), subject, result, step.event())
                     .await;
             }
         }
@@ -78,8 +78,12 @@ impl Task {
         changed
     }
 
-    async fn apply_objects(&mut self, cluster: &RaftCluster, objects: &[Resource]) -> Applied {
-        let mut applied = Applied {
+    async fn apply_objects(
+        &mut self,
+        cluster: &RaftCluster,
+        objects: &[DesiredKubeObject],
+    ) -> ApplyObjectsOutcome {
+        let mut applied = ApplyObjectsOutcome {
             complete: true,
             changed: false,
         };
@@ -87,7 +91,7 @@ impl Task {
             let subject = resource.to_string();
             if !self.failures.may_try(&subject, Instant::now()) {
                 let contested = self.failures.reason(&subject) == Some(CONTESTED);
-                applied.complete &= contested && !is_vital(resource.kind);
+                applied.complete &= contested && !is_prerequisite(resource.kind);
                 continue;
             }
             let observed = self.observer.object(resource.kind, &resource.name);
@@ -95,7 +99,7 @@ impl Task {
             let result = self.applier.apply_object(resource, observed.as_ref()).await;
             applied.complete &= match &result {
                 Ok(_) => true,
-                Err(StepError::Contested { .. }) => !is_vital(resource.kind),
+                Err(ReconcileStepError::Contested { .. }) => !is_prerequisite(resource.kind),
                 Err(_) => false,
             };
             let label = if resource.body.is_some() {
@@ -103,47 +107,52 @@ impl Task {
             } else {
                 "remove"
             };
-            applied.changed |= self.conclude(cluster, label, subject, result, None).await;
+            applied.changed |= self.record_outcome(cluster, label, subject, result, None).await;
         }
         applied
     }
 
-    fn count_deleted_stray(&mut self, step: &Step, observed: &Observed) {
-        let Step::DeletePod { pod, stray: true, .. } = step else {
+    fn count_removed_member_restart(&mut self, step: &ReconcileStep, observed: &ObservedRaftCluster) {
+        let ReconcileStep::DeletePod {
+            pod,
+            is_removed_member: true,
+            ..
+        } = step
+        else {
             return;
         };
         let node = observed.pods.iter().find(|(_, view)| view.name == *pod);
         if let Some((node, _)) = node {
-            self.observer.count_deleted_stray(*node);
+            self.observer.count_removed_member_restart(*node);
         }
     }
 
     /// Records the result of a step, and publishes its Event or its failure; returns whether it changed anything.
-    pub(super) async fn conclude(
+    pub(super) async fn record_outcome(
         &mut self,
         cluster: &RaftCluster,
         label: &'static str,
         subject: String,
-        result: Result<bool, StepError>,
+        result: Result<bool, ReconcileStepError>,
         event: Option<(&'static str, String)>,
     ) -> bool {
         let about = cluster.object_ref(&());
-        let Shared { metrics, events, .. } = &self.shared;
-        let mut outcomes = Outcomes {
+        let ControllerContext { metrics, events, .. } = &self.shared;
+        let mut outcomes = StepOutcomeRecorder {
             about: &about,
             failures: &mut self.failures,
             metrics,
             events,
         };
-        outcomes.note(label, subject, result, event).await
+        outcomes.record(label, subject, result, event).await
     }
 }
 
 /// Makes the addresses in a Deployment name the namespace in which its pods run, so that a copy does not reach the original cluster. A
 /// Deployment of a released operator gets that when it changes anyway, because an upgrade of the operator restarts no pod.
-fn safe_to_copy<'a>(resource: &'a Resource, observed: Option<&Value>) -> Cow<'a, Resource> {
+fn safe_to_copy<'a>(resource: &'a DesiredKubeObject, observed: Option<&Value>) -> Cow<'a, DesiredKubeObject> {
     let mut resource = Cow::Borrowed(resource);
-    if resource.kind == Kind::Deployment
+    if resource.kind == KubeObjectKind::Deployment
         && let Some(body) = &mut resource.to_mut().body
         && !observed.is_some_and(|observed| drift::was_applied(body, observed))
     {
@@ -153,8 +162,8 @@ fn safe_to_copy<'a>(resource: &'a Resource, observed: Option<&Value>) -> Cow<'a,
 }
 
 /// Whether pods are left alone until the object is in the wanted state.
-fn is_vital(kind: Kind) -> bool {
-    matches!(kind, Kind::StatefulSet | Kind::ConfigMap)
+fn is_prerequisite(kind: KubeObjectKind) -> bool {
+    matches!(kind, KubeObjectKind::StatefulSet | KubeObjectKind::ConfigMap)
 }
 
 #[cfg(test)]

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 /// The duration of a watch: it ends with the event of an edit, if there is one.
 const WATCH: Duration = Duration::from_secs(5);
 
-/// What a list by name shows, compared with the watch.
+/// The result of a list request by name, compared with the watched object.
 #[derive(Default)]
-pub(super) enum Stored {
+pub(super) enum MockStoredSpec {
     #[default]
     AsWatched,
     /// The previous CRD has pruned the watched spec.
@@ -24,7 +24,7 @@ pub(super) enum Stored {
 }
 
 #[derive(Default)]
-struct State {
+struct MockApiServerState {
     forbidden: BTreeSet<String>,
     objects: BTreeMap<String, Vec<Value>>,
     /// Objects that are found by name only.
@@ -32,7 +32,7 @@ struct State {
     written: Vec<(String, Value)>,
     /// A field of the status that the CRD lacks.
     undeclared: Option<&'static str>,
-    stored: Stored,
+    stored: MockStoredSpec,
     lists_by_name: usize,
     /// The event that the watch of RaftClusters has yet to deliver.
     edit: Option<Value>,
@@ -40,9 +40,9 @@ struct State {
 
 /// Clones share their state.
 #[derive(Clone, Default)]
-pub(super) struct ApiServer(Arc<Mutex<State>>);
+pub(super) struct MockApiServer(Arc<Mutex<MockApiServerState>>);
 
-impl ApiServer {
+impl MockApiServer {
     pub(super) fn client(&self) -> Client {
         let server = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
@@ -82,12 +82,12 @@ impl ApiServer {
         self.state().forbidden.insert(plural.into());
     }
 
-    /// Refuses a status with this field, as server-side apply does if the CRD lacks it.
+    /// Rejects a status with this field, as server-side apply does if the CRD lacks it.
     pub(super) fn lack_status_field(&self, field: &'static str) {
         self.state().undeclared = Some(field);
     }
 
-    pub(super) fn store(&self, stored: Stored) {
+    pub(super) fn store(&self, stored: MockStoredSpec) {
         self.state().stored = stored;
     }
 
@@ -115,7 +115,7 @@ impl ApiServer {
         self.state().written.clear();
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MockApiServerState> {
         self.0.lock().unwrap()
     }
 
@@ -171,10 +171,12 @@ impl ApiServer {
             items.retain(|item| item["metadata"]["name"] == name);
             for item in &mut items {
                 match &state.stored {
-                    Stored::AsWatched => {}
-                    Stored::WithSpec(spec) => item["spec"] = spec.clone(),
-                    Stored::Newer => item["metadata"]["generation"] = json!(1000),
-                    Stored::Unavailable => return Ok(status(503, "ServiceUnavailable", "shutting down")),
+                    MockStoredSpec::AsWatched => {}
+                    MockStoredSpec::WithSpec(spec) => item["spec"] = spec.clone(),
+                    MockStoredSpec::Newer => item["metadata"]["generation"] = json!(1000),
+                    MockStoredSpec::Unavailable => {
+                        return Ok(status(503, "ServiceUnavailable", "shutting down"));
+                    }
                 }
             }
         }

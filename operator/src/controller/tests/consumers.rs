@@ -4,14 +4,14 @@ use kube::core::ApiResource;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::api_server::ApiServer;
-use super::{Controller, is_service, server};
-use crate::controller::observe::listener::Key;
+use super::api_server::MockApiServer;
+use super::{ControllerFixture, is_service, server};
+use crate::controller::observe::listener::NamespacedName;
 use crate::controller::report::reporter::apply_status;
 use crate::crd::consumer::{RaftConsumer, RaftConsumerStatus};
 use crate::resources::consumer::tests::consumer;
 
-fn with_consumer(consumer: Value) -> ApiServer {
+fn with_consumer(consumer: Value) -> MockApiServer {
     let server = server(&json!({"replicas": 3, "tls": {"peers": "Off", "clients": "Off"}}));
     server.put("raftconsumers", consumer);
     server
@@ -22,7 +22,7 @@ fn with_consumer(consumer: Value) -> ApiServer {
 async fn clusters_are_served_while_consumers_cannot_be_listed() {
     let server = with_consumer(json!(consumer("{}")));
     server.forbid("raftconsumers");
-    let controller = Controller::start(server);
+    let controller = ControllerFixture::start(server);
     controller.writes(is_service).await;
     let changes = controller.changes().await;
     assert!(changes.iter().any(|path| path.contains("/namespaces/shop/")));
@@ -34,7 +34,7 @@ async fn clusters_are_served_while_consumers_cannot_be_listed() {
     controller.writes(is_deployment).await;
 
     controller.server.forbid("raftconsumers");
-    controller.writes(refused_with("CannotWatch")).await;
+    controller.writes(rejected_with("CannotWatch")).await;
     let changes = controller.changes().await;
     assert!(changes.iter().any(|path| path.contains("/namespaces/shop/")));
     assert!(!changes.iter().any(|path| path.contains("/namespaces/billing/")));
@@ -45,8 +45,8 @@ async fn clusters_are_served_while_consumers_cannot_be_listed() {
 async fn a_consumer_with_a_field_of_a_later_version_gets_no_pods() {
     let mut later = json!(consumer("{}"));
     later["spec"]["http"]["later"] = json!(true);
-    let controller = Controller::start(with_consumer(later));
-    controller.writes(refused_with("UnknownFields")).await;
+    let controller = ControllerFixture::start(with_consumer(later));
+    controller.writes(rejected_with("UnknownFields")).await;
     let changes = controller.changes().await;
     assert!(!changes.iter().any(|path| path.contains("/namespaces/billing/")));
 }
@@ -54,7 +54,7 @@ async fn a_consumer_with_a_field_of_a_later_version_gets_no_pods() {
 #[tokio::test(start_paused = true)]
 async fn an_older_crd_gets_the_rest_of_the_status_of_a_paused_or_delayed_consumer() {
     let resource = ApiResource::erase::<RaftConsumer>(&());
-    let key = Key {
+    let key = NamespacedName {
         namespace: "billing".into(),
         name: "hook".into(),
     };
@@ -64,9 +64,9 @@ async fn an_older_crd_gets_the_rest_of_the_status_of_a_paused_or_delayed_consume
         paused: Some(true),
         ..RaftConsumerStatus::default()
     };
-    let reduced = status.for_released_definitions();
+    let reduced = status.for_older_crds();
     for field in ["paused", "scheduled"] {
-        let server = ApiServer::default();
+        let server = MockApiServer::default();
         server.lack_status_field(field);
         apply_status(&server.client(), &resource, &key, None, &status, &reduced)
             .await
@@ -76,7 +76,7 @@ async fn an_older_crd_gets_the_rest_of_the_status_of_a_paused_or_delayed_consume
     }
 }
 
-fn refused_with(reason: &str) -> impl Fn(&str, &Value) -> bool {
+fn rejected_with(reason: &str) -> impl Fn(&str, &Value) -> bool {
     move |path, body| {
         path.ends_with("/raftconsumers/hook/status") && body["status"]["conditions"][0]["reason"] == reason
     }

@@ -15,47 +15,47 @@ use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use self::api_server::{ApiServer, Stored};
-use super::apply::applier::Applier;
-use super::observe::cache::Cache;
-use super::observe::dialer::Dialer;
-use super::observe::listener::Key;
-use super::observe::missing_pods::{CreationError, latest_warning};
-use super::observe::watches::{PATIENCE, Watches};
-use super::plan::step::Step;
-use super::report::metrics::Metrics;
-use super::view::observer::Observer;
-use super::{Options, run};
-use crate::crd::status::{Images, RaftClusterStatus};
-use crate::resources::record::Record;
+use self::api_server::{MockApiServer, MockStoredSpec};
+use super::apply::applier::StepApplier;
+use super::observe::cache::KubeObjectCache;
+use super::observe::dialer::PodDialer;
+use super::observe::listener::NamespacedName;
+use super::observe::missing_pods::{PodCreationError, latest_warning};
+use super::observe::watches::{KubeWatchMonitor, WATCH_FAILURE_GRACE};
+use super::plan::step::ReconcileStep;
+use super::report::metrics::OperatorMetrics;
+use super::view::observer::RaftClusterObserver;
+use super::{ControllerConfig, run};
+use crate::crd::status::{ClusterImages, RaftClusterStatus};
+use crate::resources::record::OperatorClusterRecord;
 use crate::resources::stateful_set::ClaimTemplate;
-use crate::resources::{Kind, Resource};
+use crate::resources::{DesiredKubeObject, KubeObjectKind};
 
 /// Long enough for every pause of the operator.
-const WHILE: Duration = Duration::from_secs(90);
+const SETTLE_TIME: Duration = Duration::from_secs(90);
 
-struct Controller {
-    server: ApiServer,
-    watches: Watches,
-    metrics: Metrics,
+struct ControllerFixture {
+    server: MockApiServer,
+    watches: KubeWatchMonitor,
+    metrics: OperatorMetrics,
     task: AbortHandle,
 }
 
-impl Drop for Controller {
+impl Drop for ControllerFixture {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Controller {
-    fn start(server: ApiServer) -> Self {
-        let options = Options {
+impl ControllerFixture {
+    fn start(server: MockApiServer) -> Self {
+        let options = ControllerConfig {
             namespaces: Vec::new(),
-            default_images: Images::default(),
+            default_images: ClusterImages::default(),
             certificates_by_default: false,
         };
-        let watches = Watches::default();
-        let metrics = Metrics::default();
+        let watches = KubeWatchMonitor::default();
+        let metrics = OperatorMetrics::default();
         let run = run(server.client(), options, metrics.clone(), watches.clone());
         Self {
             task: tokio::spawn(run).abort_handle(),
@@ -73,7 +73,7 @@ impl Controller {
                 return body;
             }
             assert!(
-                start.elapsed() < WHILE,
+                start.elapsed() < SETTLE_TIME,
                 "no write matches: {:#?}",
                 self.server.written()
             );
@@ -91,7 +91,7 @@ impl Controller {
     /// The changes of the next 90 s.
     async fn changes(&self) -> Vec<String> {
         self.server.clear_written();
-        tokio::time::sleep(WHILE).await;
+        tokio::time::sleep(SETTLE_TIME).await;
         self.changes_so_far()
     }
 
@@ -105,8 +105,8 @@ impl Controller {
     }
 }
 
-fn server(spec: &Value) -> ApiServer {
-    let server = ApiServer::default();
+fn server(spec: &Value) -> MockApiServer {
+    let server = MockApiServer::default();
     server.put(
         "raftclusters",
         json!({
@@ -144,9 +144,12 @@ async fn a_missing_permission_to_list_is_reported_until_it_is_granted() {
     let server = server(&json!({"replicas": 3}));
     server.forbid("networkpolicies");
     let start = Instant::now();
-    let controller = Controller::start(server);
+    let controller = ControllerFixture::start(server);
     let event = controller.writes(event("CannotWatch")).await;
-    assert!(start.elapsed() >= PATIENCE, "the failure may be transient");
+    assert!(
+        start.elapsed() >= WATCH_FAILURE_GRACE,
+        "the failure may be transient"
+    );
     let note = event["note"].as_str().unwrap();
     for part in [
         "cannot list NetworkPolicy objects",
@@ -174,7 +177,7 @@ async fn a_missing_permission_to_list_is_reported_until_it_is_granted() {
 
 #[tokio::test(start_paused = true)]
 async fn the_operator_changes_nothing_while_its_view_is_outdated() {
-    let controller = Controller::start(server(&json!({"replicas": 3})));
+    let controller = ControllerFixture::start(server(&json!({"replicas": 3})));
     controller.writes(is_service).await;
     controller.server.forbid("pods");
     let status = controller.writes(status_with("Degraded", "CannotWatch")).await;
@@ -198,7 +201,7 @@ async fn a_field_that_disappears_during_a_gap_is_lost() {
         ("watch", "FieldsLost"),
         ("refusal", "FieldsLost"),
     ] {
-        let controller = Controller::start(server(
+        let controller = ControllerFixture::start(server(
             &json!({"replicas": 3, "env": [{"name": "A", "value": "b"}]}),
         ));
         controller.writes(is_service).await;
@@ -221,11 +224,11 @@ async fn a_field_that_disappears_during_a_gap_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn an_unknown_field_is_refused_although_the_watch_has_pruned_it() {
     let server = server(&json!({"replicas": 3}));
-    server.store(Stored::WithSpec(json!({"replicas": 3, "later": true})));
-    let controller = Controller::start(server);
+    server.store(MockStoredSpec::WithSpec(json!({"replicas": 3, "later": true})));
+    let controller = ControllerFixture::start(server);
     controller.writes(status_with("Ready", "UnknownFields")).await;
     assert_eq!(controller.changes_so_far(), [""; 0]);
-    controller.server.store(Stored::Unavailable);
+    controller.server.store(MockStoredSpec::Unavailable);
     assert_eq!(controller.changes().await, [""; 0]);
     assert_eq!(controller.server.lists_by_name(), 1);
 }
@@ -233,25 +236,28 @@ async fn an_unknown_field_is_refused_although_the_watch_has_pruned_it() {
 #[tokio::test(start_paused = true)]
 async fn a_spec_that_cannot_be_checked_changes_nothing_until_it_can() {
     for (stored, cause) in [
-        (Stored::Unavailable, "shutting down"),
-        (Stored::Newer, "has not delivered"),
+        (MockStoredSpec::Unavailable, "shutting down"),
+        (MockStoredSpec::Newer, "has not delivered"),
     ] {
         let server = server(&json!({"replicas": 3}));
         server.store(stored);
         let start = Instant::now();
-        let controller = Controller::start(server);
+        let controller = ControllerFixture::start(server);
         let event = controller.writes(event("CannotWatch")).await;
-        assert!(start.elapsed() >= PATIENCE, "the failure may be transient");
+        assert!(
+            start.elapsed() >= WATCH_FAILURE_GRACE,
+            "the failure may be transient"
+        );
         assert!(event["note"].as_str().unwrap().contains(cause), "{event}");
         assert_eq!(controller.changes_so_far(), [""; 0]);
-        controller.server.store(Stored::AsWatched);
+        controller.server.store(MockStoredSpec::AsWatched);
         controller.writes(is_service).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_invalid_spec_is_reported_in_the_status_and_by_an_event() {
-    let controller = Controller::start(server(&json!({"replicas": "three"})));
+    let controller = ControllerFixture::start(server(&json!({"replicas": "three"})));
     let status = controller
         .writes(status_with("QuorumAtRisk", "InvalidSpec"))
         .await;
@@ -274,7 +280,7 @@ async fn a_corrupt_record_is_reported_and_nothing_is_changed() {
             "data": {"record.json": "{"},
         }),
     );
-    let controller = Controller::start(server);
+    let controller = ControllerFixture::start(server);
     let event = controller.writes(event("RecordDamaged")).await;
     assert!(
         event["note"]
@@ -297,7 +303,7 @@ async fn a_new_cluster_waits_until_objects_of_its_predecessor_are_gone() {
             },
         }),
     );
-    let controller = Controller::start(server);
+    let controller = ControllerFixture::start(server);
     let status = controller.writes(status_with("Progressing", "Waiting")).await;
     assert!(
         status_with("Degraded", "Fine")("/raftclusters/demo/status", &status),
@@ -330,7 +336,7 @@ async fn pods_of_a_predecessor_do_not_appear_in_the_status() {
             },
         }),
     );
-    let controller = Controller::start(server);
+    let controller = ControllerFixture::start(server);
     let status = controller.writes(status_with("Progressing", "Waiting")).await;
     assert_eq!(status["status"]["replicas"], 0, "{status}");
     assert_eq!(controller.changes().await, [""; 0]);
@@ -356,7 +362,7 @@ async fn removed_labels_are_restored() {
             },
         }),
     );
-    let controller = Controller::start(server);
+    let controller = ControllerFixture::start(server);
     for path in ["/statefulsets/demo", "/configmaps/demo-record"] {
         let labelled = |at: &str, body: &Value| {
             at.ends_with(path) && body["metadata"]["labels"]["app.kubernetes.io/managed-by"].is_string()
@@ -378,7 +384,7 @@ async fn a_new_cluster_waits_until_claims_of_a_deleted_stateful_set_are_gone() {
             },
         }),
     );
-    let controller = Controller::start(server);
+    let controller = ControllerFixture::start(server);
     let status = controller.writes(status_with("Progressing", "Waiting")).await;
     let text = status.to_string();
     assert!(text.contains("PVC data-demo-0 is gone"), "{text}");
@@ -388,7 +394,7 @@ async fn a_new_cluster_waits_until_claims_of_a_deleted_stateful_set_are_gone() {
 /// Lists are sorted by name: the latest Event may be on any page.
 #[tokio::test(start_paused = true)]
 async fn the_cause_of_missing_pods_is_found_on_any_page_of_events() {
-    let server = ApiServer::default();
+    let server = MockApiServer::default();
     for number in 0..1_200 {
         let latest = number == 1_100;
         server.put(
@@ -404,15 +410,15 @@ async fn the_cause_of_missing_pods_is_found_on_any_page_of_events() {
         );
     }
     let error = latest_warning(&server.client(), "shop", "demo").await;
-    assert_eq!(error, CreationError::Warning("exceeded quota".into()));
+    assert_eq!(error, PodCreationError::Warning("exceeded quota".into()));
 }
 
 /// Without its UID, a step could delete the successor of an object. Without `Orphan`, all pods would go with their StatefulSet.
 #[tokio::test]
 async fn objects_are_replaced_by_their_uid_and_pods_outlive_their_stateful_set() {
-    let server = ApiServer::default();
-    let mut applier = Applier::new(server.client(), "shop".into(), "u-2".into());
-    let volume = |force| Step::ReplaceVolume {
+    let server = MockApiServer::default();
+    let mut applier = StepApplier::new(server.client(), "shop".into(), "u-2".into());
+    let volume = |force| ReconcileStep::ReplaceVolume {
         claim: "data-demo-1".into(),
         claim_uid: "claim".into(),
         pod: "demo-1".into(),
@@ -420,7 +426,7 @@ async fn objects_are_replaced_by_their_uid_and_pods_outlive_their_stateful_set()
         force,
         why: String::new(),
     };
-    let set = Step::ReplaceStatefulSet {
+    let set = ReconcileStep::ReplaceStatefulSet {
         name: "demo".into(),
         uid: "set".into(),
         claims: ClaimTemplate {
@@ -430,7 +436,7 @@ async fn objects_are_replaced_by_their_uid_and_pods_outlive_their_stateful_set()
         successor: successor("2Gi"),
     };
     for step in [set, volume(false), volume(true)] {
-        applier.carry_out(&step, &BTreeMap::new()).await.unwrap();
+        applier.apply_step(&step, &BTreeMap::new()).await.unwrap();
     }
     let written: Vec<(String, Value)> = server.written();
     let seen: Vec<_> = written
@@ -458,13 +464,13 @@ async fn objects_are_replaced_by_their_uid_and_pods_outlive_their_stateful_set()
 }
 
 /// A StatefulSet `demo` whose new volumes have that size.
-fn successor(size: &str) -> Resource {
+fn successor(size: &str) -> DesiredKubeObject {
     let claim = json!({
         "metadata": {"name": "data", "labels": {"team": "x"}},
         "spec": {"resources": {"requests": {"storage": size}}},
     });
-    Resource {
-        kind: Kind::StatefulSet,
+    DesiredKubeObject {
+        kind: KubeObjectKind::StatefulSet,
         name: "demo".into(),
         body: Some(json!({
             "apiVersion": "apps/v1",
@@ -481,19 +487,29 @@ async fn a_stateful_set_is_deleted_only_if_it_can_be_created_again() {
     let claim = json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data-demo-1", "labels": {"team": "y"}},
     });
-    let taken = ApiServer::default();
+    let taken = MockApiServer::default();
     taken.put_unlabelled("persistentvolumeclaims", claim);
-    let refusing = ApiServer::default();
-    refusing.put_unlabelled("statefulsets", json!({"metadata": {}}));
+    let rejecting = MockApiServer::default();
+    rejecting.put_unlabelled("statefulsets", json!({"metadata": {}}));
     for (server, created, repeated, part) in [
-        (ApiServer::default(), "2Gi", false, ""),
-        (ApiServer::default(), "2Gi", true, "would not keep the size 2Gi"),
-        (ApiServer::default(), "3Gi", false, "would not keep the size 2Gi"),
+        (MockApiServer::default(), "2Gi", false, ""),
+        (
+            MockApiServer::default(),
+            "2Gi",
+            true,
+            "would not keep the size 2Gi",
+        ),
+        (
+            MockApiServer::default(),
+            "3Gi",
+            false,
+            "would not keep the size 2Gi",
+        ),
         (taken, "2Gi", false, "kubectl label pvc data-demo-1 team=x;"),
-        (refusing, "2Gi", false, "cannot replace StatefulSet demo"),
+        (rejecting, "2Gi", false, "cannot replace StatefulSet demo"),
     ] {
-        let mut applier = Applier::new(server.client(), "shop".into(), "u-2".into());
-        let step = Step::ReplaceStatefulSet {
+        let mut applier = StepApplier::new(server.client(), "shop".into(), "u-2".into());
+        let step = ReconcileStep::ReplaceStatefulSet {
             name: "demo".into(),
             uid: "set".into(),
             claims: ClaimTemplate {
@@ -504,10 +520,10 @@ async fn a_stateful_set_is_deleted_only_if_it_can_be_created_again() {
             successor: successor(created),
         };
         if repeated {
-            applier.carry_out(&step, &BTreeMap::new()).await.unwrap();
+            applier.apply_step(&step, &BTreeMap::new()).await.unwrap();
             server.clear_written();
         }
-        let result = applier.carry_out(&step, &BTreeMap::new()).await;
+        let result = applier.apply_step(&step, &BTreeMap::new()).await;
         let error = result.err().map_or_else(String::new, |error| error.to_string());
         assert!(
             error.contains(part) && error.is_empty() == part.is_empty(),
@@ -525,10 +541,10 @@ async fn a_stateful_set_is_deleted_only_if_it_can_be_created_again() {
 async fn writes_after_a_change_of_the_cache(
     seen: Value,
     change: impl FnOnce(DynamicObject) -> Event<DynamicObject>,
-    planned: &Resource,
+    planned: &DesiredKubeObject,
 ) -> Vec<(String, Value)> {
-    let server = ApiServer::default();
-    let (cache, mut writer) = Cache::with_writer(planned.kind);
+    let server = MockApiServer::default();
+    let (cache, mut writer) = KubeObjectCache::with_writer(planned.kind);
     let mut seen: DynamicObject = serde_json::from_value(seen).unwrap();
     seen.metadata.namespace = Some("shop".into());
     seen.metadata.owner_references = serde_json::from_value(json!([
@@ -536,13 +552,13 @@ async fn writes_after_a_change_of_the_cache(
     ]))
     .unwrap();
     writer.apply_watcher_event(&Event::Apply(seen.clone()));
-    let key = Key {
+    let key = NamespacedName {
         namespace: "shop".into(),
         name: "demo".into(),
     };
-    let mut observer = Observer::new(
+    let mut observer = RaftClusterObserver::new(
         server.client(),
-        Dialer::default(),
+        PodDialer::default(),
         cache.into(),
         key,
         Arc::default(),
@@ -556,7 +572,7 @@ async fn writes_after_a_change_of_the_cache(
             .is_ok()
     );
     writer.apply_watcher_event(&change(seen));
-    let mut applier = Applier::new(server.client(), "shop".into(), "u-2".into());
+    let mut applier = StepApplier::new(server.client(), "shop".into(), "u-2".into());
     let object = observer.object(planned.kind, &planned.name);
     applier.apply_object(planned, object.as_ref()).await.unwrap();
     server.written()
@@ -575,8 +591,8 @@ async fn a_stateful_set_that_disappears_after_it_was_observed_is_left_to_the_nex
 /// Otherwise an operator would overwrite a decision of another operator that its plan did not know.
 #[tokio::test]
 async fn the_record_is_replaced_only_at_the_version_that_was_observed() {
-    let cluster = super::fixture::World::formed(3).cluster;
-    let planned = Record::default().resource(&cluster);
+    let cluster = super::fixture::RaftClusterFixture::formed(3).cluster;
+    let planned = OperatorClusterRecord::default().resource(&cluster);
     let mut seen = planned.body.clone().unwrap();
     seen["metadata"]["resourceVersion"] = json!("7");
     let change = |mut record: DynamicObject| {
@@ -594,7 +610,7 @@ async fn the_record_is_replaced_only_at_the_version_that_was_observed() {
 /// Nodes that start without their certificates would begin with plaintext.
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_has_its_certificates_before_its_pods() {
-    let controller = Controller::start(server(&json!({"replicas": 3, "tls": {}})));
+    let controller = ControllerFixture::start(server(&json!({"replicas": 3, "tls": {}})));
     let is_set = |path: &str, _: &Value| path.ends_with("/statefulsets/demo");
     controller.writes(is_set).await;
     let written = controller.server.written();
@@ -626,7 +642,7 @@ async fn a_new_cluster_has_its_certificates_before_its_pods() {
 async fn a_missing_permission_for_secrets_is_reported_and_no_cluster_begins_without_tls() {
     let server = server(&json!({"replicas": 3, "tls": {}}));
     server.forbid("secrets");
-    let controller = Controller::start(server);
+    let controller = ControllerFixture::start(server);
     let event = controller.writes(event("Forbidden")).await;
     let note = event["note"].as_str().unwrap();
     assert!(
@@ -645,7 +661,7 @@ async fn a_missing_permission_for_secrets_is_reported_and_no_cluster_begins_with
 #[tokio::test(start_paused = true)]
 async fn the_status_is_written_without_the_fields_that_an_older_definition_lacks() {
     for is_older in [false, true] {
-        let server = ApiServer::default();
+        let server = MockApiServer::default();
         server.put(
             "raftclusters",
             json!({
@@ -659,7 +675,7 @@ async fn the_status_is_written_without_the_fields_that_an_older_definition_lacks
         if is_older {
             server.lack_status_field("featureLevel");
         }
-        let controller = Controller::start(server);
+        let controller = ControllerFixture::start(server);
         let written = controller.writes(status_with("Ready", "NotReady")).await;
         assert_eq!(written["status"].get("featureLevel").is_none(), is_older);
     }

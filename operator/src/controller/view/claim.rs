@@ -11,7 +11,7 @@ use crate::quantity::bytes;
 use crate::resources::meta::{CLUSTER_ID, HOME, KEPT, LARGEST_REQUEST};
 use crate::text::excerpt;
 
-/// The states of a resize that the driver has given up: from Kubernetes 1.31 on, and before.
+/// The states of a resize that the driver has abandoned: from Kubernetes 1.31 on, and before.
 const INFEASIBLE: [&str; 4] = [
     "ControllerResizeInfeasible",
     "NodeResizeInfeasible",
@@ -24,7 +24,7 @@ const RESIZE_ERRORS: [&str; 2] = ["ControllerResizeError", "NodeResizeError"];
 /// The largest request of a PVC since the sizes in the spec have changed. Kubernetes forgets it once a lowered request is fulfilled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct LargestRequest {
+pub struct LargestStorageRequest {
     /// That request.
     pub request: String,
     /// `spec.storage.size` at the time.
@@ -33,20 +33,20 @@ pub struct LargestRequest {
     pub max_size: Option<String>,
 }
 
-/// A Kubernetes node with a volume that cannot move. It is gone, or its kubelet is silent.
+/// A Kubernetes node with a volume that cannot move. It is gone, or its kubelet is unresponsive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LostMachine {
+pub struct LostKubeNode {
     /// Its name.
     pub name: String,
-    /// The time for which its kubelet has been silent; none if Kubernetes has no such node.
-    pub silent_seconds: Option<i64>,
+    /// The time for which its kubelet has been unresponsive; none if Kubernetes has no such node.
+    pub unresponsive_seconds: Option<i64>,
 }
 
 /// The PVC of a pod, and what is known about its volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 // The booleans are independent facts, so no enum could replace them.
 #[allow(clippy::struct_excessive_bools)]
-pub struct ClaimView {
+pub struct VolumeClaimView {
     /// Its name.
     pub name: String,
     /// Its UID.
@@ -65,18 +65,18 @@ pub struct ClaimView {
     pub capacity: Option<String>,
     /// The size that the driver has last tried to give its volume.
     pub allocated: Option<String>,
-    /// The state and the error of that attempt, if the driver has given it up.
+    /// The state and the error of that attempt, if the driver has abandoned it.
     pub resize_error: Option<String>,
     /// Its largest request, as the operator annotated it.
-    pub largest_request: Option<LargestRequest>,
+    pub largest_request: Option<LargestStorageRequest>,
     /// The storage class that it specifies.
     pub class: Option<String>,
     /// Its volume.
     pub volume: Option<String>,
     /// The Kubernetes node of its volume, if that is lost.
-    pub machine: Option<LostMachine>,
+    pub lost_kube_node: Option<LostKubeNode>,
     /// The Kubernetes node of its volume, if the volume cannot move and that node responds.
-    pub responding: Option<String>,
+    pub responsive_kube_node: Option<String>,
     /// Whether its volume is known to be usable on other Kubernetes nodes.
     pub movable: bool,
     /// Whether no volume is bound to it yet.
@@ -89,7 +89,7 @@ pub struct ClaimView {
     pub deleting_seconds: i64,
 }
 
-impl ClaimView {
+impl VolumeClaimView {
     /// The view of an API object.
     pub fn new(claim: &PersistentVolumeClaim, now: Timestamp) -> Self {
         let spec = claim.spec.as_ref();
@@ -131,8 +131,8 @@ impl ClaimView {
                 .and_then(|text| serde_json::from_str(text).ok()),
             class: spec.and_then(|spec| spec.storage_class_name.clone()),
             volume: spec.and_then(|spec| spec.volume_name.clone()),
-            machine: None,
-            responding: None,
+            lost_kube_node: None,
+            responsive_kube_node: None,
             movable: false,
             pending: phase == Some("Pending"),
             lost: phase == Some("Lost"),
@@ -199,11 +199,11 @@ fn resize_error(claim: &PersistentVolumeClaim) -> Option<String> {
     })
 }
 
-/// Why the API server refuses a larger request. If PVCs differ, the last of these counts.
+/// Why the API server rejects a larger request. If PVCs differ, the last of these counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum GrowthRefusal {
+pub enum VolumeGrowthRejection {
     /// The storage class does not expand volumes, but a new volume may be larger.
     Class,
-    /// A quota, a `LimitRange` or another rule, which may refuse a new PVC of that size too.
+    /// A quota, a `LimitRange` or another rule, which may reject a new PVC of that size too.
     Policy,
 }

@@ -4,12 +4,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::memory::lack_of_memory;
+use super::memory::oom_message;
 use crate::text::excerpt;
 
 /// Why a pod does not run, as Kubernetes reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Problem {
+pub struct PodProblem {
     /// Such as ImagePullBackOff.
     pub reason: String,
     /// One line.
@@ -19,30 +19,26 @@ pub struct Problem {
 }
 
 /// Why a container waits. Its creation is a problem only if it takes long: a volume may be missing.
-pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> Option<Problem> {
-    const PASSING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> Option<PodProblem> {
+    const TRANSIENT_REASONS: [&str; 2] = ["ContainerCreating", "PodInitializing"];
     const CREATED_WITHIN_SECONDS: i64 = 120;
     const BACK_OFF: &str = "CrashLoopBackOff";
     let state = status.state.as_ref()?;
     let Some(waiting) = &state.waiting else {
         // A container that is killed again and again is reported as terminated for much of the time.
         let end = state.terminated.as_ref().filter(|_| status.restart_count > 0)?;
-        return Some(Problem {
+        return Some(PodProblem {
             reason: BACK_OFF.into(),
-            message: format!(
-                "container {}: {}",
-                status.name,
-                lack_of_memory(&status.name, end)?
-            ),
+            message: format!("container {}: {}", status.name, oom_message(&status.name, end)?),
             of_container: true,
         });
     };
     let reason = waiting.reason.clone()?;
-    let passing = PASSING.contains(&reason.as_str());
+    let passing = TRANSIENT_REASONS.contains(&reason.as_str());
     if passing && age_seconds < CREATED_WITHIN_SECONDS {
         return None;
     }
-    let crash = last_end(status).and_then(|end| cause_of_end(&status.name, end));
+    let crash = last_termination(status).and_then(|end| cause_of_end(&status.name, end));
     let message = match waiting.message.as_deref() {
         None | Some("") if passing => {
             "is not created, for example because a volume cannot be mounted: see the Events of the pod"
@@ -50,22 +46,22 @@ pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> O
         message if reason == BACK_OFF => crash.as_deref().or(message).unwrap_or_default(),
         message => message.unwrap_or_default(),
     };
-    Some(Problem {
+    Some(PodProblem {
         message: excerpt(&format!("container {}: {message}", status.name)),
         reason,
         of_container: !passing,
     })
 }
 
-/// The latest end of the container.
-pub(super) fn last_end(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+/// The latest termination of the container.
+pub(super) fn last_termination(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     let mut states = status.state.iter().chain(&status.last_state);
     states.find_map(|state| state.terminated.as_ref())
 }
 
 /// Why a container has crashed: a lack of memory, or else its last line, if Kubernetes keeps it.
 pub(in crate::controller) fn cause_of_end(container: &str, end: &ContainerStateTerminated) -> Option<String> {
-    lack_of_memory(container, end).or_else(|| {
+    oom_message(container, end).or_else(|| {
         let lines = end.message.as_deref()?.lines();
         lines
             .map(str::trim)

@@ -8,10 +8,10 @@ use crate::text::excerpt;
 
 /// The state of an executor that fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FailureState {
+pub enum ExecutorFailureState {
     /// It retries the operation.
     Retrying,
-    /// It has given up at the operation until its replicator restarts.
+    /// It has stopped at the operation until its replicator restarts.
     Stopped,
     /// The container of the state machine does not run, for this reason.
     ContainerDown(String),
@@ -19,9 +19,9 @@ pub enum FailureState {
 
 /// The failure of an executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct PodExecutorFailure {
     /// The executor's state.
-    pub state: FailureState,
+    pub state: ExecutorFailureState,
     /// http, exec or state-machine; empty if the replicator does not report it.
     pub kind: String,
     /// The operation that fails; 0 if the failure concerns no single operation.
@@ -33,7 +33,7 @@ pub struct Failure {
 }
 
 /// The failure of the pod's executor, if it fails.
-pub fn failure(pod: &PodView) -> Option<Failure> {
+pub fn failure(pod: &PodView) -> Option<PodExecutorFailure> {
     if pod.deleting {
         return None;
     }
@@ -49,8 +49,8 @@ pub fn failure(pod: &PodView) -> Option<Failure> {
     let attempts = failure.map_or(0, |failure| failure.attempts);
     let machine = pod.state_machine.as_ref();
     if let Some(problem) = machine.and_then(|machine| machine.problem.as_ref()) {
-        return Some(Failure {
-            state: FailureState::ContainerDown(problem.reason.clone()),
+        return Some(PodExecutorFailure {
+            state: ExecutorFailureState::ContainerDown(problem.reason.clone()),
             kind: "state-machine".into(),
             index,
             message: problem.message.clone(),
@@ -65,11 +65,11 @@ pub fn failure(pod: &PodView) -> Option<Failure> {
     if failure.is_none() && !stopped {
         return None;
     }
-    Some(Failure {
+    Some(PodExecutorFailure {
         state: if stopped {
-            FailureState::Stopped
+            ExecutorFailureState::Stopped
         } else {
-            FailureState::Retrying
+            ExecutorFailureState::Retrying
         },
         kind: executor.map_or_else(String::new, |executor| executor.kind.clone()),
         index,

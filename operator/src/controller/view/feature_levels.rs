@@ -3,26 +3,26 @@
 use raftlog_health::member;
 use raftlog_proto::v1::NodeStatus;
 
-use super::Observed;
+use super::ObservedRaftCluster;
 use super::raft::hex;
-use crate::crd::status::Images;
-use crate::resources::feature_levels::{Container, FIRST, FeatureLevels};
+use crate::crd::status::ClusterImages;
+use crate::resources::feature_levels::{FIRST, KnownFeatureLevels, MemberContainer};
 use crate::resources::pod;
 
-impl Observed {
+impl ObservedRaftCluster {
     /// The recorded levels, with what nodes report now.
-    pub fn feature_levels(&self) -> FeatureLevels {
+    pub fn feature_levels(&self) -> KnownFeatureLevels {
         let mut levels = self.record.feature_levels.clone();
         self.learn_cluster_level(&mut levels);
-        for container in Container::ALL {
+        for container in MemberContainer::ALL {
             self.learn_image_levels(container, &mut levels);
         }
         levels
     }
 
-    /// Revision and images of the StatefulSet's template, and then of the last template that worked. Pods are not asked for their images:
+    /// Revision and images of the StatefulSet's template, and then of the last template that worked. The images are not read from the pods:
     /// an admission webhook may have renamed them.
-    pub fn templates(&self) -> Vec<(&str, Images)> {
+    pub fn templates(&self) -> Vec<(&str, ClusterImages)> {
         let set = self.stateful_set.as_ref();
         let in_use = set.and_then(|set| Some((set.revision.as_deref()?, set.images.clone())));
         let good = self.record.good_template.as_ref();
@@ -30,7 +30,7 @@ impl Observed {
         in_use.into_iter().chain(good).collect()
     }
 
-    fn learn_cluster_level(&self, levels: &mut FeatureLevels) {
+    fn learn_cluster_level(&self, levels: &mut KnownFeatureLevels) {
         let nodes = self.statuses();
         let formed = nodes.filter(|status| status.cluster_id != 0 && status.feature_level > 0);
         let mut ids = formed.clone().map(|status| hex(status.cluster_id));
@@ -48,7 +48,7 @@ impl Observed {
         levels.level = level;
     }
 
-    fn learn_image_levels(&self, container: Container, levels: &mut FeatureLevels) {
+    fn learn_image_levels(&self, container: MemberContainer, levels: &mut KnownFeatureLevels) {
         let templates = self.templates();
         for (_, images) in &templates {
             let image = container.image(images);
@@ -64,21 +64,21 @@ impl Observed {
             // After a tag has moved, pods with the same image name may run different versions. The highest level counts.
             let reported = statuses.clone().filter_map(|status| highest(container, status));
             if let Some(level) = reported.max() {
-                levels.note(container, image, level);
+                levels.record(container, image, level);
             } else if levels.of(container, image).is_none()
                 && statuses.any(|status| status.feature_level_max == FIRST)
             {
                 // An old node does not report the level of its replicator, which counts as old until a newer node does.
-                levels.note(container, image, FIRST);
+                levels.record(container, image, FIRST);
             }
         }
     }
 }
 
 /// The highest level that a container supports, if its node reports it.
-fn highest(container: Container, status: &NodeStatus) -> Option<u32> {
+fn highest(container: MemberContainer, status: &NodeStatus) -> Option<u32> {
     match container {
-        Container::Node => Some(status.feature_level_max).filter(|level| *level > 0),
-        Container::Replicator => member::replicator_feature_level(status),
+        MemberContainer::Node => Some(status.feature_level_max).filter(|level| *level > 0),
+        MemberContainer::Replicator => member::replicator_feature_level(status),
     }
 }

@@ -3,10 +3,10 @@
 use raftlog_health::{HistoryReplicas, RaftStatusView, history, member::history_from};
 use raftlog_proto::v1::{Member, NodeStatus};
 
-use super::Observed;
+use super::ObservedRaftCluster;
 use super::raft::hex;
 
-impl Observed {
+impl ObservedRaftCluster {
     /// The first operation of a member's history: as it reports it, or else as the last status has it.
     pub fn first_index(&self, member: &Member) -> Option<u64> {
         self.status_of(member).and_then(history_from).or_else(|| {

@@ -4,26 +4,26 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt as _;
 
-use super::container::{last_end, seconds_since};
+use super::container::{last_termination, seconds_since};
 use crate::resources::{bootstrap, state_machine};
 
-/// The kubelet's reason for such an end, and the reason in conditions and Events.
+/// The kubelet's reason for an OOM kill, and the reason in conditions and Events.
 pub const OOM_KILLED: &str = "OOMKilled";
 /// A kill counts as a fault for this time. Kubernetes forgets a container's crashes after the same time.
 const RECENT_SECONDS: i64 = 600;
 
-/// A container whose latest end was such a kill.
+/// A container whose latest termination was an OOM kill.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemoryKill {
+pub struct OomKill {
     /// One line: the pod, the container, the time, and what to do.
     pub message: String,
     /// The time since the kill.
     pub seconds: i64,
-    /// Whether the cluster needs the container. It does not need the console or the test client.
+    /// Whether the cluster needs the container. It does not need the web UI or the test client.
     pub is_needed: bool,
 }
 
-impl MemoryKill {
+impl OomKill {
     /// The kills that the status of a pod shows.
     pub fn all_of(pod: &Pod, now: Timestamp) -> Vec<Self> {
         let lists = pod
@@ -31,8 +31,8 @@ impl MemoryKill {
             .iter()
             .flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
         let kills = lists.flatten().flatten().filter_map(|status| {
-            let end = last_end(status)?;
-            let cause = lack_of_memory(&status.name, end)?;
+            let end = last_termination(status)?;
+            let cause = oom_message(&status.name, end)?;
             let at = end.finished_at.as_ref()?;
             Some(Self {
                 message: format!(
@@ -54,8 +54,8 @@ impl MemoryKill {
     }
 }
 
-/// The cause and the remedy, if that is why the container has ended.
-pub(super) fn lack_of_memory(container: &str, end: &ContainerStateTerminated) -> Option<String> {
+/// The cause and the remedy, if the container was OOM-killed.
+pub(super) fn oom_message(container: &str, end: &ContainerStateTerminated) -> Option<String> {
     if end.reason.as_deref() != Some(OOM_KILLED) {
         return None;
     }

@@ -21,55 +21,55 @@ use std::collections::BTreeMap;
 
 use raftlog_proto::v1::{Member, NodeStatus};
 
-use self::claim::{ClaimView, GrowthRefusal};
-use self::memory::MemoryKill;
+use self::claim::{VolumeClaimView, VolumeGrowthRejection};
+use self::memory::OomKill;
 use self::pod::PodView;
-use self::restarts::Restart;
-use self::results::Results;
+use self::restarts::PodRestartProgress;
+use self::results::DivergenceCheckReport;
 use self::stateful_set::StatefulSetView;
-use self::tls::Certificates;
-use crate::controller::observe::access::Applied;
+use self::tls::ClusterCertificates;
+use crate::controller::observe::access::AccessRulesState;
 use crate::controller::observe::archiver::ArchiveView;
-use crate::controller::observe::missing_pods::CreationError;
+use crate::controller::observe::missing_pods::PodCreationError;
 use crate::crd::status::STATE_DIVERGED;
-use crate::crd::status::{Images, MemberStatus, RaftClusterStatus};
-use crate::resources::fields::FieldRecord;
+use crate::crd::status::{ClusterImages, MemberStatus, RaftClusterStatus};
+use crate::resources::fields::SpecFieldRecord;
 use crate::resources::pod_defaults::PodDefaults;
-use crate::resources::record::Record;
+use crate::resources::record::OperatorClusterRecord;
 
 /// Everything that a cluster's next step depends on.
 #[derive(Debug, Clone, Default)]
-pub struct Observed {
+pub struct ObservedRaftCluster {
     /// The StatefulSet, if it exists.
     pub stateful_set: Option<StatefulSetView>,
     /// Pods by node number.
     pub pods: BTreeMap<u32, PodView>,
     /// The containers in any of its pods that were killed for lack of memory, the latest first.
-    pub memory_kills: Vec<MemoryKill>,
+    pub oom_kills: Vec<OomKill>,
     /// PVCs by node number.
-    pub claims: BTreeMap<u32, ClaimView>,
+    pub claims: BTreeMap<u32, VolumeClaimView>,
     /// The content of the record's ConfigMap; the default content before it exists.
-    pub record: Record,
+    pub record: OperatorClusterRecord,
     /// The record of the spec's fields, brought up to date; none if there never was anything to remember.
-    pub fields: Option<FieldRecord>,
+    pub fields: Option<SpecFieldRecord>,
     /// The certificates of the cluster; none before they exist, or if it has none.
-    pub certificates: Option<Certificates>,
+    pub certificates: Option<ClusterCertificates>,
     /// The digest of the certificates and access rules that are stored for pods; none if there are none.
     pub files: Option<String>,
     /// Whether the pods that run apply the wanted access rules, by node number.
-    pub access: BTreeMap<u32, Applied>,
+    pub access: BTreeMap<u32, AccessRulesState>,
     /// Why pods of the StatefulSet are not created, if some have been missing for a while.
-    pub creation_error: Option<CreationError>,
+    pub creation_error: Option<PodCreationError>,
     /// Why it is unknown whether the Kubernetes nodes of volumes are lost, if it is.
-    pub machines_error: Option<String>,
+    pub kube_nodes_error: Option<String>,
     /// A pod or PVC of a deleted StatefulSet that has to go first, as the clause after "waits until".
     pub leftover: Option<String>,
     /// Facts from the status that was written last.
-    pub last_status: LastStatus,
+    pub last_status: LastWrittenStatus,
     /// The latest comparison of the results of state machines, if there is any since the operator's start.
-    pub results: Option<Results>,
+    pub results: Option<DivergenceCheckReport>,
     /// The starts of pods, by node number; empty for other executors than a state machine, and until there is a leader.
-    pub restarts: BTreeMap<u32, Restart>,
+    pub restarts: BTreeMap<u32, PodRestartProgress>,
     /// The archive; none if the cluster has none.
     pub archive: Option<ArchiveView>,
     /// The time for which this operator has known no leader.
@@ -77,18 +77,18 @@ pub struct Observed {
     /// The time for which this operator has known that a pod of the StatefulSet has no PVC.
     pub claimless_seconds: u64,
     /// The larger size with which the StatefulSet has failed to create a PVC since the spec has changed, if any.
-    pub refused_size: Option<String>,
-    /// Why the API server has refused the latest requests for larger volumes, if it has.
-    pub growth_refusal: Option<GrowthRefusal>,
+    pub rejected_size: Option<String>,
+    /// Why the API server has rejected the latest requests for larger volumes, if it has.
+    pub growth_rejection: Option<VolumeGrowthRejection>,
     /// The time for which this operator has known without interruption that volumes are lost, by node number.
     pub lost_seconds: BTreeMap<u32, u64>,
     /// Kubernetes nodes that a new pod could use, if a volume may be lost: those that are ready and have neither a cordon nor a taint.
-    pub usable_machines: Vec<String>,
+    pub usable_kube_nodes: Vec<String>,
     /// The number of times that the pod of a node was deleted so that its removed member restarts as a new member, by node number.
-    pub strays_deleted: BTreeMap<u32, u32>,
+    pub removed_member_restarts: BTreeMap<u32, u32>,
 }
 
-impl Observed {
+impl ObservedRaftCluster {
     /// The pods whose nodes respond, with their statuses.
     pub fn responding(&self) -> impl Iterator<Item = (&PodView, &NodeStatus)> + Clone {
         self.pods
@@ -133,7 +133,7 @@ impl Observed {
     }
 
     /// The record of fields, if the spec has lost any.
-    pub fn lost_fields(&self) -> Option<&FieldRecord> {
+    pub fn lost_fields(&self) -> Option<&SpecFieldRecord> {
         self.fields.as_ref().filter(|record| !record.lost.is_empty())
     }
 
@@ -162,18 +162,18 @@ impl Observed {
 
 /// Facts from the status that was written last. They are known even while no node responds.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct LastStatus {
+pub struct LastWrittenStatus {
     /// 16 hex digits, once the cluster is formed.
     pub cluster_id: Option<String>,
     /// Members, as the last known leader reported them.
     pub members: Vec<MemberStatus>,
     /// Images in use.
-    pub images: Images,
+    pub images: ClusterImages,
     /// The message of the condition `StateDiverged`, while results differ. Pods report its other reasons for as long as they hold.
     pub diverged: Option<String>,
 }
 
-impl From<&RaftClusterStatus> for LastStatus {
+impl From<&RaftClusterStatus> for LastWrittenStatus {
     fn from(status: &RaftClusterStatus) -> Self {
         let mut conditions = status.conditions.iter();
         let diverged = conditions

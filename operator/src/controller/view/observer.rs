@@ -13,61 +13,69 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use super::Observed;
-use super::claim::{ClaimView, LostMachine};
+use super::ObservedRaftCluster;
+use super::claim::{LostKubeNode, VolumeClaimView};
 use super::container::seconds_since;
-use super::memory::MemoryKill;
+use super::memory::OomKill;
 use super::pod::PodView;
 use super::stateful_set::StatefulSetView;
 use crate::api::call;
-use crate::controller::observe::cache::Cache;
-use crate::controller::observe::dialer::Dialer;
-use crate::controller::observe::listener::Key;
-use crate::controller::observe::machines::{Machine, Machines, Question, VolumeBinding};
-use crate::controller::observe::missing_pods::MissingPods;
-use crate::controller::observe::nodes::Nodes;
+use crate::controller::observe::cache::KubeObjectCache;
+use crate::controller::observe::dialer::PodDialer;
+use crate::controller::observe::kube_nodes::{
+    KubeNodeState, VolumeBinding, VolumePlacementPoller, VolumePlacementQuery,
+};
+use crate::controller::observe::listener::NamespacedName;
+use crate::controller::observe::missing_pods::MissingPodTracker;
+use crate::controller::observe::nodes::NodeStatusWatcher;
 use crate::controller::observe::ownership;
-use crate::controller::observe::stored::Refusal;
+use crate::controller::observe::stored::ResourceRejection;
 use crate::crd::RaftCluster;
 use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::RaftClusterStatus;
-use crate::resources::Kind;
-use crate::resources::meta::Component;
+use crate::resources::KubeObjectKind;
+use crate::resources::meta::WorkloadComponent;
 use crate::resources::names::{self, PODS_MAX};
-use crate::resources::record::Record;
+use crate::resources::record::OperatorClusterRecord;
 
 /// Observes one cluster.
-pub struct Observer {
+pub struct RaftClusterObserver {
     client: Client,
-    cache: Arc<Cache>,
-    key: Key,
+    cache: Arc<KubeObjectCache>,
+    key: NamespacedName,
     /// UID of the RaftCluster.
     owner: String,
-    nodes: Nodes,
-    missing_pods: MissingPods,
+    nodes: NodeStatusWatcher,
+    missing_pods: MissingPodTracker,
     /// Since when a pod of the StatefulSet has no PVC.
     claimless_since: Option<Instant>,
-    machines: Machines,
-    strays_deleted: BTreeMap<u32, u32>,
+    placements: VolumePlacementPoller,
+    removed_member_restarts: BTreeMap<u32, u32>,
     /// UID of a StatefulSet that was deleted without its pods: they belong to its successor.
     replaced_set: Option<String>,
-    /// The objects that a plan depends on, as the last view saw them. The cache may change while the plan is made and carried out.
-    pinned: BTreeMap<(Kind, String), Option<Arc<DynamicObject>>>,
+    /// The objects that a plan depends on, as the last view saw them. The cache may change while the plan is made and applied.
+    pinned: BTreeMap<(KubeObjectKind, String), Option<Arc<DynamicObject>>>,
 }
 
-impl Observer {
+impl RaftClusterObserver {
     /// `wake` is notified when a node's status changes.
-    pub fn new(client: Client, dialer: Dialer, cache: Arc<Cache>, key: Key, wake: Arc<Notify>) -> Self {
+    pub fn new(
+        client: Client,
+        dialer: PodDialer,
+        cache: Arc<KubeObjectCache>,
+        key: NamespacedName,
+        wake: Arc<Notify>,
+    ) -> Self {
         Self {
             client,
             cache,
             key,
             owner: String::new(),
-            nodes: Nodes::new(dialer, Arc::clone(&wake)),
-            missing_pods: MissingPods::default(),
+            nodes: NodeStatusWatcher::new(dialer, Arc::clone(&wake)),
+            missing_pods: MissingPodTracker::default(),
             claimless_since: None,
-            machines: Machines::new(wake),
-            strays_deleted: BTreeMap::new(),
+            placements: VolumePlacementPoller::new(wake),
+            removed_member_restarts: BTreeMap::new(),
             replaced_set: None,
             pinned: BTreeMap::new(),
         }
@@ -76,14 +84,14 @@ impl Observer {
     /// Observes the RaftCluster with that UID from now on.
     pub fn reset(&mut self, owner: String) {
         self.owner = owner;
-        self.strays_deleted.clear();
+        self.removed_member_restarts.clear();
         self.replaced_set = None;
         self.spec_changed();
     }
 
-    /// Why the pods of an earlier spec were refused says nothing about a corrected one.
+    /// Forgets why pods were rejected, because that says nothing about a corrected spec.
     pub fn spec_changed(&mut self) {
-        self.missing_pods = MissingPods::default();
+        self.missing_pods = MissingPodTracker::default();
     }
 
     /// The state of the cluster now.
@@ -91,17 +99,17 @@ impl Observer {
         &mut self,
         spec: &RaftClusterSpec,
         last_status: &RaftClusterStatus,
-    ) -> Result<Observed, Refusal> {
+    ) -> Result<ObservedRaftCluster, ResourceRejection> {
         self.pin_objects();
         let set = self.stateful_set().await;
         let set_uid = set
             .as_ref()
             .and_then(|set| set.pointer("/metadata/uid")?.as_str());
-        let mut observed = Observed {
+        let mut observed = ObservedRaftCluster {
             stateful_set: set.as_ref().map(StatefulSetView::new),
             last_status: last_status.into(),
-            strays_deleted: self.strays_deleted.clone(),
-            ..Observed::default()
+            removed_member_restarts: self.removed_member_restarts.clone(),
+            ..ObservedRaftCluster::default()
         };
         let now = Timestamp::now();
         for node in 1..=PODS_MAX {
@@ -109,7 +117,7 @@ impl Observer {
             self.observe_claim(node, set_uid, now, &mut observed);
         }
         // A node that started as a new member belongs to no cluster yet.
-        self.strays_deleted.retain(|node, _| {
+        self.removed_member_restarts.retain(|node, _| {
             let status = observed.pods.get(node).and_then(|pod| pod.node.as_ref());
             status.is_none_or(|status| status.cluster_id != 0)
         });
@@ -118,42 +126,48 @@ impl Observer {
         self.claimless_since = is_claimless.then(|| self.claimless_since.unwrap_or_else(Instant::now));
         observed.claimless_seconds = self.claimless_since.map_or(0, |since| since.elapsed().as_secs());
         let missing = (1..=replicas).any(|node| !observed.pods.contains_key(&node));
-        let Key { namespace, name } = &self.key;
+        let NamespacedName { namespace, name } = &self.key;
         observed.creation_error = self
             .missing_pods
             .error(&self.client, namespace, name, missing)
             .await;
-        self.observe_machines(spec, now, &mut observed);
-        observed.memory_kills = self.memory_kills(now);
+        self.observe_kube_nodes(spec, now, &mut observed);
+        observed.oom_kills = self.oom_kills(now);
         observed.record = self.record()?;
         Ok(observed)
     }
 
-    fn memory_kills(&self, now: Timestamp) -> Vec<MemoryKill> {
+    fn oom_kills(&self, now: Timestamp) -> Vec<OomKill> {
         let components = [
-            Component::Node,
-            Component::Archive,
-            Component::Console,
-            Component::Client,
+            WorkloadComponent::Node,
+            WorkloadComponent::Archive,
+            WorkloadComponent::Console,
+            WorkloadComponent::Client,
         ];
         let pods = self.cache.pods_of(&self.key, &components);
-        let mut kills: Vec<_> = pods.iter().flat_map(|pod| MemoryKill::all_of(pod, now)).collect();
+        let mut kills: Vec<_> = pods.iter().flat_map(|pod| OomKill::all_of(pod, now)).collect();
         kills.sort_by_key(|kill| (kill.seconds, kill.message.clone()));
         kills
     }
 
     fn pin_objects(&mut self) {
-        let Key { namespace, name } = &self.key;
+        let NamespacedName { namespace, name } = &self.key;
         for (kind, name) in [
-            (Kind::StatefulSet, name.clone()),
-            (Kind::ConfigMap, names::record(name)),
+            (KubeObjectKind::StatefulSet, name.clone()),
+            (KubeObjectKind::ConfigMap, names::record(name)),
         ] {
             let object = self.cache.object(kind, namespace, &name);
             self.pinned.insert((kind, name), object);
         }
     }
 
-    fn observe_pod(&mut self, node: u32, set_uid: Option<&str>, now: Timestamp, observed: &mut Observed) {
+    fn observe_pod(
+        &mut self,
+        node: u32,
+        set_uid: Option<&str>,
+        now: Timestamp,
+        observed: &mut ObservedRaftCluster,
+    ) {
         let name = names::pod(&self.key.name, node);
         let mut pod = self.cache.pod(&self.key.namespace, &name);
         let is_of_other_set = |pod: &Arc<Pod>| {
@@ -177,12 +191,18 @@ impl Observer {
         }
     }
 
-    fn observe_claim(&self, node: u32, set_uid: Option<&str>, now: Timestamp, observed: &mut Observed) {
+    fn observe_claim(
+        &self,
+        node: u32,
+        set_uid: Option<&str>,
+        now: Timestamp,
+        observed: &mut ObservedRaftCluster,
+    ) {
         let name = names::claim(&self.key.name, node);
         let Some(claim) = self.cache.claim(&self.key.namespace, &name) else {
             return;
         };
-        let view = ClaimView::new(&claim, now);
+        let view = VolumeClaimView::new(&claim, now);
         let has_deleted_owner = view.owners.iter().any(|(kind, uid)| match kind.as_str() {
             "StatefulSet" => Some(uid.as_str()) != set_uid,
             "RaftCluster" => *uid != self.owner,
@@ -197,63 +217,67 @@ impl Observer {
     }
 
     /// Finds out whether pods are down because the Kubernetes nodes of their volumes are lost.
-    fn observe_machines(&mut self, spec: &RaftClusterSpec, now: Timestamp, observed: &mut Observed) {
+    fn observe_kube_nodes(
+        &mut self,
+        spec: &RaftClusterSpec,
+        now: Timestamp,
+        observed: &mut ObservedRaftCluster,
+    ) {
         let down = observed.pods.iter().filter(|(_, pod)| pod.is_down());
         let volumes = down.filter_map(|(node, _)| observed.claims.get(node)?.volume.clone());
         let replaces = spec.storage.replace_lost_after.is_some();
-        let question = Question {
+        let request = VolumePlacementQuery {
             volumes: volumes.collect(),
             usable: replaces.then(|| spec.node_selector.clone()),
         };
-        let answers = self.machines.update(&self.client, &question, Instant::now());
-        observed.usable_machines.clone_from(&answers.usable);
+        let responses = self.placements.update(&self.client, &request, Instant::now());
+        observed.usable_kube_nodes.clone_from(&responses.usable);
         for (node, claim) in &mut observed.claims {
-            let answer = claim
+            let response = claim
                 .volume
                 .as_ref()
-                .and_then(|volume| answers.by_volume.get(volume));
+                .and_then(|volume| responses.by_volume.get(volume));
             if let Some(VolumeBinding::Bound {
                 is_cordoned: false, ..
-            }) = answer
+            }) = response
                 && let Some(pod) = observed.pods.get_mut(node)
             {
-                pod.meets_cordon = false;
+                pod.is_blocked_by_cordon = false;
             }
-            match answer {
+            match response {
                 Some(VolumeBinding::Bound {
-                    machine: Machine::Gone(name),
+                    kube_node: KubeNodeState::Gone(name),
                     ..
                 }) => {
-                    claim.machine = Some(LostMachine {
+                    claim.lost_kube_node = Some(LostKubeNode {
                         name: name.clone(),
-                        silent_seconds: None,
+                        unresponsive_seconds: None,
                     });
                 }
                 Some(VolumeBinding::Bound {
-                    machine: Machine::Silent(name, since),
+                    kube_node: KubeNodeState::Unresponsive(name, since),
                     ..
                 }) => {
-                    claim.machine = Some(LostMachine {
+                    claim.lost_kube_node = Some(LostKubeNode {
                         name: name.clone(),
-                        silent_seconds: Some(seconds_since(Some(&Time(*since)), now)),
+                        unresponsive_seconds: Some(seconds_since(Some(&Time(*since)), now)),
                     });
                 }
                 Some(VolumeBinding::Bound {
-                    machine: Machine::Responds(name),
+                    kube_node: KubeNodeState::Responsive(name),
                     ..
-                }) => claim.responding = Some(name.clone()),
+                }) => claim.responsive_kube_node = Some(name.clone()),
                 Some(VolumeBinding::Movable) => claim.movable = true,
-                Some(VolumeBinding::Unknown(error)) => observed.machines_error = Some(error.clone()),
+                Some(VolumeBinding::Unknown(error)) => observed.kube_nodes_error = Some(error.clone()),
                 None => {}
             }
         }
     }
 
-    /// The StatefulSet. The cache lacks a StatefulSet that lost its labels: if pods have a controller, the API server
-    /// is asked.
+    /// The StatefulSet. The cache lacks a StatefulSet that lost its labels: if pods have a controller, the API server is queried.
     async fn stateful_set(&self) -> Option<Value> {
-        let Key { namespace, name } = &self.key;
-        if let Some(set) = self.own_object(Kind::StatefulSet, name) {
+        let NamespacedName { namespace, name } = &self.key;
+        if let Some(set) = self.own_object(KubeObjectKind::StatefulSet, name) {
             return Some(set);
         }
         let has_controller = |node| {
@@ -268,23 +292,24 @@ impl Observer {
         Some(json!(found)).filter(|set| ownership::is_ours(set, &self.owner))
     }
 
-    fn record(&self) -> Result<Record, Refusal> {
+    fn record(&self) -> Result<OperatorClusterRecord, ResourceRejection> {
         let name = names::record(&self.key.name);
-        match self.own_object(Kind::ConfigMap, &name) {
-            Some(record) => Record::parse(&record).map_err(|error| Refusal::record_corrupt(&name, &error)),
-            None => Ok(Record::default()),
+        match self.own_object(KubeObjectKind::ConfigMap, &name) {
+            Some(record) => OperatorClusterRecord::parse(&record)
+                .map_err(|error| ResourceRejection::record_corrupt(&name, &error)),
+            None => Ok(OperatorClusterRecord::default()),
         }
     }
 
     /// An object of the cache, unless it belongs to an earlier RaftCluster of the same name.
-    pub fn own_object(&self, kind: Kind, name: &str) -> Option<Value> {
+    pub fn own_object(&self, kind: KubeObjectKind, name: &str) -> Option<Value> {
         self.object(kind, name)
             .filter(|object| !self.is_of_predecessor(object))
     }
 
     /// An object of the cache. The StatefulSet and the record are those of the last view, so that a manifest is compared with the
     /// object that it was derived from.
-    pub fn object(&self, kind: Kind, name: &str) -> Option<Value> {
+    pub fn object(&self, kind: KubeObjectKind, name: &str) -> Option<Value> {
         let object = match self.pinned.get(&(kind, name.to_owned())) {
             Some(pinned) => pinned.clone(),
             None => self.cache.object(kind, &self.key.namespace, name),
@@ -303,8 +328,8 @@ impl Observer {
     }
 
     /// Counts that the pod of a node was deleted so that its removed member restarts as a new member.
-    pub fn count_deleted_stray(&mut self, node: u32) {
-        let count = self.strays_deleted.entry(node).or_default();
+    pub fn count_removed_member_restart(&mut self, node: u32) {
+        let count = self.removed_member_restarts.entry(node).or_default();
         *count = count.saturating_add(1);
     }
 }

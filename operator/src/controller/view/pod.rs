@@ -6,20 +6,20 @@ use kube::ResourceExt as _;
 use raftlog_net::home::HomeClusterName;
 use raftlog_proto::v1::{Member, NodeStatus};
 
-use super::container::{Problem, container_problem, seconds_since};
+use super::container::{PodProblem, container_problem, seconds_since};
 use super::files::FilesAnnotation;
-use super::restore::RestoreEnd;
+use super::restore::RestoreContainerOutcome;
 use super::state_machine::StateMachineView;
-use super::tls::reported;
-use crate::ca::Reported;
-use crate::controller::observe::machines::DRAIN_TAINTS;
+use super::tls::tls_report;
+use crate::ca::NodeTlsReport;
+use crate::controller::observe::kube_nodes::DRAIN_TAINTS;
 use crate::controller::observe::nodes::NodeReport;
 use crate::resources::bootstrap;
 use crate::resources::meta::{COMPONENT, FILES, INSTANCE, RESTARTED_AT, REVISION, ROLE};
 use crate::resources::state_machine::NAME as STATE_MACHINE;
 use crate::text::excerpt;
 
-/// The scheduler's words for a cordon. They need no permission to read Kubernetes nodes.
+/// The scheduler's message for a cordon. Matching it needs no permission to read Kubernetes nodes.
 const CORDON: &str = "were unschedulable";
 
 /// A pod.
@@ -37,8 +37,8 @@ pub struct PodView {
     pub restarted_at: Option<String>,
     /// The files that its kubelet was made to fetch.
     pub files: FilesAnnotation,
-    /// The end of its container for a restore.
-    pub restore: Option<RestoreEnd>,
+    /// The outcome of its restore container.
+    pub restore: Option<RestoreContainerOutcome>,
     /// The original, if its node has ended because its data are a copy.
     pub copy_of: Option<HomeClusterName>,
     /// Whether its init containers have yet to end.
@@ -60,19 +60,19 @@ pub struct PodView {
     /// Time since the end of its grace period; 0 unless it is deleted and overdue.
     pub overdue_seconds: i64,
     /// The Kubernetes node that it is scheduled to.
-    pub machine: Option<String>,
+    pub kube_node: Option<String>,
     /// Whether the scheduler finds no place for it, and names a cordon that may be on the Kubernetes node of its volume.
-    pub meets_cordon: bool,
+    pub is_blocked_by_cordon: bool,
     /// Whether its node's container has passed its startup probe.
     pub started: bool,
     /// Why its node or its replicator does not run.
-    pub problem: Option<Problem>,
+    pub problem: Option<PodProblem>,
     /// Its container for a state machine, if any.
     pub state_machine: Option<StateMachineView>,
     /// The status of its node, if that responds.
     pub node: Option<NodeStatus>,
     /// TLS as its node reports it; none for an earlier version.
-    pub tls: Option<Reported>,
+    pub tls: Option<NodeTlsReport>,
     /// Whether its node has not responded for a while. This is false in a new task, which has not tried for long enough yet.
     pub unreachable: bool,
 }
@@ -106,7 +106,7 @@ impl PodView {
             revision: pod.annotations().get(REVISION).cloned(),
             restarted_at: pod.annotations().get(RESTARTED_AT).cloned(),
             files: FilesAnnotation::new(pod.annotations().get(FILES).map(String::as_str), now),
-            restore: RestoreEnd::of(pod),
+            restore: RestoreContainerOutcome::of(pod),
             copy_of: copy_of(pod),
             initializing: is_initializing(pod),
             ready,
@@ -124,12 +124,12 @@ impl PodView {
             },
             // The deletion timestamp includes the grace period.
             overdue_seconds: seconds_since(pod.metadata.deletion_timestamp.as_ref(), now),
-            machine: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
-            meets_cordon: conditions.iter().any(names_cordon),
+            kube_node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+            is_blocked_by_cordon: conditions.iter().any(names_cordon),
             started: node_started(pod),
             problem,
             state_machine: StateMachineView::new(pod, age_seconds, now),
-            tls: node.as_ref().and_then(reported),
+            tls: node.as_ref().and_then(tls_report),
             node,
             unreachable,
         }
@@ -156,7 +156,7 @@ impl PodView {
     }
 
     /// Why one of its containers does not run.
-    pub fn any_problem(&self) -> Option<&Problem> {
+    pub fn any_problem(&self) -> Option<&PodProblem> {
         let machine = self.state_machine.as_ref();
         self.problem
             .as_ref()
@@ -218,7 +218,7 @@ fn is_initializing(pod: &Pod) -> bool {
     has_init_containers && !conditions.any(|one| one.type_ == "Initialized" && one.status == "True")
 }
 
-fn problem(pod: &Pod, age_seconds: i64) -> Option<Problem> {
+fn problem(pod: &Pod, age_seconds: i64) -> Option<PodProblem> {
     let status = pod.status.as_ref()?;
     let containers = status.container_statuses.as_deref().unwrap_or_default();
     let conditions = status.conditions.as_deref().unwrap_or_default();
@@ -238,7 +238,7 @@ fn problem(pod: &Pod, age_seconds: i64) -> Option<Problem> {
         .filter(|status| status.name != STATE_MACHINE)
         .find_map(|status| container_problem(status, age_seconds));
     container.or_else(|| {
-        unscheduled.map(|condition| Problem {
+        unscheduled.map(|condition| PodProblem {
             reason: condition.reason.clone().unwrap_or_else(|| "Unschedulable".into()),
             message: excerpt(condition.message.as_deref().unwrap_or_default()),
             of_container: false,

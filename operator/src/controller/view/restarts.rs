@@ -3,7 +3,7 @@
 
 use raftlog_health::member::{self, ExecutorLag};
 
-use super::Observed;
+use super::ObservedRaftCluster;
 use super::pod::PodView;
 
 /// A state machine counts as failing after this many attempts, which take a replicator 10 to 15 seconds. After fewer, it may only be
@@ -12,18 +12,18 @@ const ATTEMPTS_MAX: u64 = 8;
 
 /// The start of a pod, as this operator has seen it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Restart {
+pub struct PodRestartProgress {
     /// The UID of the pod.
     pub uid: String,
     /// The last operation that was committed when the operator first saw the pod.
     pub commit_index: u64,
     /// The comparison of its results with those of the other pods.
-    pub comparison: Comparison,
+    pub comparison: FirstComparisonState,
 }
 
 /// The first comparison after a state machine has caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Comparison {
+pub enum FirstComparisonState {
     /// It has not begun.
     Due,
     /// It has begun.
@@ -60,7 +60,7 @@ pub fn differs(pod: &PodView) -> bool {
     })
 }
 
-impl Observed {
+impl ObservedRaftCluster {
     /// The condition that the state machine of a node still has to meet before it counts as working, as the clause after "until".
     pub fn awaited_of_state_machine(&self, node: u32) -> Option<String> {
         let pod = self.pods.get(&node).filter(|pod| pod.state_machine.is_some())?;
@@ -73,7 +73,7 @@ impl Observed {
             ));
         }
         restart
-            .filter(|restart| restart.comparison != Comparison::Done)
+            .filter(|restart| restart.comparison != FirstComparisonState::Done)
             .map(|_| format!("the results of the state machine of {name} are compared with the others"))
     }
 

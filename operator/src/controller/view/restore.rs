@@ -5,26 +5,26 @@ use serde::Deserialize;
 
 use super::container::cause_of_end;
 use crate::resources::bootstrap;
-use crate::resources::record::Restored;
+use crate::resources::record::BootstrapRestoreReport;
 use crate::text::excerpt;
 
 /// The ways in which the container can end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RestoreEnd {
+pub enum RestoreContainerOutcome {
     /// It restored the archive.
-    Restored(Restored),
+    Restored(BootstrapRestoreReport),
     /// It found data on the volume, and left them alone.
     Skipped,
     /// Its latest attempt failed with this line.
     Failed(String),
     /// Its latest attempt needed a confirmation.
-    Refused(Rewind),
+    Rejected(RestoreRewindWarning),
 }
 
 /// The termination message of a restore that may lose operations of `spec.archive`. Each text is one line for people.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Rewind {
+pub enum RestoreRewindWarning {
     /// That archive has these newer operations.
     Loses(String),
     /// That archive cannot be read, because of this error.
@@ -34,14 +34,14 @@ pub enum Rewind {
 /// The termination message of `raftctl archive restore --first-start`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Report {
+struct RestoreTerminationMessage {
     #[serde(flatten)]
-    restored: Restored,
+    restored: BootstrapRestoreReport,
     skipped: bool,
 }
 
-impl RestoreEnd {
-    /// The end of a pod's container; `None` if the pod has no such container, or that has never ended.
+impl RestoreContainerOutcome {
+    /// The outcome of a pod's restore container; `None` if the pod has no such container, or that has never ended.
     pub fn of(pod: &Pod) -> Option<Self> {
         let mut statuses = pod.status.as_ref()?.init_container_statuses.iter().flatten();
         let status = statuses.find(|status| status.name == bootstrap::NAME)?;
@@ -50,14 +50,14 @@ impl RestoreEnd {
         let message = end.message.as_deref().unwrap_or_default();
         if end.exit_code != 0 {
             if let Ok(rewind) = serde_json::from_str(message) {
-                return Some(Self::Refused(rewind));
+                return Some(Self::Rejected(rewind));
             }
             let line = cause_of_end(&status.name, end).or_else(|| end.reason.clone());
             return Some(Self::Failed(excerpt(line.as_deref().unwrap_or("it failed"))));
         }
         Some(match serde_json::from_str(message).unwrap_or_default() {
-            Report { skipped: true, .. } => Self::Skipped,
-            Report { restored, .. } => Self::Restored(restored),
+            RestoreTerminationMessage { skipped: true, .. } => Self::Skipped,
+            RestoreTerminationMessage { restored, .. } => Self::Restored(restored),
         })
     }
 }
@@ -75,15 +75,25 @@ mod tests {
                 "state",
                 0,
                 r#"{"index":3}"#,
-                RestoreEnd::Restored(Restored::up_to(3)),
+                RestoreContainerOutcome::Restored(BootstrapRestoreReport::up_to(3)),
             ),
-            ("state", 0, "", RestoreEnd::Restored(Restored::default())),
-            ("state", 0, r#"{"skipped":true}"#, RestoreEnd::Skipped),
+            (
+                "state",
+                0,
+                "",
+                RestoreContainerOutcome::Restored(BootstrapRestoreReport::default()),
+            ),
+            (
+                "state",
+                0,
+                r#"{"skipped":true}"#,
+                RestoreContainerOutcome::Skipped,
+            ),
             (
                 "lastState",
                 1,
                 "a\nno operation 9\n",
-                RestoreEnd::Failed("no operation 9".into()),
+                RestoreContainerOutcome::Failed("no operation 9".into()),
             ),
         ] {
             let status = json!({
@@ -91,7 +101,7 @@ mod tests {
                 state: {"terminated": {"exitCode": code, "message": message}},
             });
             let pod = serde_json::from_value(json!({"status": {"initContainerStatuses": [status]}}));
-            assert_eq!(RestoreEnd::of(&pod.unwrap()), Some(expected));
+            assert_eq!(RestoreContainerOutcome::of(&pod.unwrap()), Some(expected));
         }
     }
 }

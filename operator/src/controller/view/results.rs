@@ -21,27 +21,27 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use super::pod::PodView;
-use super::restarts::{Comparison, Restart, has_executed};
-use crate::controller::observe::dialer::Dialer;
+use super::restarts::{FirstComparisonState, PodRestartProgress, has_executed};
+use crate::controller::observe::dialer::PodDialer;
 use crate::resources::names::REPLICATOR_PORT;
 use crate::text::excerpt;
 
 /// Pause between two comparisons of a cluster.
 const INTERVAL: Duration = Duration::from_mins(1);
 /// Timeout for the response of a replicator.
-const RESPONSE_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Clusters that are compared at the same time. This bounds the memory: each member sends up to 800 KB.
 const CLUSTERS_MAX: usize = 2;
 
 /// The latest comparison of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Results {
+pub struct DivergenceCheckReport {
     /// Differences since the previous comparison, or since the first operation whose results differ.
     pub comparison: ResultComparison,
     /// Whether results of all members were compared.
     pub is_complete: bool,
-    /// Why there was nothing to compare, if replicators refused the operator or did not respond.
-    pub obstacle: Option<String>,
+    /// Why there was nothing to compare, if replicators rejected the operator or did not respond.
+    pub blocker: Option<String>,
 }
 
 /// Label `result` of a comparison.
@@ -53,12 +53,12 @@ pub struct ComparisonLabel {
 
 /// Limits and counts the comparisons of all clusters. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct Comparisons {
+pub struct DivergenceCheckLimiter {
     slots: Arc<Semaphore>,
     counts: Family<ComparisonLabel, Counter>,
 }
 
-impl Comparisons {
+impl DivergenceCheckLimiter {
     /// Comparisons are added to `counts`.
     pub fn new(counts: Family<ComparisonLabel, Counter>) -> Self {
         Self {
@@ -68,33 +68,33 @@ impl Comparisons {
     }
 }
 
-/// The comparisons of one cluster.
-pub struct ResultWatch {
-    shared: Comparisons,
-    dialer: Dialer,
+/// Compares the results of one cluster's state machines, to detect divergence.
+pub struct DivergenceMonitor {
+    shared: DivergenceCheckLimiter,
+    dialer: PodDialer,
     /// At most one comparison. It is aborted when this is dropped.
-    running: JoinSet<Option<Compared>>,
+    running: JoinSet<Option<FinishedDivergenceCheck>>,
     started: Option<Instant>,
-    progress: Progress,
-    latest: Option<Results>,
-    restarts: BTreeMap<u32, Restart>,
+    progress: DivergenceCheckProgress,
+    latest: Option<DivergenceCheckReport>,
+    restarts: BTreeMap<u32, PodRestartProgress>,
 }
 
-impl ResultWatch {
+impl DivergenceMonitor {
     /// Nothing is compared yet. `dialer` connects to replicators.
-    pub fn new(shared: Comparisons, dialer: Dialer) -> Self {
+    pub fn new(shared: DivergenceCheckLimiter, dialer: PodDialer) -> Self {
         Self {
             shared,
             dialer,
             running: JoinSet::new(),
             started: None,
-            progress: Progress::default(),
+            progress: DivergenceCheckProgress::default(),
             latest: None,
             restarts: BTreeMap::new(),
         }
     }
 
-    /// Forgets everything: the cluster or its executor is another.
+    /// Resets all state, because the cluster or its executor has changed.
     pub fn reset(&mut self) {
         *self = Self::new(self.shared.clone(), self.dialer.clone());
     }
@@ -105,7 +105,7 @@ impl ResultWatch {
         pods: &BTreeMap<u32, PodView>,
         raft: &RaftStatusView<'_>,
         now: Instant,
-    ) -> Option<Results> {
+    ) -> Option<DivergenceCheckReport> {
         while let Some(ended) = self.running.try_join_next() {
             if let Ok(Some(compared)) = ended {
                 let diverged = compared.results.comparison.diverged();
@@ -121,7 +121,7 @@ impl ResultWatch {
             .is_none_or(|started| now.saturating_duration_since(started) >= INTERVAL);
         if (is_due || is_awaited)
             && self.running.is_empty()
-            && let Some(question) = self.question(pods, raft)
+            && let Some(question) = self.next_request(pods, raft)
         {
             self.started = Some(now);
             self.running
@@ -132,7 +132,7 @@ impl ResultWatch {
     }
 
     /// The starts of the pods, as of the last update.
-    pub fn restarts(&self) -> BTreeMap<u32, Restart> {
+    pub fn restarts(&self) -> BTreeMap<u32, PodRestartProgress> {
         self.restarts.clone()
     }
 
@@ -144,15 +144,15 @@ impl ResultWatch {
             .retain(|node, restart| pods.get(node).is_some_and(|pod| pod.uid == restart.uid));
         let mut is_awaited = false;
         for (node, pod) in pods {
-            let restart = self.restarts.entry(*node).or_insert_with(|| Restart {
+            let restart = self.restarts.entry(*node).or_insert_with(|| PodRestartProgress {
                 uid: pod.uid.clone(),
                 commit_index,
-                comparison: Comparison::Due,
+                comparison: FirstComparisonState::Due,
             });
             if !has_executed(pod, restart.commit_index) {
-                restart.comparison = Comparison::Due;
-            } else if restart.comparison == Comparison::Due && self.running.is_empty() {
-                restart.comparison = Comparison::Running;
+                restart.comparison = FirstComparisonState::Due;
+            } else if restart.comparison == FirstComparisonState::Due && self.running.is_empty() {
+                restart.comparison = FirstComparisonState::Running;
                 // The state machine may have applied all operations again, so its results are compared from the beginning.
                 self.progress.0.remove(node);
                 is_awaited = true;
@@ -161,24 +161,28 @@ impl ResultWatch {
         is_awaited
     }
 
-    /// A comparison that has failed ends too: otherwise no pod would restart in a cluster whose replicators refuse the operator.
+    /// A comparison that has failed ends too: otherwise no pod would restart in a cluster whose replicators reject the operator.
     fn end_first_comparisons(&mut self) {
         for restart in self.restarts.values_mut() {
-            if restart.comparison == Comparison::Running && self.running.is_empty() {
-                restart.comparison = Comparison::Done;
+            if restart.comparison == FirstComparisonState::Running && self.running.is_empty() {
+                restart.comparison = FirstComparisonState::Done;
             }
         }
     }
 
     /// The next comparison. It is `None` if no state machine has executed anything since the previous comparison, or if there is nothing to
     /// compare with.
-    fn question(&mut self, pods: &BTreeMap<u32, PodView>, raft: &RaftStatusView<'_>) -> Option<Question> {
+    fn next_request(
+        &mut self,
+        pods: &BTreeMap<u32, PodView>,
+        raft: &RaftStatusView<'_>,
+    ) -> Option<DivergenceCheckRequest> {
         let (_, leader) = raft.leader?;
         let members: Vec<u32> = raft.members().iter().map(|member| member.node).collect();
         if members.len() == 1 {
-            self.latest = Some(Results {
+            self.latest = Some(DivergenceCheckReport {
                 is_complete: true,
-                ..Results::default()
+                ..DivergenceCheckReport::default()
             });
         }
         let replicators = members.iter().filter_map(|node| {
@@ -189,7 +193,7 @@ impl ResultWatch {
         let replicators: BTreeMap<_, _> = replicators.collect();
         let executed = replicators.iter().map(|(node, (_, executed))| (*node, *executed));
         let from_index = self.progress.next(executed)?;
-        (replicators.len() > 1).then_some(Question {
+        (replicators.len() > 1).then_some(DivergenceCheckRequest {
             cluster_id: leader.cluster_id,
             from_index,
             members,
@@ -205,9 +209,9 @@ fn address(ip: &str) -> Option<SocketAddr> {
 
 /// The last operation of each member, by node number, whose result has been compared with those of the others, if it was known.
 #[derive(Debug, Default)]
-struct Progress(BTreeMap<u32, u64>);
+struct DivergenceCheckProgress(BTreeMap<u32, u64>);
 
-impl Progress {
+impl DivergenceCheckProgress {
     /// The index from which results have to be compared, given the last operation that each state machine has executed. None if none of
     /// them has executed anything new.
     fn next(&mut self, executed: impl IntoIterator<Item = (u32, u64)>) -> Option<u64> {
@@ -230,25 +234,25 @@ impl Progress {
     }
 }
 
-struct Question {
+struct DivergenceCheckRequest {
     cluster_id: u64,
     from_index: u64,
     /// Node numbers of all members.
     members: Vec<u32>,
-    /// Replicators that can be asked and the last operation that each has executed, by node number.
+    /// Replicators that can be queried and the last operation that each has executed, by node number.
     replicators: BTreeMap<u32, (SocketAddr, u64)>,
 }
 
 /// A comparison that has ended.
-struct Compared {
-    results: Results,
+struct FinishedDivergenceCheck {
+    results: DivergenceCheckReport,
     /// The last operation that each replicator that responded has executed, by node number.
     executed: BTreeMap<u32, u64>,
 }
 
 /// The hashes of a replicator's results. Results are unknown to replicators of earlier versions.
-async fn ask(
-    dialer: &Dialer,
+async fn fetch_result_hashes(
+    dialer: &PodDialer,
     replicator: SocketAddr,
     from_index: u64,
 ) -> anyhow::Result<Option<GetResultHashesResponse>> {
@@ -263,23 +267,27 @@ async fn ask(
             Err(status) => Err(anyhow!("{replicator}: {}", status.message())),
         }
     };
-    let response = timeout(RESPONSE_MAX, response).await;
+    let response = timeout(RESPONSE_TIMEOUT, response).await;
     response.unwrap_or_else(|_| Err(anyhow!("{replicator} does not respond")))
 }
 
-async fn compare(shared: Comparisons, dialer: Dialer, question: Question) -> Option<Compared> {
+async fn compare(
+    shared: DivergenceCheckLimiter,
+    dialer: PodDialer,
+    question: DivergenceCheckRequest,
+) -> Option<FinishedDivergenceCheck> {
     let _slot = shared.slots.acquire().await.ok()?;
-    let Question {
+    let DivergenceCheckRequest {
         cluster_id,
         from_index,
         members,
         replicators,
     } = question;
     let calls = replicators.iter().map(async |(node, (address, executed))| {
-        let response = ask(&dialer, *address, from_index).await;
+        let response = fetch_result_hashes(&dialer, *address, from_index).await;
         (*node, *executed, response)
     });
-    let mut obstacle = None;
+    let mut blocker = None;
     let mut executed = BTreeMap::new();
     let mut responses = Vec::new();
     for (node, executed_before, response) in join_all(calls).await {
@@ -293,11 +301,11 @@ async fn compare(shared: Comparisons, dialer: Dialer, question: Question) -> Opt
             }
             Err(error) => {
                 tracing::debug!("cannot compare the results of node {node}: {error:#}");
-                obstacle = Some(excerpt(&format!("{error:#}")));
+                blocker = Some(excerpt(&format!("{error:#}")));
             }
         }
     }
-    let obstacle = obstacle.filter(|_| responses.len() < 2);
+    let blocker = blocker.filter(|_| responses.len() < 2);
     let count = members.len();
     // This may take a while, and reconciliations share the threads.
     let compared = tokio::task::spawn_blocking(move || ResultComparison::new(cluster_id, count, &responses));
@@ -305,11 +313,11 @@ async fn compare(shared: Comparisons, dialer: Dialer, question: Question) -> Opt
     let result = result(&comparison);
     shared.counts.get_or_create(&ComparisonLabel { result }).inc();
     let is_complete = members.iter().all(|node| comparison.nodes.contains(node));
-    Some(Compared {
-        results: Results {
+    Some(FinishedDivergenceCheck {
+        results: DivergenceCheckReport {
             comparison,
             is_complete,
-            obstacle,
+            blocker,
         },
         executed,
     })
@@ -337,12 +345,12 @@ mod tests {
     use tonic::{Request, Response, Status};
 
     use super::*;
-    use crate::controller::fixture::{CLUSTER_ID, World};
+    use crate::controller::fixture::{CLUSTER_ID, RaftClusterFixture};
     use crate::controller::view::raft::raft_of;
 
     #[test]
     fn only_new_results_are_compared() {
-        let mut progress = Progress::default();
+        let mut progress = DivergenceCheckProgress::default();
         // Executed operations of each node, the next index, the nodes that respond, and the first difference.
         for (executed, next, responds, diverged) in [
             ([0, 0, 0], None, &[][..], None),
@@ -371,7 +379,7 @@ mod tests {
 
     #[test]
     fn only_connected_replicators_of_members_are_asked() {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         for node in 1..=3 {
             world.pod(node).ip = Some(format!("fd00::{node}"));
             world.status(node, |status| {
@@ -382,10 +390,13 @@ mod tests {
                 });
             });
         }
-        let mut watch = ResultWatch::new(Comparisons::new(Family::default()), Dialer::default());
-        let mut asked = |world: &World| {
+        let mut watch = DivergenceMonitor::new(
+            DivergenceCheckLimiter::new(Family::default()),
+            PodDialer::default(),
+        );
+        let mut asked = |world: &RaftClusterFixture| {
             let raft = raft_of(&world.observed.pods, Duration::ZERO);
-            let question = watch.question(&world.observed.pods, &raft);
+            let question = watch.next_request(&world.observed.pods, &raft);
             question.map_or_else(Vec::new, |question| {
                 assert_eq!((question.cluster_id, question.members.len()), (CLUSTER_ID, 3));
                 let replicators = question.replicators.values();
@@ -404,14 +415,17 @@ mod tests {
 
     #[test]
     fn a_new_pod_has_to_execute_what_was_committed_when_it_appeared() {
-        let mut world = World::formed(1);
-        let mut watch = ResultWatch::new(Comparisons::new(Family::default()), Dialer::default());
+        let mut world = RaftClusterFixture::formed(1);
+        let mut watch = DivergenceMonitor::new(
+            DivergenceCheckLimiter::new(Family::default()),
+            PodDialer::default(),
+        );
         // The pod, the committed and the executed operations, and what follows from them.
         for (uid, commit_index, executed_index, expected) in [
-            ("a", 5, 5, (5, Comparison::Done)),
-            ("b", 9, 5, (9, Comparison::Due)),
-            ("b", 20, 9, (9, Comparison::Done)),
-            ("b", 20, 0, (9, Comparison::Due)),
+            ("a", 5, 5, (5, FirstComparisonState::Done)),
+            ("b", 9, 5, (9, FirstComparisonState::Due)),
+            ("b", 20, 9, (9, FirstComparisonState::Done)),
+            ("b", 20, 0, (9, FirstComparisonState::Due)),
         ] {
             world.pod(1).uid = uid.into();
             world.execute(1, executed_index);
@@ -423,24 +437,24 @@ mod tests {
         }
     }
 
-    /// The last result of a replicator that refuses the operator.
-    const REFUSES: u64 = 403;
+    /// The last result of a replicator that rejects the operator.
+    const REJECTS: u64 = 403;
 
     /// Knows the results of operations 5 and 6.
-    struct Replicator {
+    struct MockResultLog {
         node: u32,
         last_result: u64,
     }
 
     #[tonic::async_trait]
-    impl ResultLog for Replicator {
+    impl ResultLog for MockResultLog {
         async fn get_result_hashes(
             &self,
             request: Request<GetResultHashesRequest>,
         ) -> Result<Response<GetResultHashesResponse>, Status> {
             match self.last_result {
                 0 => return Err(Status::unimplemented("an earlier version")),
-                REFUSES => return Err(Status::permission_denied("you may not read")),
+                REJECTS => return Err(Status::permission_denied("you may not read")),
                 _ => {}
             }
             assert_eq!(request.into_inner().from_index, 5);
@@ -460,7 +474,7 @@ mod tests {
     async fn serve(node: u32, last_result: u64) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let service = ResultLogServer::new(Replicator { node, last_result });
+        let service = ResultLogServer::new(MockResultLog { node, last_result });
         let server = Server::builder().add_service(service);
         tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
         address
@@ -473,32 +487,32 @@ mod tests {
             ([2, 2, 9], "different", &[3], true),
             ([2, 2, 0], "equal", &[], false),
             ([2, 0, 0], "unknown", &[], false),
-            ([2, 2, REFUSES], "equal", &[], false),
-            ([REFUSES; 3], "unknown", &[], false),
+            ([2, 2, REJECTS], "equal", &[], false),
+            ([REJECTS; 3], "unknown", &[], false),
         ] {
             let mut replicators = BTreeMap::new();
             for (node, last_result) in (1..).zip(last_results) {
                 replicators.insert(node, (serve(node, last_result).await, 6));
             }
-            let shared = Comparisons::new(Family::default());
-            let question = Question {
+            let shared = DivergenceCheckLimiter::new(Family::default());
+            let question = DivergenceCheckRequest {
                 cluster_id: CLUSTER_ID,
                 from_index: 5,
                 members: vec![1, 2, 3],
                 replicators,
             };
-            let compared = compare(shared.clone(), Dialer::default(), question)
+            let compared = compare(shared.clone(), PodDialer::default(), question)
                 .await
                 .unwrap();
             let results = compared.results;
             assert_eq!(results.comparison.minority().as_deref(), Some(minority));
             assert_eq!(results.is_complete, is_complete, "{last_results:?}");
-            let answers = (1..=3).filter(|node| last_results[node - 1] != REFUSES);
+            let answers = (1..=3).filter(|node| last_results[node - 1] != REJECTS);
             let executed = answers.map(|node| (u32::try_from(node).unwrap(), 6));
             assert_eq!(compared.executed, executed.collect());
-            let is_refused = last_results == [REFUSES; 3];
-            let obstacle = results.obstacle.unwrap_or_default();
-            assert_eq!(obstacle.contains("may not read"), is_refused, "{obstacle}");
+            let is_rejected = last_results == [REJECTS; 3];
+            let blocker = results.blocker.unwrap_or_default();
+            assert_eq!(blocker.contains("may not read"), is_rejected, "{blocker}");
             let label = ComparisonLabel { result: label };
             assert_eq!(shared.counts.get_or_create(&label).get(), 1, "{label:?}");
         }

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 
-use super::container::{Problem, container_problem, last_end, seconds_since};
+use super::container::{PodProblem, container_problem, last_termination, seconds_since};
 use super::memory::OOM_KILLED;
 use crate::resources::state_machine::NAME;
 use crate::text::excerpt;
@@ -11,7 +11,7 @@ use crate::text::excerpt;
 /// A container that has run for this time has started successfully.
 const SETTLED_SECONDS: i64 = 10;
 
-/// The container.
+/// The state of a state machine's container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StateMachineView {
     /// Whether Kubernetes considers it ready: it runs and has passed its startup probe.
@@ -25,7 +25,7 @@ pub struct StateMachineView {
     /// Time since it ended last, if it ever did.
     pub ended_seconds: Option<i64>,
     /// Why it does not run.
-    pub problem: Option<Problem>,
+    pub problem: Option<PodProblem>,
 }
 
 impl StateMachineView {
@@ -36,7 +36,7 @@ impl StateMachineView {
         let mut others = statuses.iter().filter(|status| status.name != NAME);
         let others_ready = others.all(|status| status.ready);
         let running = status.state.as_ref().and_then(|state| state.running.as_ref());
-        let ended = last_end(status);
+        let ended = last_termination(status);
         Some(Self {
             ready: status.ready,
             others_ready,
@@ -57,7 +57,7 @@ impl StateMachineView {
 }
 
 /// Why it does not run. After a crash, its exit says more than the message that Kubernetes delays the next start.
-fn problem(status: &ContainerStatus, age_seconds: i64) -> Option<Problem> {
+fn problem(status: &ContainerStatus, age_seconds: i64) -> Option<PodProblem> {
     const BACK_OFF: &str = "CrashLoopBackOff";
     let ends = status
         .state
@@ -65,8 +65,8 @@ fn problem(status: &ContainerStatus, age_seconds: i64) -> Option<Problem> {
         .is_some_and(|state| state.terminated.is_some());
     let waits = container_problem(status, age_seconds);
     let crashes = ends || waits.as_ref().is_some_and(|problem| problem.reason == BACK_OFF);
-    match last_end(status).filter(|_| crashes) {
-        Some(end) => Some(Problem {
+    match last_termination(status).filter(|_| crashes) {
+        Some(end) => Some(PodProblem {
             reason: BACK_OFF.into(),
             message: excerpt(&format!("container {NAME}: {}", describe(status, end))),
             of_container: true,
@@ -89,14 +89,14 @@ fn describe(status: &ContainerStatus, end: &ContainerStateTerminated) -> String 
         1 => ", restarted once".to_owned(),
         count => format!(", restarted {count} times"),
     };
-    match end.message.as_deref().map(last_words) {
+    match end.message.as_deref().map(output_tail) {
         Some(words) if !words.is_empty() => format!("{how}{restarts}: {words}"),
         _ => format!("{how}{restarts}"),
     }
 }
 
 /// The end of its output.
-fn last_words(text: &str) -> String {
+fn output_tail(text: &str) -> String {
     const CHARACTERS_MAX: usize = 160;
     let words: Vec<&str> = text.split_whitespace().collect();
     let joined = words.join(" ");

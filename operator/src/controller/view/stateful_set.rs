@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raftlog_net::home::HomeClusterName;
 use serde_json::Value;
 
-use crate::crd::status::Images;
+use crate::crd::status::ClusterImages;
 use crate::resources::home;
 use crate::resources::meta::RESTARTED_AT;
 use crate::resources::pod::{images_of, revision};
@@ -36,7 +36,7 @@ pub struct StatefulSetView {
     /// The RaftCluster that its template was made for.
     pub home: Option<HomeClusterName>,
     /// The images of its template.
-    pub images: Images,
+    pub images: ClusterImages,
     /// The defaults that its template was made with.
     pub pod_defaults: PodDefaults,
     /// Whether its pods read certificates.
@@ -46,7 +46,7 @@ pub struct StatefulSetView {
     /// The size and the storage class that the PVCs of new pods request.
     pub claims: Option<ClaimTemplate>,
     /// The spec that the template was made for.
-    pub origin: Origin,
+    pub origin: PodTemplateOrigin,
 }
 
 impl StatefulSetView {
@@ -73,14 +73,14 @@ impl StatefulSetView {
                 .and_then(|annotations| annotations.get(RESTARTED_AT)?.as_str())
                 .map(str::to_owned),
             claims: ClaimTemplate::of_stateful_set(body),
-            origin: Origin::of(body),
+            origin: PodTemplateOrigin::of(body),
         }
     }
 }
 
 /// The spec that a StatefulSet's template was made for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Origin {
+pub struct PodTemplateOrigin {
     /// Its generation.
     pub generation: Option<i64>,
     /// The digest of its fields about pods.
@@ -89,7 +89,7 @@ pub struct Origin {
     pub by_operator: bool,
 }
 
-impl Origin {
+impl PodTemplateOrigin {
     /// Reads the origin from the annotations of a StatefulSet.
     pub fn of(body: &Value) -> Self {
         let annotations = body.pointer("/metadata/annotations");

@@ -4,14 +4,14 @@ use raftlog_health::RaftStatusView;
 use raftlog_proto::v1::NodeStatus;
 use raftlog_tls::TlsMode;
 
-use super::Observed;
-use crate::ca::{CertificateSet, Member, Reported, Seconds, mode};
+use super::ObservedRaftCluster;
+use crate::ca::{CertificateSet, MemberTlsState, NodeTlsReport, UnixSeconds, mode};
 use crate::crd::RaftCluster;
-use crate::crd::tls::{ClientTls, PeerTls};
+use crate::crd::tls::{ClientTlsSpec, PeerTlsSpec};
 
 /// TLS as the node reports it; none for a node of a version that does not know TLS.
-pub fn reported(status: &NodeStatus) -> Option<Reported> {
-    Some(Reported {
+pub fn tls_report(status: &NodeStatus) -> Option<NodeTlsReport> {
+    Some(NodeTlsReport {
         peers: mode::parse(&status.tls_peers)?,
         trusts: status.trusted_authorities.clone(),
         expires: (status.certificate_expires > 0).then_some(status.certificate_expires),
@@ -21,20 +21,20 @@ pub fn reported(status: &NodeStatus) -> Option<Reported> {
 
 /// The certificates of a cluster, without private keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Certificates {
+pub struct ClusterCertificates {
     /// CAs that nodes trust as signers of peer certificates.
     pub peer_cas: Vec<String>,
     /// CAs that clients have to trust.
     pub cas: Vec<String>,
     /// The end of the peer certificate's validity.
-    pub peer_expires: Option<Seconds>,
+    pub peer_expires: Option<UnixSeconds>,
     /// The end of the validity of the operator's certificate for clients.
-    pub serving_expires: Option<Seconds>,
+    pub serving_expires: Option<UnixSeconds>,
     /// The certificates for peers and for clients.
     pub issued: [Option<String>; 2],
 }
 
-impl Certificates {
+impl ClusterCertificates {
     /// The public parts of the two sets of certificates.
     pub fn new(peers: &CertificateSet, serving: &CertificateSet) -> Self {
         Self {
@@ -48,7 +48,7 @@ impl Certificates {
 }
 
 /// The wanted mode between nodes.
-pub fn target(cluster: &RaftCluster) -> TlsMode {
+pub fn target_mode(cluster: &RaftCluster) -> TlsMode {
     cluster
         .spec
         .tls
@@ -61,11 +61,15 @@ pub fn target(cluster: &RaftCluster) -> TlsMode {
 /// Whether the cluster needs a certificate of the operator: nodes refuse to start without it, unless all modes are off.
 pub fn needs_certificates(cluster: &RaftCluster) -> bool {
     let tls = cluster.spec.tls.clone().unwrap_or_default();
-    tls.peers != PeerTls::Off || (tls.clients != ClientTls::Off && tls.secret_name.is_empty())
+    tls.peers != PeerTlsSpec::Off || (tls.clients != ClientTlsSpec::Off && tls.secret_name.is_empty())
 }
 
 /// The members of a cluster with their reports.
-pub fn members(cluster: &RaftCluster, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Member> {
+pub fn members(
+    cluster: &RaftCluster,
+    observed: &ObservedRaftCluster,
+    raft: &RaftStatusView<'_>,
+) -> Vec<MemberTlsState> {
     let wanted = u32::try_from(cluster.spec.replicas).unwrap_or_default();
     let voters = raft.voters().map(|voter| voter.node);
     let pods = observed.pods.keys().copied();
@@ -77,7 +81,7 @@ pub fn members(cluster: &RaftCluster, observed: &Observed, raft: &RaftStatusView
         // A node that the operator does not reach runs if it responds to the leader.
         let is_live = voter.is_some_and(|voter| raft.is_live(voter.member_id));
         let pod = observed.pods.get(&node);
-        Member {
+        MemberTlsState {
             votes: voter.is_some(),
             runs: is_live || pod.is_some_and(|pod| !pod.is_down()),
             responds: pod.is_some_and(|pod| pod.node.is_some()),

@@ -7,17 +7,17 @@ use crate::resources::pod_defaults::PodDefaults;
 
 #[test]
 fn claims_of_removed_members_are_deleted_after_their_pods() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 1");
     world.keep_members(1..=1);
     for claim in world.observed.claims.values_mut() {
         claim.cluster_id = Some("00000000000000c1".into());
     }
-    let deleted = |world: &World| -> Vec<String> {
-        let chores = world.plan().chores.into_iter();
+    let deleted = |world: &RaftClusterFixture| -> Vec<String> {
+        let chores = world.plan().housekeeping.into_iter();
         chores
             .filter_map(|step| match step {
-                Step::DeleteClaim { claim, .. } => Some(claim),
+                ReconcileStep::DeleteClaim { claim, .. } => Some(claim),
                 _ => None,
             })
             .collect()
@@ -37,11 +37,11 @@ fn claims_of_removed_members_are_deleted_after_their_pods() {
     );
     world.set_spec("replicas: 1\nstorage: {retention: {whenScaled: Retain}}");
     assert!(deleted(&world).is_empty());
-    let kept = |world: &World| {
-        let chores = world.plan().chores.into_iter();
+    let kept = |world: &RaftClusterFixture| {
+        let chores = world.plan().housekeeping.into_iter();
         chores
             .filter_map(|step| match step {
-                Step::KeepClaim { claim, kept, .. } => Some((claim, kept)),
+                ReconcileStep::KeepClaim { claim, kept, .. } => Some((claim, kept)),
                 _ => None,
             })
             .collect::<Vec<_>>()
@@ -63,16 +63,16 @@ fn claims_of_removed_members_are_deleted_after_their_pods() {
 /// The StatefulSet must not own them: `kubectl delete statefulset` would delete all volumes.
 #[test]
 fn the_raft_cluster_owns_claims_that_are_deleted_with_it() {
-    let owned = |world: &World| -> Vec<(String, bool)> {
-        let chores = world.plan().chores.into_iter();
+    let owned = |world: &RaftClusterFixture| -> Vec<(String, bool)> {
+        let chores = world.plan().housekeeping.into_iter();
         chores
             .filter_map(|step| match step {
-                Step::OwnClaim { claim, owner, .. } => Some((claim, owner.is_some())),
+                ReconcileStep::OwnClaim { claim, owner, .. } => Some((claim, owner.is_some())),
                 _ => None,
             })
             .collect()
     };
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     assert_eq!(owned(&world), []);
     world.set_spec("replicas: 3\nstorage: {retention: {whenDeleted: Delete}}");
     world.observed.claims.get_mut(&3).unwrap().kept = true;
@@ -96,13 +96,13 @@ fn the_raft_cluster_owns_claims_that_are_deleted_with_it() {
 /// A pod would mark its PVC as used again, and the PVC would be deleted after scaling down.
 #[test]
 fn retained_claims_add_no_pods_to_a_new_cluster() {
-    let mut world = World::formed(5);
+    let mut world = RaftClusterFixture::formed(5);
     for claim in world.observed.claims.values_mut() {
         claim.cluster_id = Some("00000000000000c1".into());
     }
     world.observed.pods.clear();
     world.observed.stateful_set = None;
-    world.observed.last_status = LastStatus::default();
+    world.observed.last_status = LastWrittenStatus::default();
     world.set_spec("replicas: 3");
     assert_eq!(world.replicas(), 5);
     for node in [4, 5] {
@@ -111,22 +111,22 @@ fn retained_claims_add_no_pods_to_a_new_cluster() {
     assert_eq!(world.replicas(), 3);
 }
 
-type Change = fn(&mut World);
+type ClaimFixtureEdit = fn(&mut RaftClusterFixture);
 
 /// The PVC template of a StatefulSet is immutable.
 #[test]
 fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nstorage: {size: 1024Mi}");
     assert_eq!(world.next_step(), "", "that is the same size");
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
-    world.observed.growth_refusal = Some(GrowthRefusal::Class);
+    world.observed.growth_rejection = Some(VolumeGrowthRejection::Class);
     assert_eq!(world.next_step(), "replace demo for 2Gi");
     world.observed.stateful_set.as_mut().unwrap().deleting = true;
     assert!(world.next_step().starts_with("waits"), "{}", world.next_step());
     world.observed.stateful_set = None;
     let plan = world.plan();
-    let claim = &World::stateful_set_of(&plan)["spec"]["volumeClaimTemplates"][0];
+    let claim = &RaftClusterFixture::stateful_set_of(&plan)["spec"]["volumeClaimTemplates"][0];
     assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "2Gi");
     assert_eq!(plan.step, None, "pods continue to run");
 
@@ -136,7 +136,7 @@ fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
     world.set_spec("replicas: 3");
     assert_eq!(world.next_step(), "replace demo for 1Gi");
 
-    let cases: [(&str, Change); 4] = [
+    let cases: [(&str, ClaimFixtureEdit); 4] = [
         ("a rollout comes first", |world| {
             world.set_spec("replicas: 3\nlog: {level: debug}");
         }),
@@ -161,7 +161,7 @@ fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
         }),
     ];
     for (name, change) in cases {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         world.claim_template().size = "2Gi".into();
         change(&mut world);
         assert!(!world.next_step().starts_with("replace"), "{name}");
@@ -171,16 +171,16 @@ fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
 #[test]
 fn the_stateful_set_is_replaced_for_another_storage_class() {
     const FAST: &str = "replicas: 3\nstorage: {storageClassName: fast}";
-    let mut unformed = World::unformed(3);
+    let mut unformed = RaftClusterFixture::unformed(3);
     for node in 1..=3 {
         unformed.pod(node).node = None;
         unformed.claim(node).pending = true;
     }
-    for mut world in [World::formed(3), unformed] {
+    for mut world in [RaftClusterFixture::formed(3), unformed] {
         world.set_spec(FAST);
         assert_eq!(world.next_step(), "waits until the decision is recorded");
         world.observed.record = world.record();
-        let set = World::stateful_set_of(&world.plan()).to_string();
+        let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
         assert!(!set.contains("fast"), "the PVC template is immutable");
         assert_eq!(world.next_step(), "replace demo for 1Gi and storage class fast");
         world.claim_template().class = Some("fast".into());
@@ -190,33 +190,33 @@ fn the_stateful_set_is_replaced_for_another_storage_class() {
 
 #[test]
 fn only_claims_with_a_volume_grow() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
     world.observed.claims.get_mut(&1).unwrap().pending = true;
     world.observed.claims.get_mut(&2).unwrap().lost = true;
-    let chores = world.plan().chores;
-    let growing: Vec<&Step> = chores.iter().filter(|step| step.label() == "grow").collect();
+    let chores = world.plan().housekeeping;
+    let growing: Vec<&ReconcileStep> = chores.iter().filter(|step| step.label() == "grow").collect();
     assert!(
-        matches!(growing.as_slice(), [Step::GrowClaim { claim, .. }] if claim == "data-demo-2"),
+        matches!(growing.as_slice(), [ReconcileStep::GrowClaim { claim, .. }] if claim == "data-demo-2"),
         "{growing:?}"
     );
 }
 
 #[test]
 fn claims_are_annotated_with_their_cluster_and_grow() {
-    let mut world = World::formed(1);
+    let mut world = RaftClusterFixture::formed(1);
     world.set_spec("replicas: 1\nstorage: {size: 2Gi}");
-    let chores: BTreeMap<&str, Step> = world
+    let chores: BTreeMap<&str, ReconcileStep> = world
         .plan()
-        .chores
+        .housekeeping
         .into_iter()
         .map(|step| (step.label(), step))
         .collect();
     assert!(
-        matches!(&chores["annotate"], Step::AnnotateClaim { cluster_id, .. } if cluster_id == "00000000000000c1")
+        matches!(&chores["annotate"], ReconcileStep::AnnotateClaim { cluster_id, .. } if cluster_id == "00000000000000c1")
     );
-    assert!(matches!(&chores["grow"], Step::GrowClaim { size, .. } if size == "2Gi"));
-    let set = World::stateful_set_of(&world.plan()).clone();
+    assert!(matches!(&chores["grow"], ReconcileStep::GrowClaim { size, .. } if size == "2Gi"));
+    let set = RaftClusterFixture::stateful_set_of(&world.plan()).clone();
     let claim = &set["spec"]["volumeClaimTemplates"][0];
     assert_eq!(
         claim["spec"]["resources"]["requests"]["storage"], "1Gi",
@@ -227,13 +227,13 @@ fn claims_are_annotated_with_their_cluster_and_grow() {
 /// Which labels deployment tools use is configurable, and some delete objects with their label.
 #[test]
 fn claims_inherit_no_labels() {
-    let mut world = World::formed(1);
-    let before = world.plan().chores;
+    let mut world = RaftClusterFixture::formed(1);
+    let before = world.plan().housekeeping;
     let labels = [("team", "blue"), ("example.com/application", "shop")];
     let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
     world.cluster.metadata.labels = Some(labels.into());
     let plan = world.plan();
-    assert_eq!(plan.chores, before);
-    let claim = &World::stateful_set_of(&plan)["spec"]["volumeClaimTemplates"][0];
+    assert_eq!(plan.housekeeping, before);
+    let claim = &RaftClusterFixture::stateful_set_of(&plan)["spec"]["volumeClaimTemplates"][0];
     assert!(!claim.to_string().contains("shop"), "{claim}");
 }

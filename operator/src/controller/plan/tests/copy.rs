@@ -9,49 +9,49 @@ fn original() -> HomeClusterName {
 }
 
 /// No node responds yet, and nothing shows a copy.
-fn restored() -> World {
-    let mut world = World::formed(3);
+fn restored() -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(3);
     (1..=3).for_each(|node| world.disconnect(node));
     world
 }
 
-fn copied() -> World {
+fn copied() -> RaftClusterFixture {
     let mut world = restored();
     (1..=3).for_each(|node| world.claim(node).home = Some(original()));
     world
 }
 
-fn copy_record(world: &mut World) {
+fn copy_record(world: &mut RaftClusterFixture) {
     let mut cluster = world.cluster.clone();
     cluster.metadata.namespace = Some(original().namespace);
     world.observed.record.good_template = Some(pod::template(&cluster, &world.images));
 }
 
-fn is_copy(world: &World) -> bool {
+fn is_copy(world: &RaftClusterFixture) -> bool {
     world
         .plan()
-        .trouble
-        .is_some_and(|trouble| trouble.reason == "CopyOfAnotherCluster")
+        .problem
+        .is_some_and(|problem| problem.reason == "CopyOfAnotherCluster")
 }
 
-fn writes_stateful_set(world: &World) -> bool {
+fn writes_stateful_set(world: &RaftClusterFixture) -> bool {
     world
         .plan()
         .objects
         .iter()
-        .any(|object| object.kind == Kind::StatefulSet)
+        .any(|object| object.kind == KubeObjectKind::StatefulSet)
 }
 
 #[test]
 fn each_sign_of_a_copy_is_noted_on_the_pvcs_before_it_is_overwritten() {
     assert!(!is_copy(&restored()));
-    let signs: [fn(&mut World); 5] = [
+    let signs: [fn(&mut RaftClusterFixture); 5] = [
         |world| world.claim(2).home = Some(original()),
         |world| world.pod(2).copy_of = Some(original()),
         |world| world.observed.stateful_set.as_mut().unwrap().home = Some(original()),
         copy_record,
         |world| {
-            *world = World::formed(3);
+            *world = RaftClusterFixture::formed(3);
             let configuration = world.leader().unwrap().configuration.as_mut().unwrap();
             configuration.members[0].client_address = "demo-0.demo-peers.production.svc:5001".into();
         },
@@ -62,7 +62,9 @@ fn each_sign_of_a_copy_is_noted_on_the_pvcs_before_it_is_overwritten() {
         assert!(is_copy(&world) && !writes_stateful_set(&world), "sign {number}");
         let plan = world.plan();
         assert_eq!(plan.step, None);
-        assert!(matches!(&plan.chores[0], Step::AnnotateHome { home, .. } if *home == original()));
+        assert!(
+            matches!(&plan.housekeeping[0], ReconcileStep::AnnotateHome { home, .. } if *home == original())
+        );
     }
 }
 
@@ -78,7 +80,7 @@ fn a_copy_stops_once_its_volumes_are_filled_and_forgets_the_originals_template()
 
 #[test]
 fn a_copy_does_not_claim_the_address_of_the_original() {
-    let claims_address = |mut world: World| {
+    let claims_address = |mut world: RaftClusterFixture| {
         world.set_spec("replicas: 3\nservice: {type: LoadBalancer, annotations: {hostname: shop.example}}");
         let mut bodies = world.plan().objects.into_iter().filter_map(|object| object.body);
         bodies.any(|body| body["metadata"]["annotations"]["hostname"] == "shop.example")

@@ -9,16 +9,16 @@ const OLD: &str = "image: {node: 'node:old', replicator: 'replicator:old'}";
 const NEW: &str = "image: {node: 'node:new', replicator: 'replicator:new'}";
 
 /// Applies record and StatefulSet of the plan, until they stay the same.
-fn apply(world: &mut World) {
+fn apply(world: &mut RaftClusterFixture) {
     for _ in 0..3 {
         let plan = world.plan();
         let record = world.record();
         world.observed.record = record;
-        world.observed.stateful_set = Some(StatefulSetView::new(World::stateful_set_of(&plan)));
+        world.observed.stateful_set = Some(StatefulSetView::new(RaftClusterFixture::stateful_set_of(&plan)));
     }
 }
 
-fn request(world: &mut World, spec: &str) {
+fn request(world: &mut RaftClusterFixture, spec: &str) {
     let generation = world.cluster.metadata.generation;
     world.set_spec(spec);
     world.cluster.metadata.generation = generation.map(|generation| generation + 1);
@@ -26,7 +26,7 @@ fn request(world: &mut World, spec: &str) {
 }
 
 /// A pod restarts with the template of the StatefulSet, whose node and replicator support these levels.
-fn restart(world: &mut World, node: u32, (of_node, of_replicator): (u32, u32)) {
+fn restart(world: &mut RaftClusterFixture, node: u32, (of_node, of_replicator): (u32, u32)) {
     world.pod(node).revision = Some(world.revision());
     world.status(node, |status| {
         status.feature_level = status.feature_level.max(1);
@@ -40,11 +40,11 @@ fn restart(world: &mut World, node: u32, (of_node, of_replicator): (u32, u32)) {
     apply(world);
 }
 
-fn crash(world: &mut World, node: u32) {
+fn crash(world: &mut RaftClusterFixture, node: u32) {
     world.pod(node).revision = Some(world.revision());
     world.disconnect(node);
     world.pod(node).unready_seconds = 40;
-    world.pod(node).problem = Some(Problem {
+    world.pod(node).problem = Some(PodProblem {
         reason: "CrashLoopBackOff".into(),
         message: "container node: back-off".into(),
         of_container: true,
@@ -52,14 +52,14 @@ fn crash(world: &mut World, node: u32) {
     apply(world);
 }
 
-fn raise(world: &mut World) {
+fn raise(world: &mut RaftClusterFixture) {
     world.status(1, |status| status.feature_level = 3);
     apply(world);
 }
 
 /// All pods were upgraded from the old images, and the level is still 1. `is_ready`: whether the last became ready.
-fn upgraded(is_ready: bool) -> World {
-    let mut world = World::formed(3);
+fn upgraded(is_ready: bool) -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(3);
     request(&mut world, OLD);
     for node in 1..=3 {
         restart(&mut world, node, (1, 1));
@@ -72,16 +72,16 @@ fn upgraded(is_ready: bool) -> World {
     world
 }
 
-fn images_of_pods(world: &World) -> String {
+fn images_of_pods(world: &RaftClusterFixture) -> String {
     let images = &world.observed.stateful_set.as_ref().unwrap().images;
     format!("{} {}", images.node, images.replicator)
 }
 
-fn trouble(world: &World, reason: &str, part: &str) {
-    let trouble = world.plan().trouble.unwrap();
+fn assert_problem(world: &RaftClusterFixture, reason: &str, part: &str) {
+    let problem = world.plan().problem.unwrap();
     assert!(
-        trouble.reason == reason && trouble.message.contains(part),
-        "{trouble:?}"
+        problem.reason == reason && problem.message.contains(part),
+        "{problem:?}"
     );
 }
 
@@ -91,7 +91,7 @@ fn an_upgrade_can_be_undone_before_the_raise() {
     request(&mut world, OLD);
     assert_eq!(images_of_pods(&world), "node:old replicator:old");
     assert_eq!(
-        (world.next_step().as_str(), world.plan().trouble),
+        (world.next_step().as_str(), world.plan().problem),
         ("evict demo-2", None)
     );
 
@@ -120,7 +120,7 @@ fn old_images_restart_no_pod_after_the_raise() {
         request(&mut world, spec);
         assert_eq!(images_of_pods(&world), "node:new replicator:new");
         assert_eq!(world.next_step(), "");
-        trouble(&world, "ImageTooOld", part);
+        assert_problem(&world, "ImageTooOld", part);
         for node in 1..=3 {
             world.disconnect(node);
         }
@@ -144,7 +144,7 @@ fn a_failed_rollout_is_undone_only_before_the_raise() {
     crash(&mut world, 3);
     assert_eq!(images_of_pods(&world), "node:new replicator:new");
     assert_eq!(world.plan().step, None);
-    trouble(&world, "RolloutStopped", "not restored, as its image node:old");
+    assert_problem(&world, "RolloutStopped", "not restored, as its image node:old");
     request(&mut world, &format!("{NEW}\nlog: {{level: debug}}"));
     assert_eq!(
         world.next_step(),
@@ -156,9 +156,10 @@ fn a_failed_rollout_is_undone_only_before_the_raise() {
 #[test]
 fn an_unknown_image_is_tried_in_one_pod_and_not_in_the_archiver() {
     let spec = "image: {node: 'node:other', replicator: 'replicator:new'}\narchive: {url: 's3://backups'}";
-    let archiver = |world: &World| {
+    let archiver = |world: &RaftClusterFixture| {
         let mut objects = world.plan().objects.into_iter();
-        let found = objects.find(|object| object.kind == Kind::Deployment && object.name == "demo-archive");
+        let found =
+            objects.find(|object| object.kind == KubeObjectKind::Deployment && object.name == "demo-archive");
         found.unwrap().body.unwrap()["spec"]["template"]["spec"]["containers"][0]["image"].clone()
     };
     let tried = || {
@@ -173,7 +174,7 @@ fn an_unknown_image_is_tried_in_one_pod_and_not_in_the_archiver() {
     crash(&mut world, 3);
     assert_eq!(images_of_pods(&world), "node:new replicator:new");
     assert_eq!(archiver(&world), "node:new");
-    trouble(
+    assert_problem(
         &world,
         "RolloutStopped",
         "node:other may be too old for the cluster's feature level 3",
@@ -183,7 +184,7 @@ fn an_unknown_image_is_tried_in_one_pod_and_not_in_the_archiver() {
     let mut world = tried();
     restart(&mut world, 3, (1, 1));
     assert_eq!(images_of_pods(&world), "node:new replicator:new");
-    trouble(&world, "ImageTooOld", "node:other");
+    assert_problem(&world, "ImageTooOld", "node:other");
 
     let mut world = tried();
     restart(&mut world, 3, (3, 3));

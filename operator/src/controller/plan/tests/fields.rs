@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::controller::plan::fields::{
-    FIELDS_LOST, PRUNABLE, complete, next, of_released, removed, restore_executor,
+    FIELDS_LOST, PRUNABLE, complete, infer_legacy_record, next, removed, restore_executor,
 };
-use crate::resources::fields::FieldRecord;
+use crate::resources::fields::SpecFieldRecord;
 use crate::resources::meta::CONFIRM_LOST_FIELDS;
-use crate::resources::record::{Restore, Restored};
+use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 
 const ALL: &str = "replicator: {retention: {all: true}}";
 const SIGNED: &str = "replicator: {executor: {http: {url: 'http://a', signingSecretName: key}}}";
@@ -17,15 +17,15 @@ const NONE: &str = "replicator: {executor: {none: {}}}";
 const ACCESS: &str = "access: {anonymous: []}";
 
 /// A cluster whose pods run with that spec, at generation 1.
-fn running(spec: &str) -> World {
-    let mut world = World::formed(3);
-    see(&mut world, spec, 1, true);
+fn running(spec: &str) -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(3);
+    observe_spec(&mut world, spec, 1, true);
     let template = world.template();
     run(&mut world, template);
     world
 }
 
-fn run(world: &mut World, template: Value) {
+fn run(world: &mut RaftClusterFixture, template: Value) {
     world.add_stateful_set(3);
     let revision = pod::revision(&template).map(str::to_owned);
     for node in 1..=3 {
@@ -36,7 +36,7 @@ fn run(world: &mut World, template: Value) {
 }
 
 /// The operator sees a spec, while the CRD has all fields.
-fn see(world: &mut World, spec: &str, generation: i64, is_witness: bool) {
+fn observe_spec(world: &mut RaftClusterFixture, spec: &str, generation: i64, is_witness: bool) {
     let annotations = world.cluster.metadata.annotations.take();
     world.set_spec(spec);
     world.cluster.metadata.generation = Some(generation);
@@ -49,7 +49,7 @@ fn see(world: &mut World, spec: &str, generation: i64, is_witness: bool) {
     world.observed.fields = Some(record);
 }
 
-fn lost(world: &World) -> String {
+fn lost(world: &RaftClusterFixture) -> String {
     let lost = world
         .observed
         .lost_fields()
@@ -58,9 +58,9 @@ fn lost(world: &World) -> String {
     lost.cloned().collect::<Vec<_>>().join(" ")
 }
 
-fn confirm(world: &mut World) {
+fn confirm(world: &mut RaftClusterFixture) {
     let value = world.observed.fields.as_ref().unwrap().confirmation();
-    assert!(world.plan().trouble.unwrap().message.ends_with(&value));
+    assert!(world.plan().problem.unwrap().message.ends_with(&value));
     world.cluster.metadata.annotations = Some([(CONFIRM_LOST_FIELDS.to_owned(), value)].into());
 }
 
@@ -106,7 +106,7 @@ fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
         (ALL, "replicator: {retention: {age: 1h}}", 7, false, ""),
     ] {
         let mut world = running(before);
-        see(&mut world, after, generation, is_witness);
+        observe_spec(&mut world, after, generation, is_witness);
         assert_eq!(lost(&world), expected, "{before} to {after} at {generation}");
     }
 }
@@ -114,26 +114,29 @@ fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
 #[test]
 fn nothing_but_labels_changes_until_the_fields_return() {
     let mut world = running(SIGNED);
-    see(&mut world, UNSIGNED, 1, false);
+    observe_spec(&mut world, UNSIGNED, 1, false);
     world.pod(1).role = None;
     for generation in [1, 2] {
-        see(
+        observe_spec(
             &mut world,
             &format!("{UNSIGNED}\nreplicas: {}", generation * 2 + 1),
             generation,
             true,
         );
         let plan = world.plan();
-        assert_eq!(plan.trouble.unwrap().reason, FIELDS_LOST);
+        assert_eq!(plan.problem.unwrap().reason, FIELDS_LOST);
         let objects: Vec<String> = plan.objects.iter().map(ToString::to_string).collect();
         assert_eq!(objects, ["ConfigMap demo-fields"]);
-        assert!(matches!(plan.chores.as_slice(), [Step::Label { .. }]));
+        assert!(matches!(
+            plan.housekeeping.as_slice(),
+            [ReconcileStep::Label { .. }]
+        ));
         assert_eq!(plan.step, None);
-        let stored = FieldRecord::parse(plan.objects[0].body.as_ref().unwrap());
+        let stored = SpecFieldRecord::parse(plan.objects[0].body.as_ref().unwrap());
         assert_eq!(stored, world.observed.fields);
     }
-    see(&mut world, SIGNED, 3, true);
-    assert_eq!((world.plan().trouble, world.next_step()), (None, String::new()));
+    observe_spec(&mut world, SIGNED, 3, true);
+    assert_eq!((world.plan().problem, world.next_step()), (None, String::new()));
 }
 
 #[test]
@@ -142,49 +145,54 @@ fn a_pruned_executor_stays_none_and_no_other_is_guessed() {
     let mut world = running(NONE);
     let before = world.pod(1).revision.clone();
     for generation in [1, 1, 2] {
-        see(&mut world, PRUNED, generation, false);
-        assert_eq!((world.plan().trouble, &world.plan().revision), (None, &before));
+        observe_spec(&mut world, PRUNED, generation, false);
+        assert_eq!((world.plan().problem, &world.plan().revision), (None, &before));
     }
-    see(&mut world, UNSIGNED, 3, true);
+    observe_spec(&mut world, UNSIGNED, 3, true);
     assert_ne!(world.plan().revision, before);
     world.set_spec(PRUNED);
-    let refusal = restore_executor(&mut world.cluster, world.observed.fields.as_ref().unwrap());
-    assert!(refusal.unwrap_err().to_string().contains("exactly one executor"));
+    let rejection = restore_executor(&mut world.cluster, world.observed.fields.as_ref().unwrap());
+    assert!(
+        rejection
+            .unwrap_err()
+            .to_string()
+            .contains("exactly one executor")
+    );
 }
 
 #[test]
 fn an_annotation_confirms_one_loss_only() {
     let mut world = running(ACCESS);
-    see(&mut world, "{}", 1, true);
+    observe_spec(&mut world, "{}", 1, true);
     confirm(&mut world);
-    see(&mut world, "{}", 1, true);
+    observe_spec(&mut world, "{}", 1, true);
     assert_eq!(lost(&world), "");
-    see(&mut world, ACCESS, 2, true);
-    see(&mut world, "{}", 2, true);
+    observe_spec(&mut world, ACCESS, 2, true);
+    observe_spec(&mut world, "{}", 2, true);
     assert_eq!(lost(&world), "access");
 }
 
 #[test]
 fn only_false_or_a_limit_ends_the_retention_of_everything() {
     let mut confirmed = running(ALL);
-    see(&mut confirmed, "{}", 1, true);
+    observe_spec(&mut confirmed, "{}", 1, true);
     confirm(&mut confirmed);
     for (mut world, generation) in [(confirmed, 1), (running(ALL), 2)] {
         let before = world.pod(1).revision.clone();
-        see(&mut world, "{}", generation, true);
-        assert_eq!((world.plan().trouble, world.plan().revision), (None, before));
+        observe_spec(&mut world, "{}", generation, true);
+        assert_eq!((world.plan().problem, world.plan().revision), (None, before));
     }
     for retention in ["{all: false}", "{age: 1h}"] {
         let mut world = running(ALL);
         // The decision also stays if its field goes.
         for (generation, retention) in [(2, retention), (3, "{}")] {
-            see(
+            observe_spec(
                 &mut world,
                 &format!("replicator: {{retention: {retention}}}"),
                 generation,
                 true,
             );
-            let set = World::stateful_set_of(&world.plan()).to_string();
+            let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
             for name in pod::RETAIN_ALL_VARIABLES {
                 let variable = json!({"name": name, "value": "false"}).to_string();
                 assert!(set.contains(&variable) && !set.contains("--retain-all"), "{set}");
@@ -197,10 +205,10 @@ fn only_false_or_a_limit_ends_the_retention_of_everything() {
 fn pods_of_a_released_operator_get_the_variables_only_if_they_retain_everything() {
     const LIMIT: &str = "replicator: {retention: {age: 1h}}";
     let mut world = running(LIMIT);
-    let released = pod::PinnedSettings {
+    let released = pod::PinnedPodSettings {
         defaults: resources::pod_defaults::PodDefaults::LATEST,
         certificates: false,
-        restore: resources::bootstrap::Stage::Over,
+        restore: resources::bootstrap::RestoreContainerStage::Finished,
         http_api: true,
         ends_retain_all: false,
     };
@@ -208,8 +216,8 @@ fn pods_of_a_released_operator_get_the_variables_only_if_they_retain_everything(
     run(&mut world, template);
     assert_eq!(world.plan().revision, world.pod(1).revision);
     world.retain_from(2, 1);
-    see(&mut world, LIMIT, 1, true);
-    let set = World::stateful_set_of(&world.plan()).to_string();
+    observe_spec(&mut world, LIMIT, 1, true);
+    let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
     assert!(set.contains("RAFT_RETAIN_ALL"), "{set}");
 }
 
@@ -233,21 +241,21 @@ fn the_objects_of_a_released_operator_show_what_its_spec_had() {
         ("{}", ""),
     ] {
         let mut world = running(spec);
-        let settings = pod::PinnedSettings {
+        let settings = pod::PinnedPodSettings {
             defaults: resources::pod_defaults::PodDefaults::LATEST,
             certificates: true,
-            restore: resources::bootstrap::Stage::Over,
+            restore: resources::bootstrap::RestoreContainerStage::Finished,
             http_api: true,
             ends_retain_all: false,
         };
-        let mut set = World::stateful_set_of(&world.plan()).clone();
+        let mut set = RaftClusterFixture::stateful_set_of(&world.plan()).clone();
         set["spec"]["template"] = pod::template_with(&world.cluster, &world.images, settings);
         let has_archiver = world.cluster.spec.archive.is_some();
         let access = resources::tls::access(&world.cluster, raftlog_tls::TlsMode::Require, 3);
         let file = resources::tls::access_file_of(access.body.as_ref().unwrap());
         for (spec, expected) in [(spec, ""), (UNSIGNED, expected)] {
-            world.observed.fields = Some(of_released(&set, None, file.as_ref(), has_archiver));
-            see(&mut world, spec, 1, false);
+            world.observed.fields = Some(infer_legacy_record(&set, None, file.as_ref(), has_archiver));
+            observe_spec(&mut world, spec, 1, false);
             assert_eq!(lost(&world), expected, "{spec}");
         }
     }
@@ -261,10 +269,10 @@ fn the_last_template_that_worked_shows_what_an_older_operator_is_removing() {
         ("spec", ""),
     ] {
         let mut world = running(UNSIGNED);
-        let mut set = World::stateful_set_of(&world.plan()).clone();
+        let mut set = RaftClusterFixture::stateful_set_of(&world.plan()).clone();
         set["metadata"]["annotations"]["raftlog.io/changed-by"] = json!(changed_by);
-        world.observed.fields = Some(of_released(&set, good.as_ref(), None, false));
-        see(&mut world, UNSIGNED, 1, false);
+        world.observed.fields = Some(infer_legacy_record(&set, good.as_ref(), None, false));
+        observe_spec(&mut world, UNSIGNED, 1, false);
         assert_eq!(lost(&world), expected, "{changed_by}");
     }
 }
@@ -288,7 +296,7 @@ fn nothing_is_restored_if_erase_was_pruned() {
     const ERASING: &str = "bootstrap: {archive: {url: 's3://backups', erase: {indexes: [7]}}}";
     const PRUNED: &str = "bootstrap: {archive: {url: 's3://backups'}}";
     let applied = json!({"spec": {"bootstrap": {"archive": {"erase": {"indexes": [7]}}}}}).to_string();
-    let mut at_creation = World::new(PRUNED);
+    let mut at_creation = RaftClusterFixture::new(PRUNED);
     at_creation.cluster.metadata.annotations = Some(
         [(
             "kubectl.kubernetes.io/last-applied-configuration".to_owned(),
@@ -296,18 +304,18 @@ fn nothing_is_restored_if_erase_was_pruned() {
         )]
         .into(),
     );
-    let mut later = World::new(ERASING);
-    see(&mut later, ERASING, 1, true);
+    let mut later = RaftClusterFixture::new(ERASING);
+    observe_spec(&mut later, ERASING, 1, true);
     for mut world in [at_creation, later] {
-        see(&mut world, PRUNED, 1, true);
+        observe_spec(&mut world, PRUNED, 1, true);
         assert_eq!(lost(&world), "bootstrap.archive.erase");
         let objects: Vec<String> = world.plan().objects.iter().map(ToString::to_string).collect();
         assert_eq!(objects, ["ConfigMap demo-fields"]);
-        see(&mut world, ERASING, 2, true);
+        observe_spec(&mut world, ERASING, 2, true);
         assert_eq!(lost(&world), "");
 
-        world.observed.record.restore = Some(Restore::Done(Restored::up_to(9)));
-        see(&mut world, PRUNED, 2, true);
+        world.observed.record.restore = Some(BootstrapRestoreState::Done(BootstrapRestoreReport::up_to(9)));
+        observe_spec(&mut world, PRUNED, 2, true);
         assert_eq!(lost(&world), "", "the restore is over");
     }
 }
@@ -318,9 +326,9 @@ fn nothing_is_restored_if_ignore_erasures_was_pruned() {
     for (indexes, expected) in [(json!([7]), "bootstrap.archive.ignoreErasures"), (json!([]), "")] {
         let applied = json!({"spec": {"bootstrap": {"archive": {"ignoreErasures": indexes}}}});
         let name = "kubectl.kubernetes.io/last-applied-configuration".to_owned();
-        let mut world = World::new(PRUNED);
+        let mut world = RaftClusterFixture::new(PRUNED);
         world.cluster.metadata.annotations = Some([(name, applied.to_string())].into());
-        see(&mut world, PRUNED, 1, true);
+        observe_spec(&mut world, PRUNED, 1, true);
         assert_eq!(lost(&world), expected);
     }
 }

@@ -4,9 +4,9 @@ use super::*;
 
 #[test]
 fn a_new_cluster_needs_all_its_objects() {
-    let world = World::new("replicas: 3");
+    let world = RaftClusterFixture::new("replicas: 3");
     let plan = world.plan();
-    let there: Vec<Kind> = plan
+    let there: Vec<KubeObjectKind> = plan
         .objects
         .iter()
         .filter(|object| object.body.is_some())
@@ -15,13 +15,13 @@ fn a_new_cluster_needs_all_its_objects() {
     assert_eq!(
         there,
         [
-            Kind::ServiceAccount,
-            Kind::Service,
-            Kind::Service,
-            Kind::Service,
-            Kind::PodDisruptionBudget,
-            Kind::ConfigMap,
-            Kind::StatefulSet
+            KubeObjectKind::ServiceAccount,
+            KubeObjectKind::Service,
+            KubeObjectKind::Service,
+            KubeObjectKind::Service,
+            KubeObjectKind::PodDisruptionBudget,
+            KubeObjectKind::ConfigMap,
+            KubeObjectKind::StatefulSet
         ]
     );
     assert_eq!(plan.step, None);
@@ -30,12 +30,12 @@ fn a_new_cluster_needs_all_its_objects() {
 
 #[test]
 fn the_formation_is_recorded_once_all_nodes_respond_and_then_carried_out() {
-    let mut world = World::unformed(3);
+    let mut world = RaftClusterFixture::unformed(3);
     world.pod(3).node = None;
     assert_eq!(world.next_step(), "waits for the nodes of demo-2");
     assert_eq!(world.record(), first_record());
 
-    let mut world = World::unformed(3);
+    let mut world = RaftClusterFixture::unformed(3);
     assert_eq!(world.next_step(), "waits until the decision is recorded");
     let record = world.record();
     let formation = record.formation.clone().unwrap();
@@ -60,7 +60,7 @@ fn the_formation_is_recorded_once_all_nodes_respond_and_then_carried_out() {
 
 #[test]
 fn the_record_changes_only_while_all_nodes_report_that_they_are_unformed() {
-    let mut world = World::unformed(3);
+    let mut world = RaftClusterFixture::unformed(3);
     world.observed.record = world.record();
     world.status(2, |status| status.member_id = 999);
     let rewritten = world.record().formation.unwrap();
@@ -75,14 +75,14 @@ fn the_record_changes_only_while_all_nodes_report_that_they_are_unformed() {
 
 #[test]
 fn retained_volumes_are_adopted_and_never_overwritten() {
-    let mut world = World::new("replicas: 5");
+    let mut world = RaftClusterFixture::new("replicas: 5");
     for node in 1..=3 {
         world.observed.claims.insert(
             node,
-            ClaimView {
+            VolumeClaimView {
                 name: format!("data-demo-{}", node - 1),
                 cluster_id: Some("00000000000000c1".into()),
-                ..ClaimView::default()
+                ..VolumeClaimView::default()
             },
         );
     }
@@ -102,7 +102,7 @@ fn retained_volumes_are_adopted_and_never_overwritten() {
     );
     assert_eq!(world.record(), first_record());
 
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.observed.record.formation = None;
     world.set_spec("replicas: 5");
     assert_eq!(world.replicas(), 5, "there is a leader");
@@ -112,28 +112,28 @@ fn retained_volumes_are_adopted_and_never_overwritten() {
 #[test]
 fn data_of_different_clusters_are_reported() {
     // Node 1 was recovered as a single voter, and leads a new cluster.
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.status(1, |status| status.cluster_id = 0xd2);
-    let trouble = world.plan().trouble.unwrap();
-    assert_eq!(trouble.reason, "ForeignData");
+    let problem = world.plan().problem.unwrap();
+    assert_eq!(problem.reason, "ForeignData");
     assert!(
-        trouble.message.contains("00000000000000d2 has a leader")
-            && trouble.message.contains("demo-1 and demo-2 of cluster"),
-        "{trouble:?}"
+        problem.message.contains("00000000000000d2 has a leader")
+            && problem.message.contains("demo-1 and demo-2 of cluster"),
+        "{problem:?}"
     );
     // Without a leader, it is unknown which cluster to keep.
     world.status(1, |status| status.set_role(Role::Follower));
-    let trouble = world.plan().trouble.unwrap();
+    let problem = world.plan().problem.unwrap();
     assert!(
-        trouble.message.contains("before you delete anything"),
-        "{trouble:?}"
+        problem.message.contains("before you delete anything"),
+        "{problem:?}"
     );
     assert_eq!(world.plan().step, None);
 }
 
 #[test]
 fn no_node_is_bootstrapped_while_another_belongs_to_a_different_cluster() {
-    let mut world = World::unformed(3);
+    let mut world = RaftClusterFixture::unformed(3);
     world.observed.record = world.record();
     world.status(1, |status| status.cluster_id = 0xd2);
     assert!(world.next_step().starts_with("waits"), "{}", world.next_step());
@@ -141,9 +141,9 @@ fn no_node_is_bootstrapped_while_another_belongs_to_a_different_cluster() {
 
 #[test]
 fn a_cluster_that_lost_all_data_is_not_formed_again() {
-    let mut world = World::unformed(3);
+    let mut world = RaftClusterFixture::unformed(3);
     world.observed.last_status.cluster_id = Some("00000000000000c1".into());
     let plan = world.plan();
-    assert_eq!(plan.trouble.unwrap().reason, "DataLost");
+    assert_eq!(plan.problem.unwrap().reason, "DataLost");
     assert_eq!(world.record(), first_record());
 }

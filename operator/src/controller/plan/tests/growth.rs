@@ -2,19 +2,23 @@
 
 use super::*;
 
-fn growing() -> World {
-    let mut world = World::formed(3);
+fn growing() -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nstorage: {size: 1Gi, maxSize: 10Gi}");
     world.size_claims("1Gi", "1Gi");
     world
 }
 
 /// The sizes that the plan requests for PVCs.
-fn requests(world: &World) -> String {
-    let sizes = world.plan().chores.into_iter().filter_map(|step| match step {
-        Step::GrowClaim { size, .. } => Some(size),
-        _ => None,
-    });
+fn requests(world: &RaftClusterFixture) -> String {
+    let sizes = world
+        .plan()
+        .housekeeping
+        .into_iter()
+        .filter_map(|step| match step {
+            ReconcileStep::GrowClaim { size, .. } => Some(size),
+            _ => None,
+        });
     sizes.collect::<Vec<_>>().join(" ")
 }
 
@@ -78,18 +82,18 @@ fn a_refused_size_can_be_taken_back() {
 
 #[test]
 fn a_replaced_stateful_set_keeps_the_grown_size_without_max_size() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.size_claims("4Gi", "4Gi");
     world.observed.stateful_set = None;
     let plan = world.plan();
-    let claim = &World::stateful_set_of(&plan)["spec"]["volumeClaimTemplates"][0];
+    let claim = &RaftClusterFixture::stateful_set_of(&plan)["spec"]["volumeClaimTemplates"][0];
     assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "4Gi");
 }
 
 #[test]
 fn a_retained_volume_does_not_grow_with_the_others() {
     let mut world = growing();
-    let retained = ClaimView {
+    let retained = VolumeClaimView {
         kept: true,
         ..world.claim(3).clone()
     };
@@ -100,7 +104,7 @@ fn a_retained_volume_does_not_grow_with_the_others() {
 
 #[test]
 fn nothing_changes_without_max_size() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.size_claims("2Gi", "2Gi");
     world.claim(1).size = Some("4Gi".into());
     world.fill(2, 2_000, 90);
@@ -110,9 +114,9 @@ fn nothing_changes_without_max_size() {
 
 #[test]
 fn new_members_get_a_size_that_is_granted_and_come_before_growth() {
-    use GrowthRefusal::{Class, Policy};
+    use VolumeGrowthRejection::{Class, Policy};
     // The GiB that PVCs and the template request, the seconds without a third PVC, the next template, and the requests.
-    for (claims, template, refusal, claimless, next, expected) in [
+    for (claims, template, rejection, claimless, next, expected) in [
         (&[1, 1, 1][..], 1, None, 0, None, "2Gi 2Gi 2Gi"),
         (&[2, 2, 2], 1, None, 0, Some(2), ""),
         (&[2, 2, 1], 1, Some(Policy), 0, None, "2Gi"),
@@ -126,7 +130,7 @@ fn new_members_get_a_size_that_is_granted_and_come_before_growth() {
         (&[1, 1], 2, Some(Class), 20, Some(1), ""),
         (&[1, 1], 2, None, 20, Some(1), ""),
     ] {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
         for (node, size) in (1..).zip(claims) {
             world.claim(node).size = Some(format!("{size}Gi"));
@@ -137,9 +141,9 @@ fn new_members_get_a_size_that_is_granted_and_come_before_growth() {
             world.observed.claims.remove(&3);
         }
         world.claim_template().size = format!("{template}Gi");
-        world.observed.growth_refusal = refusal;
+        world.observed.growth_rejection = rejection;
         world.observed.claimless_seconds = claimless;
-        let case = format!("{claims:?} {template} {refusal:?} {claimless}");
+        let case = format!("{claims:?} {template} {rejection:?} {claimless}");
         let step = world.plan().step.map(|_| world.next_step());
         assert_eq!(
             step,
@@ -158,7 +162,7 @@ fn an_infeasible_request_follows_a_lowered_spec_and_reaches_no_new_member() {
         ("size: 1Gi, maxSize: 3Gi", "3Gi"),
         ("size: 1Gi", ""),
     ] {
-        let mut world = World::formed(1);
+        let mut world = RaftClusterFixture::formed(1);
         world.set_spec(&format!("replicas: 1\nstorage: {{{storage}}}"));
         world.size_claims("4Gi", "1Gi");
         world.claim_template().size = "4Gi".into();
@@ -171,12 +175,12 @@ fn an_infeasible_request_follows_a_lowered_spec_and_reaches_no_new_member() {
 #[test]
 fn a_lowered_request_stays_until_the_sizes_of_the_spec_change() {
     for storage in ["size: 2Gi", "size: 1Gi, maxSize: 10Gi"] {
-        let mut world = World::formed(1);
+        let mut world = RaftClusterFixture::formed(1);
         world.set_spec(&format!("replicas: 1\nstorage: {{{storage}}}"));
         world.size_claims("2Gi", "1Gi");
         world.claim_template().size = "2Gi".into();
-        for step in world.plan().chores {
-            if let Step::AnnotateRequest { largest, .. } = step {
+        for step in world.plan().housekeeping {
+            if let ReconcileStep::AnnotateRequest { largest, .. } = step {
                 world.claim(1).largest_request = Some(largest);
             }
         }
@@ -193,7 +197,7 @@ fn a_lowered_request_stays_until_the_sizes_of_the_spec_change() {
 
 #[test]
 fn a_refused_pvc_of_an_additional_replica_delays_no_growth() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_last_voters(1..=3);
     world.set_spec("replicas: 5\nstorage: {size: 2Gi}");
     world.observed.stateful_set.as_mut().unwrap().replicas = 5;

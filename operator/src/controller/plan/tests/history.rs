@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn scaling_down_keeps_a_holder_of_the_retained_history() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 1\nreplicator: {retention: {all: true}}");
     for (node, first) in [(1, 500), (2, 500), (3, 1)] {
         world.retain_from(node, first);
@@ -30,7 +30,7 @@ fn scaling_down_keeps_a_holder_of_the_retained_history() {
 
 #[test]
 fn scaling_down_waits_only_for_a_partial_history_that_a_node_can_pass_on() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 1\nreplicator: {retention: {all: true}}");
     for (node, first) in [(1, 500), (2, 495), (3, 490)] {
         world.retain_from(node, first);
@@ -46,7 +46,7 @@ fn scaling_down_waits_only_for_a_partial_history_that_a_node_can_pass_on() {
 
 #[test]
 fn a_new_member_that_copies_the_history_does_not_stop_a_rollout() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 5\nreplicator: {retention: {all: true}}");
     world.add_stateful_set(5);
     world.add_pod(4);
@@ -55,13 +55,13 @@ fn a_new_member_that_copies_the_history_does_not_stop_a_rollout() {
     world.status(4, |status| status.cluster_id = CLUSTER_ID);
     world.pod(4).unready_seconds = 7_200;
     world.leader().unwrap().progress[2].caught_up = false;
-    assert_eq!(world.plan().trouble, None);
+    assert_eq!(world.plan().problem, None);
     assert_eq!(world.next_step(), "waits until node 4 has caught up");
     world.leader().unwrap().progress[2].last_contact_milliseconds = 60_000;
-    assert_eq!(world.plan().trouble.unwrap().reason, "RolloutStopped");
+    assert_eq!(world.plan().problem.unwrap().reason, "RolloutStopped");
     world.move_history(4, HistoryState::Copying);
     assert_eq!(
-        world.plan().trouble,
+        world.plan().problem,
         None,
         "it holds no entry until its copy ends"
     );
@@ -69,7 +69,7 @@ fn a_new_member_that_copies_the_history_does_not_stop_a_rollout() {
 
 #[test]
 fn only_an_intact_history_counts_as_a_copy() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     // The volumes remember the setting.
     world.set_spec("replicas: 1");
     world.move_history(2, HistoryState::InReplicator);

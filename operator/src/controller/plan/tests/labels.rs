@@ -2,11 +2,11 @@
 
 use super::*;
 
-fn labelled(world: &World) -> Vec<(String, &'static str)> {
-    let chores = world.plan().chores.into_iter();
+fn labelled(world: &RaftClusterFixture) -> Vec<(String, &'static str)> {
+    let chores = world.plan().housekeeping.into_iter();
     chores
         .filter_map(|step| match step {
-            Step::Label { pod, role, .. } => Some((pod, role)),
+            ReconcileStep::Label { pod, role, .. } => Some((pod, role)),
             _ => None,
         })
         .collect()
@@ -14,7 +14,7 @@ fn labelled(world: &World) -> Vec<(String, &'static str)> {
 
 #[test]
 fn the_new_leader_is_labelled_first() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.pod(1).role = Some("follower".into());
     world.pod(2).role = Some("leader".into());
     assert_eq!(
@@ -26,7 +26,7 @@ fn the_new_leader_is_labelled_first() {
 /// Services and the StatefulSet do not select a pod without them.
 #[test]
 fn missing_selector_labels_are_restored() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     assert_eq!(labelled(&world), []);
     world.pod(3).unlabelled = true;
     assert_eq!(labelled(&world), [("demo-2".to_owned(), "follower")]);

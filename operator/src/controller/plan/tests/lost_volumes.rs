@@ -3,26 +3,26 @@
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::controller::plan::lost_volumes::Losses;
-use crate::controller::view::claim::LostMachine;
+use crate::controller::plan::lost_volumes::VolumeLossTracker;
+use crate::controller::view::claim::LostKubeNode;
 use crate::controller::view::raft::raft_of;
 
-/// The Kubernetes node of a member is gone, or has been silent for some time.
-fn lose(world: &mut World, node: u32, silent_seconds: Option<i64>) {
+/// The Kubernetes node of a member is gone, or has been unresponsive for some time.
+fn lose(world: &mut RaftClusterFixture, node: u32, unresponsive_seconds: Option<i64>) {
     world.disconnect(node);
     let pod = world.pod(node);
     pod.unready_seconds = 3_600;
-    pod.machine = silent_seconds.map(|_| "worker-2".into());
-    world.observed.claims.get_mut(&node).unwrap().machine = Some(LostMachine {
+    pod.kube_node = unresponsive_seconds.map(|_| "worker-2".into());
+    world.observed.claims.get_mut(&node).unwrap().lost_kube_node = Some(LostKubeNode {
         name: "worker-2".into(),
-        silent_seconds,
+        unresponsive_seconds,
     });
     world.observed.lost_seconds.insert(node, 3_600);
-    world.observed.usable_machines = vec!["worker-9".into()];
+    world.observed.usable_kube_nodes = vec!["worker-9".into()];
 }
 
-fn with_lost(replicas: u32, lost: &[u32]) -> World {
-    let mut world = World::formed(replicas);
+fn with_lost(replicas: u32, lost: &[u32]) -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(replicas);
     world.set_spec(&format!(
         "replicas: {replicas}\nstorage: {{replaceLostAfter: 1h}}"
     ));
@@ -53,12 +53,12 @@ fn the_last_holder_of_a_retained_history_is_not_replaced() {
     }
 }
 
-type Change = fn(&mut World);
+type LostVolumeFixtureEdit = fn(&mut RaftClusterFixture);
 
 #[test]
 fn a_lost_volume_is_replaced_only_if_all_signals_agree() {
     assert_eq!(with_lost(3, &[2]).next_step(), "replace data-demo-1 of demo-1");
-    let cases: [(&str, Change); 14] = [
+    let cases: [(&str, LostVolumeFixtureEdit); 14] = [
         ("the spec does not allow it", |world| {
             world.set_spec("replicas: 3");
         }),
@@ -75,16 +75,16 @@ fn a_lost_volume_is_replaced_only_if_all_signals_agree() {
             world.leader().unwrap().progress[1].caught_up = false;
         }),
         ("no other Kubernetes node is usable", |world| {
-            world.observed.usable_machines.clear();
+            world.observed.usable_kube_nodes.clear();
         }),
         ("all usable Kubernetes nodes run a member", |world| {
-            world.pod(3).machine = Some("worker-9".into());
+            world.pod(3).kube_node = Some("worker-9".into());
         }),
         ("its Kubernetes node exists", |world| {
-            world.observed.claims.get_mut(&2).unwrap().machine = None;
+            world.observed.claims.get_mut(&2).unwrap().lost_kube_node = None;
         }),
         ("its pod runs on the Kubernetes node", |world| {
-            world.pod(2).machine = Some("worker-2".into());
+            world.pod(2).kube_node = Some("worker-2".into());
         }),
         ("its kubelet considers it ready", |world| {
             world.pod(2).ready = true;
@@ -117,7 +117,7 @@ fn a_silent_machine_is_lost_after_the_same_time() {
     ] {
         let mut world = with_lost(3, &[]);
         lose(&mut world, 2, Some(seconds));
-        world.pod(2).machine = machine.map(str::to_owned);
+        world.pod(2).kube_node = machine.map(str::to_owned);
         assert_eq!(world.next_step(), expected, "{seconds} {machine:?}");
     }
 }
@@ -127,7 +127,7 @@ fn lost_volumes_are_replaced_one_at_a_time() {
     let mut world = with_lost(5, &[2, 4]);
     assert_eq!(world.next_step(), "replace data-demo-1 of demo-1");
     // Its new pod starts.
-    world.observed.claims.get_mut(&2).unwrap().machine = None;
+    world.observed.claims.get_mut(&2).unwrap().lost_kube_node = None;
     world.pod(2).unready_seconds = 5;
     assert_eq!(world.next_step(), "");
     world.add_pod(2);
@@ -144,15 +144,15 @@ fn lost_volumes_are_replaced_one_at_a_time() {
     assert_eq!(with_lost(5, &[2, 3, 4]).next_step(), "", "there is no quorum");
 }
 
-/// Kubernetes counts from the last report of the kubelet, also while nobody could contradict.
+/// Kubernetes counts from the last report of the kubelet, also while no leader could report the member as live.
 #[test]
 fn a_volume_is_lost_only_while_a_leader_and_a_current_view_confirm_it() {
-    let mut losses = Losses::default();
+    let mut losses = VolumeLossTracker::default();
     let start = Instant::now();
     let lost = with_lost(3, &[2]);
     let mut leaderless = with_lost(3, &[2]);
     leaderless.status(1, |status| status.ready = false);
-    let found = World::formed(3);
+    let found = RaftClusterFixture::formed(3);
     for (seconds, world, is_current, expected) in [
         (0, &lost, true, Some(0)),
         (50, &lost, true, Some(50)),

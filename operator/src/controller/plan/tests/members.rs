@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn pods_stay_until_the_removal_of_their_members_is_committed() {
-    let mut world = World::formed(5);
+    let mut world = RaftClusterFixture::formed(5);
     world.set_spec("replicas: 3");
     world.keep_members(1..=3);
     world.leader().unwrap().commit_log_index = 6;
@@ -17,7 +17,7 @@ fn pods_stay_until_the_removal_of_their_members_is_committed() {
 
 #[test]
 fn new_nodes_join_as_learners_and_become_voters_together() {
-    let mut world = World::formed(1);
+    let mut world = RaftClusterFixture::formed(1);
     world.set_spec("replicas: 3");
     assert_eq!(world.replicas(), 3);
     world.add_pod(2);
@@ -48,7 +48,7 @@ fn new_nodes_join_as_learners_and_become_voters_together() {
 
 #[test]
 fn surplus_members_leave_in_one_change_after_a_transfer_of_leadership() {
-    let mut world = World::formed(5);
+    let mut world = RaftClusterFixture::formed(5);
     world.set_spec("replicas: 3");
     assert_eq!(world.next_step(), "remove 104, remove 105");
     assert_eq!(world.replicas(), 5, "they are still members");
@@ -70,7 +70,7 @@ fn surplus_members_leave_in_one_change_after_a_transfer_of_leadership() {
     });
     assert_eq!(world.next_step(), "transfer to 1");
 
-    let mut world = World::formed(5);
+    let mut world = RaftClusterFixture::formed(5);
     world.set_spec("replicas: 3");
     world.keep_members(1..=3);
     assert_eq!(world.replicas(), 3);
@@ -78,11 +78,11 @@ fn surplus_members_leave_in_one_change_after_a_transfer_of_leadership() {
 
 #[test]
 fn a_membership_change_waits_for_a_leader_and_for_the_previous_change() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 1");
     world.leader().unwrap().configuration.as_mut().unwrap().old_voters = vec![OldVoter::default()];
     assert!(world.next_step().contains("until the current change"));
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 1");
     world.status(1, |status| status.set_role(Role::Follower));
     assert_eq!(world.next_step(), "waits until a leader is elected");
@@ -91,7 +91,7 @@ fn a_membership_change_waits_for_a_leader_and_for_the_previous_change() {
 
 #[test]
 fn a_new_member_replaces_a_member_whose_volume_was_lost() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.status(2, |status| {
         status.member_id = 202;
         status.cluster_id = 0;
@@ -106,7 +106,7 @@ fn a_new_member_replaces_a_member_whose_volume_was_lost() {
 
 #[test]
 fn the_node_of_a_removed_member_restarts_as_a_new_member() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 5");
     world.add_pod(4);
     world.status(4, |status| status.cluster_id = CLUSTER_ID);
@@ -128,10 +128,10 @@ fn the_node_of_a_removed_member_restarts_as_a_new_member() {
         status.was_removed = false;
     });
     world.pod(4).age_seconds = 100;
-    world.observed.strays_deleted.insert(4, 1);
+    world.observed.removed_member_restarts.insert(4, 1);
     assert_eq!(world.next_step(), "delete demo-3");
-    world.observed.strays_deleted.insert(4, 2);
+    world.observed.removed_member_restarts.insert(4, 2);
     assert_eq!(world.plan().step, None);
-    let trouble = world.plan().trouble.unwrap();
-    assert!(trouble.message.contains("delete PVC data-demo-3"), "{trouble:?}");
+    let problem = world.plan().problem.unwrap();
+    assert!(problem.message.contains("delete PVC data-demo-3"), "{problem:?}");
 }

@@ -1,4 +1,4 @@
-//! Tables of worlds and of the steps that the plan takes in them, one file for each rule.
+//! Tables of cluster states and of the steps that the plan takes in them, one file for each rule.
 
 mod claims;
 mod copy;
@@ -21,8 +21,8 @@ mod tls;
 use raftlog_proto::v1::Role;
 
 use super::*;
-use crate::controller::fixture::{CLUSTER_ID, World, first_record, member};
-use crate::controller::view::LastStatus;
-use crate::controller::view::claim::{ClaimView, GrowthRefusal};
-use crate::controller::view::container::Problem;
-use crate::resources::Kind;
+use crate::controller::fixture::{CLUSTER_ID, RaftClusterFixture, first_record, member};
+use crate::controller::view::LastWrittenStatus;
+use crate::controller::view::claim::{VolumeClaimView, VolumeGrowthRejection};
+use crate::controller::view::container::PodProblem;
+use crate::resources::KubeObjectKind;

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_rollout_restarts_the_last_follower_first_and_the_leader_last() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nlog: {level: debug}");
     world.add_stateful_set(3);
     let revision = pod::revision(&world.template()).map(str::to_owned);
@@ -32,8 +32,8 @@ fn a_rollout_restarts_the_last_follower_first_and_the_leader_last() {
 /// `kubectl rollout restart` annotates the template, from which new pods get the annotation.
 #[test]
 fn a_requested_restart_reaches_every_pod_once_and_the_leader_last() {
-    let mut world = World::formed(3);
-    let restart = |world: &mut World, at: &str| {
+    let mut world = RaftClusterFixture::formed(3);
+    let restart = |world: &mut RaftClusterFixture, at: &str| {
         world.observed.stateful_set.as_mut().unwrap().restarted_at = Some(at.into());
     };
     for at in ["today", "tomorrow"] {
@@ -53,13 +53,13 @@ fn a_requested_restart_reaches_every_pod_once_and_the_leader_last() {
 /// Earlier versions of the operator left the annotation in the template.
 #[test]
 fn a_restart_that_was_requested_before_an_upgrade_is_ignored() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.observed.record.ignored_restart = None;
     world.observed.stateful_set.as_mut().unwrap().restarted_at = Some("last year".into());
     assert_eq!(world.next_step(), "waits until the decision is recorded");
     let record = world.plan().objects.into_iter().find_map(|object| {
-        let body = object.body.filter(|_| object.kind == Kind::ConfigMap)?;
-        Record::parse(&body).ok()
+        let body = object.body.filter(|_| object.kind == KubeObjectKind::ConfigMap)?;
+        OperatorClusterRecord::parse(&body).ok()
     });
     world.observed.record = record.unwrap();
     assert_eq!(world.next_step(), "");
@@ -69,7 +69,7 @@ fn a_restart_that_was_requested_before_an_upgrade_is_ignored() {
 
 #[test]
 fn a_single_replica_restarts_at_once() {
-    let mut world = World::formed(1);
+    let mut world = RaftClusterFixture::formed(1);
     world.set_spec("replicas: 1\nlog: {level: debug}");
     world.add_stateful_set(1);
     assert_eq!(world.next_step(), "evict demo-0");
@@ -77,7 +77,7 @@ fn a_single_replica_restarts_at_once() {
 
 #[test]
 fn unreachable_pods_restart_at_once_and_unready_voters_only_with_a_quorum() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nlog: {level: debug}");
     world.add_stateful_set(3);
     world.disconnect(2);
@@ -85,7 +85,7 @@ fn unreachable_pods_restart_at_once_and_unready_voters_only_with_a_quorum() {
     world.disconnect(3);
     assert_eq!(world.next_step(), "delete demo-2");
 
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nlog: {level: debug}");
     world.add_stateful_set(3);
     world.pod(2).ready = false;
@@ -110,7 +110,7 @@ fn unreachable_pods_restart_at_once_and_unready_voters_only_with_a_quorum() {
 
 #[test]
 fn no_pod_restarts_before_followers_have_responded_to_a_new_leader() {
-    let mut world = World::formed(5);
+    let mut world = RaftClusterFixture::formed(5);
     world.set_spec("replicas: 5\nlog: {level: debug}");
     world.add_stateful_set(5);
     for progress in &mut world.leader().unwrap().progress {
@@ -122,7 +122,7 @@ fn no_pod_restarts_before_followers_have_responded_to_a_new_leader() {
 
 #[test]
 fn unready_pods_restart_one_at_a_time() {
-    let mut world = World::formed(5);
+    let mut world = RaftClusterFixture::formed(5);
     world.set_spec("replicas: 5\nlog: {level: debug}");
     world.add_stateful_set(5);
     for node in 1..=5 {
@@ -146,7 +146,7 @@ fn unready_pods_restart_one_at_a_time() {
 
 #[test]
 fn nodes_that_elect_no_leader_restart_with_the_new_template() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nraft: {electionTimeout: {min: 1s, max: 2s}, heartbeatInterval: 300ms}");
     world.add_stateful_set(3);
     world.status(1, |status| status.set_role(Role::Candidate));
@@ -179,10 +179,10 @@ fn nodes_that_elect_no_leader_restart_with_the_new_template() {
 
 #[test]
 fn a_new_spec_repairs_a_cluster_that_never_started() {
-    let mut world = World::unformed(3);
+    let mut world = RaftClusterFixture::unformed(3);
     for node in 1..=3 {
         world.disconnect(node);
-        world.pod(node).problem = Some(Problem {
+        world.pod(node).problem = Some(PodProblem {
             reason: "ImagePullBackOff".into(),
             message: "no such image".into(),
             of_container: true,
@@ -197,7 +197,7 @@ fn a_new_spec_repairs_a_cluster_that_never_started() {
 /// There are no other voters to wait for.
 #[test]
 fn an_unready_single_replica_restarts() {
-    let mut world = World::formed(1);
+    let mut world = RaftClusterFixture::formed(1);
     world.set_spec("replicas: 1\nlog: {level: debug}");
     world.add_stateful_set(1);
     world.pod(1).ready = false;

@@ -4,16 +4,16 @@ use raftlog_client::{ResultComparison, ResultDifference};
 use raftlog_proto::v1::ExecutorFailure;
 
 use super::*;
-use crate::controller::view::restarts::{Comparison, Restart};
-use crate::controller::view::results::Results;
+use crate::controller::view::restarts::{FirstComparisonState, PodRestartProgress};
+use crate::controller::view::results::DivergenceCheckReport;
 use crate::controller::view::state_machine::StateMachineView;
 use crate::resources::tests::cluster;
 
 const MACHINE: &str = "replicas: 3\nreplicator: {executor: {stateMachine: {image: kv}}}";
 
 /// A formed cluster with running state machines.
-fn with_machines(replicas: u32) -> World {
-    let mut world = World::formed(replicas);
+fn with_state_machines(replicas: u32) -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(replicas);
     world.cluster = cluster(&MACHINE.replace("replicas: 3", &format!("replicas: {replicas}")));
     world.observed.record.good_template = Some(world.template());
     world.add_stateful_set(replicas);
@@ -33,23 +33,23 @@ fn with_machines(replicas: u32) -> World {
 }
 
 /// The pod of node 3 has restarted with a new version when 50 operations were committed.
-fn rolling() -> World {
-    let mut world = with_machines(3);
+fn rolling() -> RaftClusterFixture {
+    let mut world = with_state_machines(3);
     roll_out(&mut world, "'kv:2'");
     assert_eq!(world.next_step(), "evict demo-2");
     world.pod(3).revision = Some(world.revision());
-    restarted(&mut world, Comparison::Done);
+    restarted(&mut world, FirstComparisonState::Done);
     world
 }
 
-fn roll_out(world: &mut World, image: &str) {
+fn roll_out(world: &mut RaftClusterFixture, image: &str) {
     world.set_spec(&MACHINE.replace("kv", image));
     world.add_stateful_set(3);
     world.observed.record = world.record();
 }
 
-fn restarted(world: &mut World, comparison: Comparison) {
-    let restart = Restart {
+fn restarted(world: &mut RaftClusterFixture, comparison: FirstComparisonState) {
+    let restart = PodRestartProgress {
         uid: "uid-3".into(),
         commit_index: 50,
         comparison,
@@ -58,7 +58,7 @@ fn restarted(world: &mut World, comparison: Comparison) {
 }
 
 /// The container of the node's state machine runs, and does not listen.
-fn refuses(world: &mut World, node: u32, attempts: u64) {
+fn stop_listening(world: &mut RaftClusterFixture, node: u32, attempts: u64) {
     let executor = world.execute(node, 50);
     executor.connected = false;
     executor.failure = Some(ExecutorFailure {
@@ -67,7 +67,7 @@ fn refuses(world: &mut World, node: u32, attempts: u64) {
     });
 }
 
-fn assert_waits(world: &World, words: &str) {
+fn assert_waits(world: &RaftClusterFixture, words: &str) {
     let step = world.next_step();
     assert!(step.starts_with("waits") && step.contains(words), "{step}");
 }
@@ -75,33 +75,33 @@ fn assert_waits(world: &World, words: &str) {
 #[test]
 fn the_next_pod_restarts_once_the_updated_one_has_caught_up_and_is_compared() {
     let mut world = rolling();
-    refuses(&mut world, 3, 100);
+    stop_listening(&mut world, 3, 100);
     assert_waits(&world, "demo-2 is connected");
     world.execute(3, 49);
     assert_waits(&world, "has executed what was committed");
     world.execute(3, 50);
-    restarted(&mut world, Comparison::Running);
+    restarted(&mut world, FirstComparisonState::Running);
     assert_waits(&world, "are compared");
-    restarted(&mut world, Comparison::Done);
+    restarted(&mut world, FirstComparisonState::Done);
     assert_eq!(world.next_step(), "evict demo-1");
 
     let new = world.revision();
     for node in 1..=2 {
         world.pod(node).revision = Some(new.clone());
     }
-    let is_good = |world: &World| world.record().good_template == Some(world.template());
+    let is_good = |world: &RaftClusterFixture| world.record().good_template == Some(world.template());
     assert!(is_good(&world));
-    refuses(&mut world, 3, 1);
+    stop_listening(&mut world, 3, 1);
     assert!(!is_good(&world));
 }
 
 #[test]
 fn only_state_machines_that_keep_failing_restart_while_another_fails() {
     let mut world = rolling();
-    refuses(&mut world, 3, 100);
-    refuses(&mut world, 2, 1);
+    stop_listening(&mut world, 3, 100);
+    stop_listening(&mut world, 2, 1);
     assert_waits(&world, "demo-2 is connected");
-    refuses(&mut world, 2, 100);
+    stop_listening(&mut world, 2, 100);
     assert_eq!(world.next_step(), "evict demo-1");
     world.pod(2).revision = Some(world.revision());
     assert_waits(&world, "restart of demo-0");
@@ -115,18 +115,18 @@ fn only_state_machines_that_keep_failing_restart_while_another_fails() {
 
 #[test]
 fn a_rollout_stops_at_diverged_state_until_the_template_changes() {
-    let differ = |world: &mut World| {
+    let differ = |world: &mut RaftClusterFixture| {
         let difference = ResultDifference {
             index: 7,
             sides: vec![vec![1, 2], vec![3]],
             has_majority: true,
         };
-        world.observed.results = Some(Results {
+        world.observed.results = Some(DivergenceCheckReport {
             comparison: ResultComparison {
                 differences: vec![difference],
                 ..ResultComparison::default()
             },
-            ..Results::default()
+            ..DivergenceCheckReport::default()
         });
     };
     for (has_changed_result, next_image) in [(false, "kv"), (false, "'kv:3'"), (true, "kv")] {
@@ -139,13 +139,13 @@ fn a_rollout_stops_at_diverged_state_until_the_template_changes() {
         world.observed.record = world.record();
         let plan = world.plan();
         assert_eq!(plan.step, None);
-        assert_eq!(plan.trouble.unwrap().reason, "RolloutStopped");
+        assert_eq!(plan.problem.unwrap().reason, "RolloutStopped");
         roll_out(&mut world, next_image);
         assert_eq!(world.next_step(), "evict demo-2", "{next_image}");
-        assert_eq!(world.plan().trouble, None);
+        assert_eq!(world.plan().problem, None);
     }
 
-    let mut world = with_machines(3);
+    let mut world = with_state_machines(3);
     differ(&mut world);
     world.observed.record = world.record();
     roll_out(&mut world, "'kv:2'");
@@ -162,7 +162,7 @@ fn a_rollout_pauses_at_dropped_values_until_a_template_reports_none() {
         world.pod(3).revision = Some(world.revision());
         let plan = world.plan();
         assert_eq!(plan.step, None);
-        let message = plan.trouble.unwrap().message;
+        let message = plan.problem.unwrap().message;
         assert!(message.contains("replace this member"), "{message}");
         assert!(
             message.ends_with("raftlog.io/accept-dropped=Balance"),
@@ -183,11 +183,11 @@ fn a_rollout_stops_at_differing_outputs() {
     let mut world = rolling();
     world.execute(3, 50).differing_output_index = 7;
     assert_eq!(world.plan().step, None);
-    assert_eq!(world.plan().trouble.unwrap().reason, "RolloutStopped");
+    assert_eq!(world.plan().problem.unwrap().reason, "RolloutStopped");
 }
 
 /// The state machine of the node crashes again and again.
-fn crashes(world: &mut World, node: u32) {
+fn crashes(world: &mut RaftClusterFixture, node: u32) {
     let pod = world.pod(node);
     pod.ready = false;
     pod.unready_seconds = 40;
@@ -196,7 +196,7 @@ fn crashes(world: &mut World, node: u32) {
         others_ready: true,
         restarts: 4,
         ended_seconds: Some(40),
-        problem: Some(Problem {
+        problem: Some(PodProblem {
             reason: "CrashLoopBackOff".into(),
             message: "container state-machine: ended with exit code 3".into(),
             of_container: true,
@@ -207,14 +207,14 @@ fn crashes(world: &mut World, node: u32) {
 
 #[test]
 fn a_state_machine_is_part_of_the_template() {
-    let world = with_machines(3);
+    let world = with_state_machines(3);
     let before = world.revision();
     for spec in [
         "replicator: {executor: {stateMachine: {image: 'kv:2'}}}",
         "replicator: {executor: {stateMachine: {image: kv, resources: {limits: {memory: 1Gi}}}}}",
         "replicator: {executor: {log: {}}}",
     ] {
-        let mut other = with_machines(3);
+        let mut other = with_state_machines(3);
         other.set_spec(spec);
         assert_ne!(other.revision(), before, "{spec}");
     }
@@ -223,12 +223,12 @@ fn a_state_machine_is_part_of_the_template() {
 /// All state machines crash at the same operation.
 #[test]
 fn a_new_spec_repairs_crashing_state_machines() {
-    let mut world = with_machines(3);
+    let mut world = with_state_machines(3);
     for node in 1..=3 {
         crashes(&mut world, node);
     }
     assert_eq!(world.plan().step, None);
-    assert_eq!(world.plan().trouble, None, "nodes serve");
+    assert_eq!(world.plan().problem, None, "nodes serve");
     world.set_spec(&MACHINE.replace("kv", "'kv:2'"));
     world.add_stateful_set(3);
     assert_eq!(world.next_step(), "delete demo-2");
@@ -252,7 +252,7 @@ fn a_new_spec_repairs_crashing_state_machines() {
 
 #[test]
 fn a_new_spec_repairs_the_state_machine_of_a_single_replica() {
-    let mut world = with_machines(1);
+    let mut world = with_state_machines(1);
     crashes(&mut world, 1);
     world.set_spec(
         &MACHINE
@@ -272,7 +272,7 @@ fn a_new_spec_repairs_the_state_machine_of_a_single_replica() {
 /// Without a probe, Kubernetes considers it ready as soon as it runs.
 #[test]
 fn a_rollout_waits_until_the_new_state_machine_has_run_for_a_while() {
-    let mut world = with_machines(3);
+    let mut world = with_state_machines(3);
     let good = world.revision();
     world.set_spec(&MACHINE.replace("kv", "'kv:2'"));
     world.add_stateful_set(3);
@@ -291,14 +291,14 @@ fn a_rollout_waits_until_the_new_state_machine_has_run_for_a_while() {
     assert_eq!(world.next_step(), "evict demo-1");
     // It crashes later: the rollout stops.
     crashes(&mut world, 3);
-    let trouble = world.plan().trouble.unwrap();
+    let trouble = world.plan().problem.unwrap();
     assert!(
         trouble.reason == "RolloutStopped" && trouble.message.contains("exit code 3"),
         "{trouble:?}"
     );
     assert_eq!(world.revision(), good);
 
-    let mut world = with_machines(3);
+    let mut world = with_state_machines(3);
     world.observed.record.good_template = None;
     assert!(world.record().good_template.is_some());
     world.pod(2).state_machine.as_mut().unwrap().runs_seconds = Some(3);
@@ -310,15 +310,18 @@ fn services_publish_pods_whose_state_machine_is_down() {
     // demo-peers, demo and demo-leader.
     const READY: [bool; 3] = [true, false, false];
     const ALL: [bool; 3] = [true, true, true];
-    let published = |world: &World| -> Vec<bool> {
+    let published = |world: &RaftClusterFixture| -> Vec<bool> {
         let plan = world.plan();
-        let services = plan.objects.iter().filter(|object| object.kind == Kind::Service);
+        let services = plan
+            .objects
+            .iter()
+            .filter(|object| object.kind == KubeObjectKind::Service);
         services
             .filter_map(|service| service.body.as_ref())
             .map(|body| body["spec"]["publishNotReadyAddresses"] == true)
             .collect()
     };
-    let mut world = with_machines(3);
+    let mut world = with_state_machines(3);
     assert_eq!(published(&world), READY);
     crashes(&mut world, 2);
     assert_eq!(published(&world), ALL);
@@ -326,7 +329,7 @@ fn services_publish_pods_whose_state_machine_is_down() {
     assert_eq!(published(&world), READY, "its pod is being deleted");
     world.pod(2).deleting = false;
     // It runs, but may crash again.
-    let runs = |world: &mut World, restarts, ended_seconds| {
+    let runs = |world: &mut RaftClusterFixture, restarts, ended_seconds| {
         world.pod(2).ready = true;
         let machine = world.pod(2).state_machine.as_mut().unwrap();
         machine.ready = true;

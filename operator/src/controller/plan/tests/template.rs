@@ -6,7 +6,7 @@ use crate::resources::pod_defaults::{self, PodDefaults};
 
 #[test]
 fn a_failed_rollout_stops_and_restores_the_last_good_template() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     let good = world.revision();
     world.set_spec("replicas: 3\nimage: {pullPolicy: Never}");
     world.add_stateful_set(3);
@@ -14,7 +14,7 @@ fn a_failed_rollout_stops_and_restores_the_last_good_template() {
     assert_ne!(good, bad);
     world.disconnect(3);
     world.pod(3).revision = Some(bad.clone());
-    world.pod(3).problem = Some(Problem {
+    world.pod(3).problem = Some(PodProblem {
         reason: "ErrImageNeverPull".into(),
         message: "no such image".into(),
         of_container: true,
@@ -27,7 +27,7 @@ fn a_failed_rollout_stops_and_restores_the_last_good_template() {
     );
     world.pod(3).unready_seconds = 40;
     let plan = world.plan();
-    assert_eq!(plan.trouble.as_ref().unwrap().reason, "RolloutStopped");
+    assert_eq!(plan.problem.as_ref().unwrap().reason, "RolloutStopped");
     assert_eq!(world.revision(), good);
     assert_eq!(world.record().failed.unwrap().revision, bad);
     world.observed.record = world.record();
@@ -52,7 +52,7 @@ fn a_failed_rollout_stops_and_restores_the_last_good_template() {
 
 #[test]
 fn an_unschedulable_pod_does_not_stop_a_rollout() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 3\nimage: {pullPolicy: Never}");
     world.add_stateful_set(3);
     let new = world.revision();
@@ -60,26 +60,26 @@ fn an_unschedulable_pod_does_not_stop_a_rollout() {
     world.disconnect(3);
     world.pod(3).revision = Some(new.clone());
     world.pod(3).unready_seconds = 3_600;
-    world.pod(3).problem = Some(Problem {
+    world.pod(3).problem = Some(PodProblem {
         reason: "Unschedulable".into(),
         message: "no Kubernetes node".into(),
         of_container: false,
     });
-    assert_eq!(world.plan().trouble, None);
+    assert_eq!(world.plan().problem, None);
     assert_eq!(world.revision(), new);
 
     world.pod(3).problem = None;
     world.pod(3).started = true;
-    let trouble = world.plan().trouble.unwrap();
+    let problem = world.plan().problem.unwrap();
     assert!(
-        trouble.message.contains("its node does not respond"),
-        "{trouble:?}"
+        problem.message.contains("its node does not respond"),
+        "{problem:?}"
     );
 }
 
 #[test]
 fn a_template_is_recorded_once_all_pods_are_ready() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.observed.record.good_template = None;
     assert!(world.record().good_template.is_some());
     world.pod(2).ready = false;
@@ -88,7 +88,7 @@ fn a_template_is_recorded_once_all_pods_are_ready() {
 
 #[test]
 fn a_rollout_for_a_new_operator_waits_for_the_lock() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     // Pods have the template of an earlier version of the operator.
     world.observed.record.good_template.as_mut().unwrap()["metadata"]["annotations"]["raftlog.io/revision"] =
         json!("old");
@@ -96,11 +96,11 @@ fn a_rollout_for_a_new_operator_waits_for_the_lock() {
     for node in 1..=3 {
         world.pod(node).revision = Some("old".into());
     }
-    world.rollout_of = Some("other".into());
+    world.rollout_lock_holder = Some("other".into());
     let plan = world.plan();
     assert!(plan.wants_rollout);
     assert_eq!(plan.step, None);
-    world.rollout_of = None;
+    world.rollout_lock_holder = None;
     assert!(
         world.plan().wants_rollout,
         "the lock is held until the rollout is complete"
@@ -108,7 +108,7 @@ fn a_rollout_for_a_new_operator_waits_for_the_lock() {
     world.add_stateful_set(3);
     world.observed.stateful_set.as_mut().unwrap().origin.by_operator = true;
     assert_eq!(world.next_step(), "evict demo-2");
-    world.rollout_of = Some("other".into());
+    world.rollout_lock_holder = Some("other".into());
     assert_eq!(world.plan().step, None, "another cluster holds the lock");
     // A rollout of a new spec needs no lock.
     world.set_spec("replicas: 3\nlog: {level: debug}");
@@ -119,7 +119,7 @@ fn a_rollout_for_a_new_operator_waits_for_the_lock() {
 
 #[test]
 fn images_change_only_with_the_spec() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     let before = world.revision();
     world.images.node = "raft-node:2".into();
     assert_eq!(world.revision(), before, "a new default changes nothing");
@@ -132,7 +132,7 @@ fn images_change_only_with_the_spec() {
 /// The first release set no requests.
 #[test]
 fn pods_without_requests_neither_restart_nor_get_any() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     let before = pod::first_template(&world.cluster, &world.images);
     let revision = pod::revision(&before).map(str::to_owned);
     world.observed.record.good_template = Some(before);
@@ -143,9 +143,9 @@ fn pods_without_requests_neither_restart_nor_get_any() {
     set.revision = revision.clone();
     set.pod_defaults = PodDefaults::FIRST;
     world.observed.record.pod_defaults = None;
-    let requests = |world: &World| {
+    let requests = |world: &RaftClusterFixture| {
         let plan = world.plan();
-        let template = &World::stateful_set_of(&plan)["spec"]["template"];
+        let template = &RaftClusterFixture::stateful_set_of(&plan)["spec"]["template"];
         template["spec"]["containers"][0]["resources"].to_string()
     };
     for set in [Some(set), None] {
@@ -164,17 +164,17 @@ fn pods_without_requests_neither_restart_nor_get_any() {
         world.set_spec("replicas: 3");
     }
     assert!(
-        requests(&World::new("replicas: 3")).contains("memory"),
+        requests(&RaftClusterFixture::new("replicas: 3")).contains("memory"),
         "a new cluster has them"
     );
 }
 
 #[test]
 fn objects_of_released_operators_get_the_annotation_and_keep_their_template() {
-    let new = World::formed(3);
+    let new = RaftClusterFixture::formed(3);
     let first = pod::first_template(&new.cluster, &new.images);
     for (template, annotation) in [(first, "1"), (new.template(), "2")] {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         let released =
             resources::stateful_set::build(&world.cluster, &template, 3, &ClaimTemplate::of(&world.cluster));
         world.observed.stateful_set = released.body.as_ref().map(StatefulSetView::new);
@@ -183,10 +183,10 @@ fn objects_of_released_operators_get_the_annotation_and_keep_their_template() {
         for node in 1..=3 {
             world.pod(node).revision = pod::revision(&template).map(str::to_owned);
         }
-        let applied = |world: &World| {
+        let applied = |world: &RaftClusterFixture| {
             let plan = world.plan();
             assert_eq!((&plan.step, plan.wants_rollout), (&None, false));
-            let set = World::stateful_set_of(&plan).clone();
+            let set = RaftClusterFixture::stateful_set_of(&plan).clone();
             assert_eq!(set["spec"]["template"], template);
             assert_eq!(
                 set["metadata"]["annotations"][pod_defaults::ANNOTATION],
@@ -207,7 +207,7 @@ fn objects_of_released_operators_get_the_annotation_and_keep_their_template() {
 /// A ConfigMap holds 1 MiB: the operator would try to write the record for ever.
 #[test]
 fn a_template_that_is_too_large_is_not_recorded() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     let argument = "x".repeat(130_000);
     let arguments = [argument.as_str(); 8].join(", ");
     world.set_spec(&format!(
@@ -221,16 +221,19 @@ fn a_template_that_is_too_large_is_not_recorded() {
     assert_eq!(world.record().good_template, None);
     world.observed.record = world.record();
     let plan = world.plan();
-    assert_eq!((plan.step, plan.waits, plan.wants_rollout), (None, None, false));
+    assert_eq!(
+        (plan.step, plan.waiting_for, plan.wants_rollout),
+        (None, None, false)
+    );
 }
 
 #[test]
 fn pods_of_a_released_operator_get_the_http_api_when_they_restart_anyway() {
-    let mut world = World::formed(3);
-    let released = pod::PinnedSettings {
+    let mut world = RaftClusterFixture::formed(3);
+    let released = pod::PinnedPodSettings {
         defaults: PodDefaults::SECOND,
         certificates: false,
-        restore: resources::bootstrap::Stage::Over,
+        restore: resources::bootstrap::RestoreContainerStage::Finished,
         http_api: false,
         ends_retain_all: false,
     };
@@ -247,7 +250,7 @@ fn pods_of_a_released_operator_get_the_http_api_when_they_restart_anyway() {
     assert_eq!(world.plan().revision, revision);
     for spec in ["replicas: 3\nlog: {level: debug}", "replicas: 3\nhttpApi: {}"] {
         world.set_spec(spec);
-        let set = World::stateful_set_of(&world.plan()).to_string();
+        let set = RaftClusterFixture::stateful_set_of(&world.plan()).to_string();
         assert!(set.contains("RAFT_HTTP_API_HOSTS"), "{spec}");
     }
 }

@@ -2,14 +2,14 @@
 
 use super::*;
 
-type Change = fn(&mut World);
+type TerminatingFixtureEdit = fn(&mut RaftClusterFixture);
 
 /// All pods are outdated, and the PVCs of these nodes are in Terminating.
-fn world(replicas: u32, terminating: &[u32]) -> World {
-    let mut world = World::formed(replicas);
+fn world(replicas: u32, terminating: &[u32]) -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(replicas);
     for node in 1..=replicas {
         world.pod(node).revision = Some("old".into());
-        world.pod(node).machine = Some("worker".into());
+        world.pod(node).kube_node = Some("worker".into());
         world.claim(node).cluster_id = Some("00000000000000c1".into());
         world.claim(node).deleting = terminating.contains(&node);
     }
@@ -18,7 +18,7 @@ fn world(replicas: u32, terminating: &[u32]) -> World {
 
 #[test]
 fn no_pod_restarts_whose_terminating_volume_is_needed() {
-    let cases: [(u32, &[u32], Change, &str, bool); 7] = [
+    let cases: [(u32, &[u32], TerminatingFixtureEdit, &str, bool); 7] = [
         (1, &[], |_| {}, "evict demo-0", false),
         (
             1,
@@ -53,9 +53,9 @@ fn no_pod_restarts_whose_terminating_volume_is_needed() {
         let mut world = world(replicas, terminating);
         change(&mut world);
         let next = world.next_step();
-        let trouble = world.plan().trouble;
+        let problem = world.plan().problem;
         assert!(next.starts_with(step), "{terminating:?} of {replicas}: {next}");
-        let reason = trouble.map(|trouble| trouble.reason);
+        let reason = problem.map(|problem| problem.reason);
         assert_eq!(
             reason,
             is_stalled.then_some("VolumeTerminating"),
@@ -77,7 +77,7 @@ fn the_only_holder_of_a_retained_history_does_not_restart() {
 
 #[test]
 fn a_cluster_does_not_shrink_to_a_terminating_volume() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("replicas: 1");
     world.claim(1).deleting = true;
     assert!(world.next_step().contains("Terminating"), "{}", world.next_step());

@@ -3,20 +3,20 @@
 use raftlog_tls::TlsMode;
 
 use super::*;
-use crate::ca::Reported;
-use crate::controller::view::tls::Certificates;
+use crate::ca::NodeTlsReport;
+use crate::controller::view::tls::ClusterCertificates;
 use crate::resources::pod;
 use crate::resources::tls::has_certificates;
 
-fn report(world: &mut World, node: u32, peers: TlsMode) {
-    world.pod(node).tls = Some(Reported {
+fn report(world: &mut RaftClusterFixture, node: u32, peers: TlsMode) {
+    world.pod(node).tls = Some(NodeTlsReport {
         peers,
-        ..Reported::default()
+        ..NodeTlsReport::default()
     });
 }
 
 /// The mode in the access file, if any.
-fn access(world: &World) -> Option<String> {
+fn access(world: &RaftClusterFixture) -> Option<String> {
     let plan = world.plan();
     let file = plan.objects.iter().find(|object| object.name == "demo-access")?;
     let text = file.body.as_ref().unwrap()["data"]["access.yaml"]
@@ -26,13 +26,13 @@ fn access(world: &World) -> Option<String> {
     content["peers"].as_str().map(str::to_owned)
 }
 
-fn template(world: &World) -> Value {
-    World::stateful_set_of(&world.plan())["spec"]["template"].clone()
+fn template(world: &RaftClusterFixture) -> Value {
+    RaftClusterFixture::stateful_set_of(&world.plan())["spec"]["template"].clone()
 }
 
 #[test]
 fn a_cluster_without_certificates_has_none_of_their_objects() {
-    let world = World::formed(3);
+    let world = RaftClusterFixture::formed(3);
     let names = world.plan().objects.into_iter().map(|object| object.name);
     let expected = [
         "demo",
@@ -58,17 +58,19 @@ fn a_cluster_without_certificates_has_none_of_their_objects() {
 #[test]
 fn a_new_cluster_begins_with_tls_once_its_certificates_exist() {
     for (spec, by_default) in [("tls: {}", false), ("replicas: 3", true)] {
-        let mut world = World::new(spec);
+        let mut world = RaftClusterFixture::new(spec);
         world.certificates_by_default = by_default;
         let plan = world.plan();
-        assert!(plan.waits.unwrap().contains("certificates"), "{spec}");
+        assert!(plan.waiting_for.unwrap().contains("certificates"), "{spec}");
         assert!(
-            plan.objects.iter().all(|object| object.kind != Kind::StatefulSet),
+            plan.objects
+                .iter()
+                .all(|object| object.kind != KubeObjectKind::StatefulSet),
             "{spec}"
         );
         assert_eq!(access(&world), None);
 
-        world.observed.certificates = Some(Certificates::default());
+        world.observed.certificates = Some(ClusterCertificates::default());
         assert!(has_certificates(&template(&world)), "{spec}");
         assert_eq!(access(&world).as_deref(), Some("require"), "{spec}");
         let plan = world.plan();
@@ -76,7 +78,7 @@ fn a_new_cluster_begins_with_tls_once_its_certificates_exist() {
         let set = plan
             .objects
             .iter()
-            .position(|object| object.kind == Kind::StatefulSet);
+            .position(|object| object.kind == KubeObjectKind::StatefulSet);
         for name in ["demo-peer-trust", "demo-ca", "demo-access"] {
             assert!(position(name).is_some() && position(name) < set, "{name}");
         }
@@ -85,16 +87,16 @@ fn a_new_cluster_begins_with_tls_once_its_certificates_exist() {
 
 #[test]
 fn a_cluster_without_any_mode_needs_no_certificates() {
-    let world = World::new("tls: {peers: false, clients: Require, secretName: mine}");
+    let world = RaftClusterFixture::new("tls: {peers: false, clients: Require, secretName: mine}");
     assert_eq!(access(&world).as_deref(), Some("off"));
     assert!(has_certificates(&template(&world)));
 }
 
 #[test]
 fn a_running_cluster_goes_through_all_modes() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("tls: {}");
-    world.observed.certificates = Some(Certificates::default());
+    world.observed.certificates = Some(ClusterCertificates::default());
     assert!(has_certificates(&template(&world)));
     assert_eq!(access(&world).as_deref(), Some("off"));
     world.observed.record = world.record();
@@ -138,7 +140,7 @@ fn a_running_cluster_goes_through_all_modes() {
 #[test]
 fn pods_get_certificates_only_once_these_and_an_access_file_exist() {
     for (spec, by_default) in [("tls: {}", false), ("image: {node: 'raft-node:2'}", true)] {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         world.set_spec(spec);
         world.certificates_by_default = by_default;
         for node in 1..=3 {
@@ -146,7 +148,7 @@ fn pods_get_certificates_only_once_these_and_an_access_file_exist() {
         }
         assert!(!has_certificates(&template(&world)), "{spec}");
         assert_eq!(access(&world), None, "{spec}");
-        world.observed.certificates = Some(Certificates::default());
+        world.observed.certificates = Some(ClusterCertificates::default());
         assert!(has_certificates(&template(&world)), "{spec}");
         assert_eq!(access(&world).as_deref(), Some("off"), "{spec}");
     }
@@ -164,14 +166,14 @@ fn secrets_are_left_alone_once_a_cluster_uses_no_tls() {
         ("tls: {peers: false, secretName: mine}", Some(TlsMode::Off), false),
         ("tls: {peers: false}", Some(TlsMode::Off), true),
     ] {
-        let mut world = World::formed(3);
+        let mut world = RaftClusterFixture::formed(3);
         world.set_spec(spec);
         world.add_stateful_set(3);
         world.observed.record.peer_tls = mode;
         let uses = super::super::tls::uses_secrets(&world.desired(), &world.observed);
         assert_eq!(uses, expected, "{spec} in mode {mode:?}");
     }
-    let mut new = World::new(off);
+    let mut new = RaftClusterFixture::new(off);
     assert!(!super::super::tls::uses_secrets(&new.desired(), &new.observed));
     new.certificates_by_default = true;
     assert!(super::super::tls::uses_secrets(&new.desired(), &new.observed));
@@ -179,12 +181,12 @@ fn secrets_are_left_alone_once_a_cluster_uses_no_tls() {
 
 #[test]
 fn an_upgrade_of_the_operator_alone_restarts_no_pod() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     let before = world.revision();
     world.certificates_by_default = true;
     assert_eq!(world.revision(), before);
     world.set_spec("image: {node: 'raft-node:2'}");
-    world.observed.certificates = Some(Certificates::default());
+    world.observed.certificates = Some(ClusterCertificates::default());
     assert!(has_certificates(&template(&world)), "pods restart anyway");
     // The template stays, whether or not the default does.
     let after = template(&world);
@@ -197,10 +199,10 @@ fn an_upgrade_of_the_operator_alone_restarts_no_pod() {
 
 #[test]
 fn a_lost_record_does_not_change_the_mode() {
-    let mut world = World::formed(3);
+    let mut world = RaftClusterFixture::formed(3);
     world.set_spec("tls: {}");
     world.add_stateful_set(3);
-    world.observed.certificates = Some(Certificates::default());
+    world.observed.certificates = Some(ClusterCertificates::default());
     for (node, mode) in [(1, TlsMode::Prefer), (2, TlsMode::Allow), (3, TlsMode::Prefer)] {
         report(&mut world, node, mode);
     }

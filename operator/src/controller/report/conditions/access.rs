@@ -1,18 +1,18 @@
 //! Condition `AccessApplied`: users wait for it after a change of the access rules.
 
-use super::Context;
-use crate::controller::observe::access::Applied;
+use super::ClusterStatusContext;
+use crate::controller::observe::access::AccessRulesState;
 use crate::controller::report::condition::{ACCESS_APPLIED, ConditionState};
 use crate::resources::names::{NODE_HTTP_PORT, REPLICATOR_HTTP_PORT};
 use crate::resources::{access, tls};
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// Whether a pod is known to apply other rules than those of the spec.
     pub(super) fn awaits_access(&self) -> bool {
         self.observed
             .access
             .values()
-            .any(|applied| *applied == Applied::No)
+            .any(|applied| *applied == AccessRulesState::NotApplied)
     }
 
     pub(super) fn access_applied(&self) -> ConditionState {
@@ -33,7 +33,7 @@ impl Context<'_> {
         };
         let pod = &pod.name;
         match applied {
-            Applied::Yes
+            AccessRulesState::Applied
                 if access::is_incomplete(self.desired.cluster, self.observed.feature_levels().level) =>
             {
                 state(
@@ -47,7 +47,7 @@ impl Context<'_> {
                     ),
                 )
             }
-            Applied::Yes => {
+            AccessRulesState::Applied => {
                 let warning = access::prefix_warning(self.desired.cluster);
                 let warning = warning.map_or_else(String::new, |warning| format!("; {warning}"));
                 state(
@@ -56,20 +56,20 @@ impl Context<'_> {
                     &format!("all running nodes and replicators apply spec.access{warning}"),
                 )
             }
-            Applied::No => state(
+            AccessRulesState::NotApplied => state(
                 false,
                 "Pending",
                 &format!("pod {pod} still applies earlier access rules"),
             ),
-            Applied::Unasked => unknown("NoResponse", format!("pod {pod} has not responded yet")),
-            Applied::Silent => unknown(
+            AccessRulesState::Pending => unknown("NoResponse", format!("pod {pod} has not responded yet")),
+            AccessRulesState::Unresponsive => unknown(
                 "NoResponse",
                 format!(
                     "pod {pod} may apply earlier access rules: check that it runs, and that the operator reaches its ports \
                      {NODE_HTTP_PORT} and {REPLICATOR_HTTP_PORT}"
                 ),
             ),
-            Applied::Unreported => unknown(
+            AccessRulesState::Unreported => unknown(
                 "CannotConfirm",
                 format!(
                     "an image of pod {pod} is too old to report which access rules it applies: set spec.image"

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use kube::ResourceExt as _;
 
-use super::Context;
+use super::ClusterStatusContext;
 use crate::controller::report::condition::{ARCHIVE_BEHIND, ConditionState};
 use crate::resources::names;
 use crate::text::excerpt;
 
-/// The archiver may be late or silent for this time, besides the flush interval: its pod may be replaced.
-const PATIENCE: Duration = Duration::from_mins(2);
+/// The archiver may lag or be unresponsive for this time, besides the flush interval: its pod may be replaced.
+const ARCHIVE_LAG_GRACE: Duration = Duration::from_mins(2);
 /// A problem of the archiver is reported only if it lasts for this time, because the archiver tries again.
 const FAILING_MIN: Duration = Duration::from_secs(30);
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     pub(super) fn archive_behind(&self) -> ConditionState {
         let state = |is, reason, message: &str| ConditionState::new(ARCHIVE_BEHIND, is, reason, message);
         let Some(archive) = &self.desired.cluster.spec.archive else {
@@ -25,7 +25,7 @@ impl Context<'_> {
             let message = "the operator has not asked the archiver yet";
             return ConditionState::unknown(ARCHIVE_BEHIND, "Unknown", message);
         };
-        if view.silent > PATIENCE {
+        if view.unresponsive_for > ARCHIVE_LAG_GRACE {
             let message = format!(
                 "the archiver does not respond: run kubectl logs deployment/{name}, or kubectl describe deployment {name}"
             );
@@ -34,11 +34,15 @@ impl Context<'_> {
         let Some(status) = &view.status else {
             return ConditionState::unknown(ARCHIVE_BEHIND, "Unknown", "the archiver has not responded yet");
         };
-        if let Some(problem) = status.problem.as_ref().filter(|_| view.failing >= FAILING_MIN) {
+        if let Some(problem) = status
+            .problem
+            .as_ref()
+            .filter(|_| view.failing_for >= FAILING_MIN)
+        {
             return state(true, "ArchiverFailing", &excerpt(problem));
         }
         let flush_interval = archive.flush_interval.parse().unwrap_or_default();
-        if view.late > flush_interval + PATIENCE {
+        if view.lag > flush_interval + ARCHIVE_LAG_GRACE {
             let message = format!(
                 "operations wait longer than spec.archive.flushInterval for the archive: run kubectl logs deployment/{name}"
             );
@@ -47,7 +51,7 @@ impl Context<'_> {
         if let Some(problem) = status
             .snapshot_problem
             .as_ref()
-            .filter(|_| view.failing > PATIENCE)
+            .filter(|_| view.failing_for > ARCHIVE_LAG_GRACE)
         {
             let message = format!("operations are archived, but no snapshot: {}", excerpt(problem));
             return state(true, "NoSnapshot", &message);

@@ -2,21 +2,21 @@
 
 use std::fmt::Write;
 
-use super::Context;
+use super::ClusterStatusContext;
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::pod::PodView;
 
-use crate::crd::state_machine::StateMachine;
+use crate::crd::state_machine::StateMachineSpec;
 
 /// Reason of Available: no leader is known.
 pub const NO_LEADER: &str = "NoLeader";
 /// Reason of Available: there is a leader, but no majority is ready.
 pub const NO_MAJORITY: &str = "NoMajority";
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// Whether clients can submit operations.
     pub(super) fn is_available(&self) -> bool {
-        self.has_majority() && self.refusal().is_none()
+        self.has_majority() && self.rejection().is_none()
     }
 
     /// Whether there is an undisputed leader and a ready majority. A disputed leader is not enough, because the Services lead to all pods,
@@ -31,14 +31,14 @@ impl Context<'_> {
             let message = "there is a leader, and a majority of voters is ready";
             return available(true, "LeaderAndMajority", message);
         }
-        let refusal_is_the_cause = self.has_majority() || self.situation.majority_needs_disk_space();
-        if let Some((reason, message)) = self.refusal().filter(|_| refusal_is_the_cause) {
+        let rejection_is_the_cause = self.has_majority() || self.situation.majority_needs_disk_space();
+        if let Some((reason, message)) = self.rejection().filter(|_| rejection_is_the_cause) {
             return available(false, reason, &message);
         }
         if self.raft.leader.is_some() {
             return available(false, NO_MAJORITY, "no majority of voters is ready");
         }
-        let message = self.plan.waits.as_deref().unwrap_or("no leader is known");
+        let message = self.plan.waiting_for.as_deref().unwrap_or("no leader is known");
         available(false, NO_LEADER, message)
     }
 
@@ -67,7 +67,7 @@ impl Context<'_> {
         if self.observed.pods.keys().any(|node| *node > replicas) {
             return Some("pods of former members are about to be deleted".into());
         }
-        self.plan.trouble.as_ref().map(|trouble| trouble.message.clone())
+        self.plan.problem.as_ref().map(|problem| problem.message.clone())
     }
 
     pub(super) fn unready_pod(&self, node: u32, pod: Option<&PodView>) -> Option<String> {
@@ -107,7 +107,7 @@ impl Context<'_> {
         let probes = executor
             .state_machine
             .as_ref()
-            .map(StateMachine::connecting_probes);
+            .map(StateMachineSpec::connecting_probes);
         if let Some(probes) = probes.filter(|probes| !probes.is_empty()) {
             let _ = write!(
                 message,

@@ -1,19 +1,19 @@
 //! Conditions Reconciling and Stalled, by which kstatus tells progress from failure. Flux and Helm 4 stop waiting at Stalled, so it leaves
-//! out problems that usually pass by themselves, such as a pod that waits for a new Kubernetes node.
+//! out problems that are usually transient, such as a pod that waits for a new Kubernetes node.
 
 use super::degraded::START_SECONDS;
 use super::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
-use super::{Context, word};
-use crate::controller::apply::error::LASTING;
-use crate::controller::observe::missing_pods::CreationError;
+use super::{ClusterStatusContext, word};
+use crate::controller::apply::error::PERMANENT_REASONS;
+use crate::controller::observe::missing_pods::PodCreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::{ConditionState, RECONCILING, STALLED};
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// The condition Reconciling. It is like Progressing, but is never true together with Stalled: kstatus takes the first of both that it
     /// finds. It is also true while a watch fails, because the operator may not have applied the spec then.
     pub(super) fn reconciling(&self) -> ConditionState {
-        if self.stalled().is == Some(true) {
+        if self.stalled().is_true == Some(true) {
             return ConditionState::new(
                 RECONCILING,
                 false,
@@ -24,7 +24,9 @@ impl Context<'_> {
         let progressing = self.progressing();
         ConditionState {
             kind: RECONCILING,
-            is: progressing.is.map(|is| is || progressing.reason == CANNOT_WATCH),
+            is_true: progressing
+                .is_true
+                .map(|is| is || progressing.reason == CANNOT_WATCH),
             ..progressing
         }
     }
@@ -33,13 +35,13 @@ impl Context<'_> {
         if let Some(message) = self.watch_failure {
             return ConditionState::unknown(STALLED, CANNOT_WATCH, message);
         }
-        let trouble = self.plan.trouble.as_ref();
-        self.refusal()
+        let trouble = self.plan.problem.as_ref();
+        self.rejection()
             .map(|(reason, message)| stalled(reason, message))
             .or_else(|| trouble.map(|trouble| stalled(trouble.reason, &trouble.message)))
-            .or_else(|| Some(self.resize_unsupported()).filter(|resize| resize.is == Some(true)))
-            .or_else(|| self.refused_step())
-            .or_else(|| self.refused_pods())
+            .or_else(|| Some(self.resize_unsupported()).filter(|resize| resize.is_true == Some(true)))
+            .or_else(|| self.rejected_step())
+            .or_else(|| self.rejected_pods())
             .or_else(|| self.not_restored(RESTORE_FAILED))
             .or_else(|| self.not_restored(NOT_ERASED))
             .or_else(|| self.not_restored(ERASURES_NOT_IGNORED))
@@ -58,15 +60,15 @@ impl Context<'_> {
             )
     }
 
-    fn refused_step(&self) -> Option<ConditionState> {
+    fn rejected_step(&self) -> Option<ConditionState> {
         let mut failures = self.failures.reported();
-        let failure = failures.find(|failure| LASTING.contains(&failure.reason))?;
+        let failure = failures.find(|failure| PERMANENT_REASONS.contains(&failure.reason))?;
         Some(stalled(failure.reason, self.with_remedy(failure)))
     }
 
-    fn refused_pods(&self) -> Option<ConditionState> {
-        let is_refused = matches!(self.observed.creation_error, Some(CreationError::Warning(_)));
-        self.pods_not_created().filter(|_| is_refused)
+    fn rejected_pods(&self) -> Option<ConditionState> {
+        let is_rejected = matches!(self.observed.creation_error, Some(PodCreationError::Warning(_)));
+        self.pods_not_created().filter(|_| is_rejected)
     }
 
     /// The condition Stalled for a container that does not start. Only pods with the present template count, because an earlier template

@@ -1,12 +1,12 @@
 //! Condition Degraded: the most urgent problem. It covers the other conditions, so that users need a single alert.
 
 use super::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
-use super::{Context, degraded_by, word};
-use crate::controller::observe::missing_pods::CreationError;
+use super::{ClusterStatusContext, degraded_by, word};
+use crate::controller::observe::missing_pods::PodCreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::ConditionState;
-use crate::controller::view::claim::GrowthRefusal;
-use crate::controller::view::memory::{MemoryKill, OOM_KILLED};
+use crate::controller::view::claim::VolumeGrowthRejection;
+use crate::controller::view::memory::{OOM_KILLED, OomKill};
 use crate::text::excerpt;
 use kube::ResourceExt as _;
 
@@ -18,20 +18,20 @@ const OVERDUE_SECONDS: i64 = 60;
 /// Reason: a node has been missing for a while.
 pub const NODE_MISSING: &str = "NodeMissing";
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     pub(super) fn degraded(&self) -> ConditionState {
         if let Some(message) = self.watch_failure {
             return degraded_by(CANNOT_WATCH, message);
         }
         // The cause of a missing leader comes first.
-        let may_lead = self.raft.leader.is_some() || self.plan.trouble.is_none();
+        let may_lead = self.raft.leader.is_some() || self.plan.problem.is_none();
         if let Some(terminating) = self.terminating_volume().filter(|_| may_lead) {
             return terminating;
         }
-        if let Some((reason, message)) = self.refusal() {
+        if let Some((reason, message)) = self.rejection() {
             return degraded_by(reason, message);
         }
-        if let Some(trouble) = &self.plan.trouble {
+        if let Some(trouble) = &self.plan.problem {
             return degraded_by(trouble.reason, trouble.message.clone());
         }
         self.failed_step()
@@ -43,7 +43,7 @@ impl Context<'_> {
             .or_else(|| self.lost_volume())
             .or_else(|| self.failing_pod())
             .or_else(|| {
-                self.harmed_history()
+                self.damaged_history()
                     .map(|(reason, message)| degraded_by(reason, message))
             })
             .or_else(|| self.missing_node())
@@ -52,20 +52,24 @@ impl Context<'_> {
             .or_else(|| self.unusable_certificate())
             .or_else(|| self.not_restored(RESTORE_SKIPPED))
             .or_else(|| self.other_condition())
-            .or_else(|| self.finding.filter(|finding| finding.is == Some(true)).cloned())
-            .or_else(|| Some(degraded_by(OOM_KILLED, &self.harmful_kill()?.message)))
+            .or_else(|| {
+                self.finding
+                    .filter(|finding| finding.is_true == Some(true))
+                    .cloned()
+            })
+            .or_else(|| Some(degraded_by(OOM_KILLED, &self.degrading_oom_kill()?.message)))
             .or_else(|| self.drained_pod())
             .or_else(|| self.filling_disks())
             .or_else(|| self.finding.cloned())
-            .or_else(|| self.notice_of_kill())
+            .or_else(|| self.oom_kill_notice())
             .unwrap_or_else(|| ConditionState::new("Degraded", false, "Fine", "nothing is wrong"))
     }
 
     fn failed_step(&self) -> Option<ConditionState> {
         let mut failures = self.failures.reported();
-        let failure = failures.find(|failure| match failure.growth_refusal() {
-            Some(GrowthRefusal::Class) => false,
-            Some(GrowthRefusal::Policy) => self.observed.creation_error.is_none(),
+        let failure = failures.find(|failure| match failure.growth_rejection() {
+            Some(VolumeGrowthRejection::Class) => false,
+            Some(VolumeGrowthRejection::Policy) => self.observed.creation_error.is_none(),
             None => true,
         })?;
         Some(degraded_by(failure.reason, self.with_remedy(failure)))
@@ -73,8 +77,8 @@ impl Context<'_> {
 
     pub(super) fn pods_not_created(&self) -> Option<ConditionState> {
         let error = match self.observed.creation_error.as_ref()? {
-            CreationError::Warning(message) => message,
-            CreationError::Unexplained => &format!(
+            PodCreationError::Warning(message) => message,
+            PodCreationError::Unexplained => &format!(
                 "see `kubectl describe statefulset {}`",
                 self.desired.cluster.name_any()
             ),
@@ -89,10 +93,10 @@ impl Context<'_> {
         let mut pods = self.observed.pods.iter();
         let (node, pod) = pods.find(|(_, pod)| pod.deleting && pod.overdue_seconds >= OVERDUE_SECONDS)?;
         let name = &pod.name;
-        let way_out = match &pod.machine {
+        let way_out = match &pod.kube_node {
             Some(machine) => format!(
                 "if Kubernetes node {machine} is permanently lost, {}",
-                self.if_lost(*node, pod, machine)
+                self.lost_node_advice(*node, pod, machine)
             ),
             None => format!("run kubectl delete pod {name} --force"),
         };
@@ -104,7 +108,7 @@ impl Context<'_> {
         self.wanted_pods().find_map(|(node, pod)| {
             let pod = pod.filter(|pod| pod.age_seconds >= START_SECONDS && !self.is_routine_drain(node))?;
             let problem = pod.problem.as_ref()?;
-            let way_out = self.if_unschedulable(node, pod);
+            let way_out = self.unschedulable_advice(node, pod);
             let message = format!(
                 "pod {}: {}{}; {}",
                 pod.name,
@@ -116,20 +120,20 @@ impl Context<'_> {
         })
     }
 
-    /// The latest kill for lack of memory that counts as a fault.
-    fn harmful_kill(&self) -> Option<&MemoryKill> {
-        let mut kills = self.observed.memory_kills.iter();
+    /// The latest OOM kill that counts as a fault.
+    fn degrading_oom_kill(&self) -> Option<&OomKill> {
+        let mut kills = self.observed.oom_kills.iter();
         kills.find(|kill| kill.is_needed && kill.is_recent())
     }
 
-    fn notice_of_kill(&self) -> Option<ConditionState> {
-        let kill = self.observed.memory_kills.first()?;
+    fn oom_kill_notice(&self) -> Option<ConditionState> {
+        let kill = self.observed.oom_kills.first()?;
         Some(ConditionState::new("Degraded", false, OOM_KILLED, &kill.message))
     }
 
-    /// Adds a recent kill to the message of a problem that it may have caused.
-    fn with_memory_kill(&self, message: String) -> String {
-        match self.harmful_kill() {
+    /// Adds a recent OOM kill to the message of a problem that it may have caused.
+    fn with_oom_kill(&self, message: String) -> String {
+        match self.degrading_oom_kill() {
             Some(kill) => format!("{message}. Also, {}", kill.message),
             None => message,
         }
@@ -143,18 +147,18 @@ impl Context<'_> {
             return Some(degraded_by(NODE_MISSING, message));
         };
         let name = &pod.name;
-        let message = match (&pod.node, &pod.machine) {
+        let message = match (&pod.node, &pod.kube_node) {
             (Some(status), _) => format!(
                 "pod {name}: {}; run kubectl logs {name} --container node for details",
                 excerpt(&status.reason)
             ),
             (None, Some(machine)) => format!(
                 "pod {name} does not respond: check Kubernetes node {machine}; if it is permanently lost, {}",
-                self.if_lost(node, pod, machine)
+                self.lost_node_advice(node, pod, machine)
             ),
             (None, None) => format!("pod {name} does not respond: run kubectl describe pod {name}"),
         };
-        Some(degraded_by(NODE_MISSING, self.with_memory_kill(message)))
+        Some(degraded_by(NODE_MISSING, self.with_oom_kill(message)))
     }
 
     /// A problem with a condition of its own, whose message may change with every attempt.
@@ -167,9 +171,9 @@ impl Context<'_> {
             self.certificate_expiring(),
             self.archive_behind(),
         ];
-        let other = others.into_iter().find(|other| other.is == Some(true))?;
+        let other = others.into_iter().find(|other| other.is_true == Some(true))?;
         let message = format!("{} is true: its message says what to do", other.kind);
-        Some(degraded_by(other.kind, self.with_memory_kill(message)))
+        Some(degraded_by(other.kind, self.with_oom_kill(message)))
     }
 
     /// The addition to a message about a pod whose PVC has no volume yet; empty for other pods. The pod's own message does not say which

@@ -7,15 +7,15 @@
 use kube::ResourceExt as _;
 use raftlog_client::ResultComparison;
 
-use super::Context;
-use super::lost::{Deletion, replacement};
+use super::ClusterStatusContext;
+use super::lost::{PodDeletionMode, replacement};
 use crate::controller::plan::dropped;
 use crate::controller::report::condition::{ConditionState, STATE_DIVERGED};
 use crate::resources::names;
 
 const SAME_VERSION: &str = "run the same version of the state machine in all pods";
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     pub(super) fn state_diverged(&self) -> ConditionState {
         if let Some((pod, fields)) = self.observed.dropped_values().next() {
             let message = dropped::describe(self.desired.cluster, pod, fields);
@@ -31,9 +31,9 @@ impl Context<'_> {
                 );
                 return ConditionState::new(STATE_DIVERGED, true, "OutputsDiffer", message);
             }
-            if let Some(obstacle) = self.obstacle() {
+            if let Some(blocker) = self.comparison_blocker() {
                 let message = format!(
-                    "the operator cannot compare the results of state machines: {obstacle}; compare them by raftctl verify"
+                    "the operator cannot compare the results of state machines: {blocker}; compare them by raftctl verify"
                 );
                 return ConditionState::unknown(STATE_DIVERGED, "CannotCompare", message);
             }
@@ -54,10 +54,10 @@ impl Context<'_> {
         ))
     }
 
-    fn obstacle(&self) -> Option<&String> {
+    fn comparison_blocker(&self) -> Option<&String> {
         let executor = self.desired.cluster.spec.replicator.executor();
         executor.state_machine.as_ref()?;
-        self.observed.results.as_ref()?.obstacle.as_ref()
+        self.observed.results.as_ref()?.blocker.as_ref()
     }
 
     fn divergence(&self) -> Option<String> {
@@ -98,7 +98,7 @@ impl Context<'_> {
             replacement(
                 &names::claim(&cluster, node),
                 &names::pod(&cluster, node),
-                Deletion::Graceful
+                PodDeletionMode::Graceful
             )
         )
     }

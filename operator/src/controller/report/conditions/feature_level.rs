@@ -4,12 +4,12 @@ use kube::ResourceExt as _;
 use raftlog_health::{FeatureLevelLagReason, UpgradeRollback};
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
 
-use super::Context;
+use super::ClusterStatusContext;
 use crate::controller::report::condition::{ConditionState, FEATURE_LEVEL_PENDING};
 use crate::resources::names;
 use crate::text::excerpt;
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     pub(super) fn feature_level_pending(&self) -> ConditionState {
         let level = self.observed.feature_levels().level;
         let (reason, why) = match (

@@ -3,11 +3,11 @@
 use kube::ResourceExt as _;
 use raftlog_health::{history, member};
 
-use super::Context;
+use super::ClusterStatusContext;
 use crate::controller::report::condition::{ConditionState, HISTORY_INCOMPLETE};
 use crate::resources::names;
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     pub(super) fn history_incomplete(&self) -> ConditionState {
         let state = |is, reason, message: &str| ConditionState::new(HISTORY_INCOMPLETE, is, reason, message);
         let mut nodes = self.observed.statuses();
@@ -17,7 +17,7 @@ impl Context<'_> {
             let message = "spec.replicator.retention.all is not true: old operations are dropped";
             return state(false, "NotRetained", message);
         }
-        if let Some((reason, message)) = self.harmed_history() {
+        if let Some((reason, message)) = self.damaged_history() {
             return state(true, reason, &message);
         }
         let dropping = self.pods_with(|status| !member::retains_all(status));
@@ -40,7 +40,7 @@ impl Context<'_> {
             let message = "a replicator that has its member's history does not report";
             return ConditionState::unknown(HISTORY_INCOMPLETE, "NotReported", message);
         }
-        let Some(beginnings) = self.beginnings() else {
+        let Some(beginnings) = self.first_indexes() else {
             let message = "the beginning of the history is not known for every voter";
             return ConditionState::unknown(HISTORY_INCOMPLETE, "NotReported", message);
         };
@@ -61,7 +61,7 @@ impl Context<'_> {
     }
 
     /// The reason and the message if a member has lost history that it does not get back by itself.
-    pub(super) fn harmed_history(&self) -> Option<(&'static str, String)> {
+    pub(super) fn damaged_history(&self) -> Option<(&'static str, String)> {
         let cluster = self.desired.cluster.name_any();
         if self.observed.copies(self.raft).is_lost() {
             let message = format!(
@@ -85,7 +85,7 @@ impl Context<'_> {
     }
 
     /// Node number and first operation of each voter that still has its volume; none unless all are known.
-    fn beginnings(&self) -> Option<Vec<(u32, u64)>> {
+    fn first_indexes(&self) -> Option<Vec<(u32, u64)>> {
         self.raft.leader?;
         let voters = self
             .raft
@@ -98,7 +98,7 @@ impl Context<'_> {
 
     /// The operation from which every voter has the history.
     pub fn first_index(&self) -> Option<u64> {
-        self.beginnings()?.into_iter().map(|(_, first)| first).max()
+        self.first_indexes()?.into_iter().map(|(_, first)| first).max()
     }
 
     /// The first operation of a retained history that the cluster would lose with the volume of a node.

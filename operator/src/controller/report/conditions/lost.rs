@@ -1,49 +1,49 @@
 //! Drained or lost Kubernetes nodes and lost volumes, as parts of the condition Degraded, and the way to replace their members.
 
-use super::{Context, degraded_by};
-use crate::controller::plan::lost_volumes::{has_free_machine, lost};
-use crate::controller::report::absence::{DRAIN_MINUTES, is_drained};
+use super::{ClusterStatusContext, degraded_by};
+use crate::controller::plan::lost_volumes::{has_free_kube_node, lost};
 use crate::controller::report::condition::ConditionState;
+use crate::controller::report::missing_nodes::{DRAIN_MINUTES, is_drained};
 use crate::controller::view::pod::PodView;
 
-/// The scheduler's words for a volume that cannot be used on any Kubernetes node that is left: before Kubernetes 1.33, and from then on.
+/// The scheduler's messages for a volume that cannot be used on any Kubernetes node that is left: before Kubernetes 1.33, and from then on.
 const BOUND_ELSEWHERE: [&str; 2] = [
     "volume node affinity conflict",
     "didn't match PersistentVolume's node affinity",
 ];
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// A volume that no pod can use again.
     pub(super) fn lost_volume(&self) -> Option<ConditionState> {
         self.wanted_pods().find_map(|(node, pod)| {
             let claim = self.observed.claims.get(&node)?;
-            let machine = lost(node, self.observed).and_then(|volume| volume.machine);
+            let machine = lost(node, self.observed).and_then(|volume| volume.kube_node);
             let cause = match machine {
-                Some(machine) if machine.silent_seconds.is_none() => format!(
+                Some(machine) if machine.unresponsive_seconds.is_none() => format!(
                     "the volume of PVC {} was on Kubernetes node {}, which is gone",
                     claim.name, machine.name
                 ),
                 _ if claim.lost => format!("the volume of PVC {} is lost", claim.name),
                 _ => return None,
             };
-            let message = format!("{cause}: {}", self.replace(node, pod?, Deletion::Graceful));
+            let message = format!("{cause}: {}", self.replace(node, pod?, PodDeletionMode::Graceful));
             Some(degraded_by("VolumeLost", message))
         })
     }
 
-    /// The next step if the Kubernetes node of a pod is lost permanently.
-    pub(super) fn if_lost(&self, node: u32, pod: &PodView, machine: &str) -> String {
+    /// Advice for the user if the Kubernetes node of a pod is lost permanently.
+    pub(super) fn lost_node_advice(&self, node: u32, pod: &PodView, machine: &str) -> String {
         let claim = self.observed.claims.get(&node);
-        if claim.is_some_and(|claim| claim.machine.is_some()) {
-            return self.replace(node, pod, Deletion::Forced);
+        if claim.is_some_and(|claim| claim.lost_kube_node.is_some()) {
+            return self.replace(node, pod, PodDeletionMode::Forced);
         }
         if claim.is_some_and(|claim| claim.movable) {
             return format!(
                 "run kubectl delete node {machine}, and the pod moves to another Kubernetes node"
             );
         }
-        let why = match &self.observed.machines_error {
-            _ if claim.is_some_and(|claim| claim.responding.is_some()) => {
+        let why = match &self.observed.kube_nodes_error {
+            _ if claim.is_some_and(|claim| claim.responsive_kube_node.is_some()) => {
                 "as the volume cannot move".to_owned()
             }
             Some(error) => format!("as the operator does not know whether the volume can move: {error}"),
@@ -65,47 +65,48 @@ impl Context<'_> {
         let message = format!(
             "pod {} waits for a drained Kubernetes node, which counts as a fault after {DRAIN_MINUTES} minutes: {}",
             pod?.name,
-            self.after_drain(node)
+            self.drain_advice(node)
         );
         Some(ConditionState::new("Degraded", false, "Draining", message))
     }
 
-    fn after_drain(&self, node: u32) -> String {
+    fn drain_advice(&self, node: u32) -> String {
         let claim = self.observed.claims.get(&node);
-        let silent = claim.and_then(|claim| Some(claim.machine.as_ref()?.name.as_str()));
-        let responding = claim.and_then(|claim| claim.responding.as_deref());
+        let silent = claim.and_then(|claim| Some(claim.lost_kube_node.as_ref()?.name.as_str()));
+        let responding = claim.and_then(|claim| claim.responsive_kube_node.as_deref());
         let machine = responding.or(silent).unwrap_or("NAME");
         format!("after the maintenance, run kubectl uncordon {machine}, and the member returns with its data")
     }
 
-    /// The next step if the pod is unschedulable because of a cordon, or because its volume is on a Kubernetes node that is not available.
-    pub(super) fn if_unschedulable(&self, node: u32, pod: &PodView) -> Option<String> {
+    /// Advice for the user if the pod is unschedulable because of a cordon, or because its volume is on a Kubernetes node that is not
+    /// available.
+    pub(super) fn unschedulable_advice(&self, node: u32, pod: &PodView) -> Option<String> {
         let problem = pod.problem.as_ref()?;
         let claim = self.observed.claims.get(&node).filter(|claim| !claim.pending)?;
-        if pod.meets_cordon && claim.machine.is_none() {
+        if pod.is_blocked_by_cordon && claim.lost_kube_node.is_none() {
             return Some(format!(
                 "if its Kubernetes node is drained: {}; otherwise make room for the pod, or see 'Lost Kubernetes nodes' in docs/operating/volumes.md",
-                self.after_drain(node)
+                self.drain_advice(node)
             ));
         }
         let is_bound = BOUND_ELSEWHERE.iter().any(|part| problem.message.contains(part));
         if !is_bound {
             return None;
         }
-        if let Some(machine) = &claim.responding {
+        if let Some(machine) = &claim.responsive_kube_node {
             return Some(format!(
                 "its volume is on Kubernetes node {machine}, which responds: run kubectl uncordon {machine}, or make room on it"
             ));
         }
         Some(format!(
             "start or uncordon the Kubernetes node of its volume, or make room on it. Only if it is permanently lost, {}",
-            self.replace(node, pod, Deletion::Graceful)
+            self.replace(node, pod, PodDeletionMode::Graceful)
         ))
     }
 
     /// The commands that replace the member of a node, and whether the operator will do the same. There are none while the volume may hold
     /// the last copy of an operation.
-    fn replace(&self, node: u32, pod: &PodView, deletion: Deletion) -> String {
+    fn replace(&self, node: u32, pod: &PodView, deletion: PodDeletionMode) -> String {
         let voter = self.raft.voter_of(node);
         let others_hold_log = self.raft.leader.is_some()
             && voter.is_none_or(|voter| self.raft.keeps_log_without(voter.member_id));
@@ -121,13 +122,13 @@ impl Context<'_> {
         let claim = self.observed.claims.get(&node);
         let commands = claim.map_or_else(String::new, |claim| replacement(&claim.name, &pod.name, deletion));
         let after = self.desired.cluster.spec.storage.replace_lost_after.as_ref();
-        let by_operator = match (after, &self.observed.machines_error) {
+        let by_operator = match (after, &self.observed.kube_nodes_error) {
             (None, _) => String::new(),
             (Some(_), Some(error)) => {
                 format!(". The operator does not know whether the Kubernetes node is lost: {error}")
             }
             (Some(_), None) if lost(node, self.observed).is_none() => String::new(),
-            (Some(_), None) if !has_free_machine(self.observed) => {
+            (Some(_), None) if !has_free_kube_node(self.observed) => {
                 ". The operator leaves it to you, as it knows no other usable Kubernetes node without a pod of this cluster".into()
             }
             (Some(after), None) => {
@@ -143,17 +144,17 @@ impl Context<'_> {
 
 /// The way in which the user has to delete a pod.
 #[derive(Clone, Copy)]
-pub(super) enum Deletion {
+pub(super) enum PodDeletionMode {
     Graceful,
-    /// The kubelet is silent, and would never confirm that the pod has stopped.
+    /// The kubelet is unresponsive, and would never confirm that the pod has stopped.
     Forced,
 }
 
 /// The commands after which a new member with an empty volume replaces a member.
-pub(super) fn replacement(claim: &str, pod: &str, deletion: Deletion) -> String {
+pub(super) fn replacement(claim: &str, pod: &str, deletion: PodDeletionMode) -> String {
     let force = match deletion {
-        Deletion::Graceful => "",
-        Deletion::Forced => " --force",
+        PodDeletionMode::Graceful => "",
+        PodDeletionMode::Forced => " --force",
     };
     format!("run kubectl delete pvc {claim} --wait=false and kubectl delete pod {pod}{force}")
 }

@@ -30,31 +30,31 @@ use super::condition::{ConditionState, EXECUTOR_FAILING};
 use super::executors::FailingExecutor;
 use super::failure_message;
 use super::lag::LAG_OPERATIONS;
-use crate::controller::apply::failures::Failures;
+use crate::controller::apply::failures::StepFailureTracker;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::FIELDS_LOST;
-use crate::controller::plan::{Desired, Plan};
-use crate::controller::view::Observed;
+use crate::controller::plan::{ClusterReconcilePlan, DesiredRaftCluster};
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::crd::status::DiskStatus;
 
 /// Everything that conditions depend on.
 #[derive(Debug, Clone, Copy)]
-pub struct Context<'a> {
+pub struct ClusterStatusContext<'a> {
     /// The time.
     pub now: Timestamp,
     /// The wanted state.
-    pub desired: &'a Desired<'a>,
+    pub desired: &'a DesiredRaftCluster<'a>,
     /// The observed state.
-    pub observed: &'a Observed,
+    pub observed: &'a ObservedRaftCluster,
     /// The leader's view of the cluster.
     pub raft: &'a RaftStatusView<'a>,
     /// The state of the cluster as its clients experience it.
     pub situation: &'a ClusterHealth<'a>,
     /// The next step.
-    pub plan: &'a Plan,
+    pub plan: &'a ClusterReconcilePlan,
     /// Steps that fail.
-    pub failures: &'a Failures,
+    pub failures: &'a StepFailureTracker,
     /// Why a watch fails: the observed state may be outdated.
     pub watch_failure: Option<&'a str>,
     /// The pod whose replicator lags.
@@ -72,7 +72,7 @@ pub struct Context<'a> {
 }
 
 /// All conditions, in the order of the status.
-pub fn conditions(context: &Context<'_>) -> Vec<ConditionState> {
+pub fn conditions(context: &ClusterStatusContext<'_>) -> Vec<ConditionState> {
     vec![
         context.ready(),
         context.available(),
@@ -98,7 +98,7 @@ pub fn conditions(context: &Context<'_>) -> Vec<ConditionState> {
     ]
 }
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// Pods of the nodes that the spec asks for.
     fn wanted_pods(&self) -> impl Iterator<Item = (u32, Option<&PodView>)> {
         (1..=self.desired.replicas()).map(|node| (node, self.observed.pods.get(&node)))
@@ -121,17 +121,21 @@ impl Context<'_> {
             let message = "the operator changes nothing while a watch fails: see Degraded";
             return progressing(false, CANNOT_WATCH, message);
         }
-        let trouble = self.plan.trouble.as_ref();
-        if let Some(trouble) =
-            trouble.filter(|trouble| ["RolloutStopped", FIELDS_LOST].contains(&trouble.reason))
+        let problem = self.plan.problem.as_ref();
+        if let Some(problem) =
+            problem.filter(|problem| ["RolloutStopped", FIELDS_LOST].contains(&problem.reason))
         {
-            return progressing(false, trouble.reason, &trouble.message);
+            return progressing(false, problem.reason, &problem.message);
         }
-        match (&self.plan.step, &self.plan.waits) {
+        match (&self.plan.step, &self.plan.waiting_for) {
             (Some(step), _) => progressing(true, "Acting", &step.subject()),
             (None, Some(waits)) => progressing(true, "Waiting", waits),
             (None, None) if self.plan.wants_rollout => {
-                let other = self.desired.rollout_of.as_deref().unwrap_or("another cluster");
+                let other = self
+                    .desired
+                    .rollout_lock_holder
+                    .as_deref()
+                    .unwrap_or("another cluster");
                 let message =
                     format!("waits until {other} has completed its rollout for this version of the operator");
                 progressing(true, "Waiting", &message)

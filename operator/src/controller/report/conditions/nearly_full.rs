@@ -1,13 +1,13 @@
 //! Condition `VolumeNearlyFull`. Its reason says whether the volume grows, or why it does not.
 
-use super::Context;
-use crate::controller::plan::step::Step;
+use super::ClusterStatusContext;
+use crate::controller::plan::step::ReconcileStep;
 use crate::controller::report::condition::{ConditionState, VOLUME_NEARLY_FULL};
-use crate::controller::view::claim::ClaimView;
+use crate::controller::view::claim::VolumeClaimView;
 use crate::controller::view::pod::PodView;
 use crate::quantity::bytes;
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     pub(super) fn volume_nearly_full(&self) -> ConditionState {
         let pods = self.observed.pods.iter();
         let short: Vec<_> = pods
@@ -37,12 +37,17 @@ impl Context<'_> {
     }
 
     /// The reason, and the end of the message, for the PVC of a volume that is nearly full.
-    fn state_of_growth(&self, claim: Option<&ClaimView>) -> (&'static str, String) {
-        if let Some(obstacle) = self.growth_obstacle() {
-            return ("CannotGrow", format!("volumes cannot grow: {obstacle}"));
+    fn state_of_growth(&self, claim: Option<&VolumeClaimView>) -> (&'static str, String) {
+        if let Some(blocker) = self.growth_blocker() {
+            return ("CannotGrow", format!("volumes cannot grow: {blocker}"));
         }
         let spec = &self.desired.cluster.spec;
-        let is_planned = !spec.paused && self.plan.chores.iter().any(|step| step.label() == Step::GROW);
+        let is_planned = !spec.paused
+            && self
+                .plan
+                .housekeeping
+                .iter()
+                .any(|step| step.label() == ReconcileStep::GROW);
         if let Some(claim) =
             claim.filter(|claim| is_planned || (claim.is_growing() && claim.infeasible().is_none()))
         {
@@ -58,7 +63,7 @@ impl Context<'_> {
                 "volumes do not grow by themselves: set spec.storage.maxSize, or raise spec.storage.size";
             return ("NoMaxSize", advice.into());
         };
-        if claim.and_then(ClaimView::capacity_bytes) >= bytes(max_size) {
+        if claim.and_then(VolumeClaimView::capacity_bytes) >= bytes(max_size) {
             return (
                 "AtMaxSize",
                 format!("volumes may not grow beyond {max_size}: raise spec.storage.maxSize"),

@@ -3,13 +3,13 @@
 use kube::ResourceExt as _;
 use raftlog_health::member;
 
-use super::Context;
+use super::ClusterStatusContext;
 use crate::controller::report::condition::{ConditionState, OPERATIONS_PARKED};
 
 /// The reason while nothing more can be parked, so that execution waits.
 pub const PARKING_FULL: &str = "ParkingFull";
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// The condition `OperationsParked`. Its message has no counts, because they would change the status with every operation.
     pub(super) fn operations_parked(&self) -> ConditionState {
         if self

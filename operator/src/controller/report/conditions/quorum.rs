@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::Context;
+use super::ClusterStatusContext;
 use crate::controller::report::condition::ConditionState;
 
 /// Reason: no node is missing, but a single Kubernetes node runs a majority.
 pub const MAJORITY_ON_ONE_MACHINE: &str = "MajorityOnOneMachine";
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     pub(super) fn quorum_at_risk(&self) -> ConditionState {
         let state = |is, reason, message: &str| ConditionState::new("QuorumAtRisk", is, reason, message);
         if self.raft.leader.is_none() && self.is_forming() {
@@ -31,7 +31,7 @@ impl Context<'_> {
         let majority = self.situation.majority();
         let at_risk = live <= majority && live < voters;
         if let Some((machine, pods)) = self
-            .fullest_machine()
+            .fullest_kube_node()
             .filter(|(_, pods)| !at_risk && *pods >= majority)
         {
             let message = format!(
@@ -46,11 +46,11 @@ impl Context<'_> {
     }
 
     /// The Kubernetes node with the most voters, and their number.
-    fn fullest_machine(&self) -> Option<(&str, usize)> {
+    fn fullest_kube_node(&self) -> Option<(&str, usize)> {
         let mut by_machine: BTreeMap<&str, usize> = BTreeMap::new();
         for voter in self.raft.voters() {
             let pod = self.observed.pods.get(&voter.node);
-            if let Some(machine) = pod.and_then(|pod| pod.machine.as_deref()) {
+            if let Some(machine) = pod.and_then(|pod| pod.kube_node.as_deref()) {
                 *by_machine.entry(machine).or_default() += 1;
             }
         }

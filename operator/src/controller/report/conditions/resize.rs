@@ -1,20 +1,20 @@
-//! Condition StorageResizeUnsupported: volumes cannot get the size or the storage class of the spec, and the ways out.
+//! Condition StorageResizeUnsupported: volumes cannot get the size or the storage class of the spec, and the remedies.
 
 use kube::ResourceExt as _;
 use raftlog_proto::v1::Member;
 
-use super::Context;
-use super::lost::{Deletion, replacement};
-use crate::controller::apply::failures::Failure;
-use crate::controller::plan::step::Step;
+use super::ClusterStatusContext;
+use super::lost::{PodDeletionMode, replacement};
+use crate::controller::apply::failures::StepFailure;
+use crate::controller::plan::step::ReconcileStep;
 use crate::controller::plan::{claim_template, growth, requests};
 use crate::controller::report::condition::ConditionState;
-use crate::controller::view::claim::{ClaimView, GrowthRefusal};
+use crate::controller::view::claim::{VolumeClaimView, VolumeGrowthRejection};
 use crate::quantity::bytes;
 
 const RESIZE_UNSUPPORTED: &str = "StorageResizeUnsupported";
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// The size of the smallest volume of a wanted pod.
     pub fn smallest_volume(&self) -> Option<&str> {
         /// The schema's limit.
@@ -41,18 +41,18 @@ impl Context<'_> {
         }
         let state =
             |is, reason, message: String| ConditionState::new(RESIZE_UNSUPPORTED, is, reason, message);
-        if let Some(failure) = self.refusal_by(GrowthRefusal::Class) {
+        if let Some(failure) = self.rejection_by(VolumeGrowthRejection::Class) {
             let message = format!(
                 "{}; set allowVolumeExpansion: true in the storage class, and the operator retries{}{replace}",
                 failure.message,
-                self.way_back()
+                self.revert_advice()
             );
             return state(true, "Refused", message);
         }
         if let Some(message) = self.infeasible_growth() {
             return state(true, "Infeasible", message);
         }
-        if let Some(failure) = self.refusal_by(GrowthRefusal::Policy) {
+        if let Some(failure) = self.rejection_by(VolumeGrowthRejection::Policy) {
             return state(false, "NotAllowed", self.with_remedy(failure));
         }
         if let Some(message) = self.lowered_request() {
@@ -70,26 +70,26 @@ impl Context<'_> {
     }
 
     /// The failure with that cause, if that cause keeps volumes from growing.
-    fn refusal_by(&self, cause: GrowthRefusal) -> Option<&Failure> {
+    fn rejection_by(&self, cause: VolumeGrowthRejection) -> Option<&StepFailure> {
         let mut failures = self.failures.reported();
-        let failure = failures.find(|failure| failure.growth_refusal() == Some(cause));
-        failure.filter(|_| self.failures.growth_refusal() == Some(cause))
+        let failure = failures.find(|failure| failure.growth_rejection() == Some(cause));
+        failure.filter(|_| self.failures.growth_rejection() == Some(cause))
     }
 
-    /// The message of a failure. The API server names the rule that refuses a larger volume, but no remedy.
-    pub(super) fn with_remedy(&self, failure: &Failure) -> String {
-        if failure.growth_refusal() != Some(GrowthRefusal::Policy) {
+    /// The message of a failure. The API server names the rule that rejects a larger volume, but no remedy.
+    pub(super) fn with_remedy(&self, failure: &StepFailure) -> String {
+        if failure.growth_rejection() != Some(VolumeGrowthRejection::Policy) {
             return failure.message.clone();
         }
         format!(
             "{}; change the quota, LimitRange, policy or RBAC role that refuses it, and the operator retries{}",
             failure.message,
-            self.way_back()
+            self.revert_advice()
         )
     }
 
-    /// The end of a message, which says how to give growth up.
-    fn way_back(&self) -> String {
+    /// The end of a message, which says how to abandon the resize.
+    fn revert_advice(&self) -> String {
         self.smallest_volume().map_or_else(String::new, |previous| {
             if self.desired.cluster.spec.storage.max_size.is_some() {
                 format!("; or set both spec.storage.size and maxSize to {previous}")
@@ -100,9 +100,9 @@ impl Context<'_> {
     }
 
     /// Why volumes do not get their size, and what to do.
-    pub(super) fn growth_obstacle(&self) -> Option<String> {
+    pub(super) fn growth_blocker(&self) -> Option<String> {
         let mut failures = self.failures.reported();
-        let failure = failures.find(|failure| failure.step == Step::GROW);
+        let failure = failures.find(|failure| failure.step == ReconcileStep::GROW);
         self.postponed_growth()
             .or_else(|| failure.map(|failure| self.with_remedy(failure)))
             .or_else(|| self.infeasible_growth())
@@ -118,7 +118,7 @@ impl Context<'_> {
         ))
     }
 
-    /// A resize that the driver has given up, unless the spec has given it up too.
+    /// A resize that the driver reports as infeasible, unless the spec no longer asks for it.
     fn infeasible_growth(&self) -> Option<String> {
         let limit = bytes(self.desired.size_limit());
         self.wanted_claims().find_map(|claim| {
@@ -128,7 +128,7 @@ impl Context<'_> {
                  supports, and the operator requests that{}",
                 claim.name,
                 claim.size.as_deref()?,
-                self.way_back()
+                self.revert_advice()
             ))
         })
     }
@@ -145,24 +145,24 @@ impl Context<'_> {
         ))
     }
 
-    fn wanted_claims(&self) -> impl Iterator<Item = &ClaimView> {
+    fn wanted_claims(&self) -> impl Iterator<Item = &VolumeClaimView> {
         let claims = self.observed.claims.range(..=self.desired.replicas());
         claims.map(|(_, claim)| claim)
     }
 
-    fn claim_of_other_class(&self) -> Option<&ClaimView> {
+    fn claim_of_other_class(&self) -> Option<&VolumeClaimView> {
         self.wanted_claims().find(|claim| self.has_other_class(claim))
     }
 
     /// Whether a PVC has another storage class than the spec. A spec without a class accepts every class.
-    fn has_other_class(&self, claim: &ClaimView) -> bool {
+    fn has_other_class(&self, claim: &VolumeClaimView) -> bool {
         let wanted = self.desired.cluster.spec.storage.storage_class_name.as_deref();
         wanted.is_some_and(|wanted| claim.class.as_deref().unwrap_or_default() != wanted)
     }
 
     /// Whether a PVC has to be replaced for its storage class. PVCs that were created in advance or adopted may have any class, until a
     /// user changes the class in the spec.
-    fn needs_other_class(&self, claim: &ClaimView) -> bool {
+    fn needs_other_class(&self, claim: &VolumeClaimView) -> bool {
         self.has_other_class(claim) && claim_template::has_class_changed(self.desired, self.observed)
     }
 
@@ -170,8 +170,8 @@ impl Context<'_> {
     pub(super) fn next_replacement(&self) -> Option<String> {
         const ONE_BY_ONE: &str = "give members new volumes one at a time";
         let size = bytes(&growth::wanted_size(self.desired, self.observed));
-        let cannot_grow = |claim: &ClaimView| {
-            self.refusal_by(GrowthRefusal::Class).is_some() && claim.requested_bytes() < size
+        let cannot_grow = |claim: &VolumeClaimView| {
+            self.rejection_by(VolumeGrowthRejection::Class).is_some() && claim.requested_bytes() < size
         };
         let mut unfit: Vec<_> = self
             .wanted_pods()
@@ -181,9 +181,9 @@ impl Context<'_> {
         if unfit.is_empty() {
             return None;
         }
-        if let Some(refused) = &self.observed.refused_size {
+        if let Some(rejected) = &self.observed.rejected_size {
             return Some(format!(
-                "raise the quota, as a new PVC of {refused} was not created either (see the Events of the StatefulSet), and then change \
+                "raise the quota, as a new PVC of {rejected} was not created either (see the Events of the StatefulSet), and then change \
                  spec.storage to try again"
             ));
         }
@@ -192,7 +192,7 @@ impl Context<'_> {
         unfit.sort_by_key(|(node, ..)| Some(*node) == leader);
         let set = self.observed.stateful_set.as_ref();
         let of_template = set.and_then(|set| bytes(&set.claims.as_ref()?.size));
-        let gains = |claim: &ClaimView| !cannot_grow(claim) || of_template == size;
+        let gains = |claim: &VolumeClaimView| !cannot_grow(claim) || of_template == size;
         let is_prepared = set.is_some() && claim_template::is_prepared(self.desired, self.observed);
         let is_any_terminating = self.observed.claims.values().any(|claim| claim.deleting);
         // A PVC without a volume holds no data.
@@ -206,7 +206,7 @@ impl Context<'_> {
             Some((_, pod, claim)) => format!(
                 "{ONE_BY_ONE} if your quota allows them, which loses only each member's own dead letters and parked operations: {}, and wait until this message \
                  names the next",
-                replacement(&claim.name, &pod.name, Deletion::Graceful)
+                replacement(&claim.name, &pod.name, PodDeletionMode::Graceful)
             ),
             None if self.desired.replicas() == 1 => {
                 format!("set spec.replicas to 3, so that other members have the data, and {ONE_BY_ONE}")
@@ -218,7 +218,7 @@ impl Context<'_> {
     }
 
     /// Whether the data survive without the volume of a node, while all members run: the cluster has to be complete before the next volume
-    /// is given up. A member with a full disk need not be ready, and may be behind if a majority is not.
+    /// is discarded. A member with a full disk need not be ready, and may be behind if a majority is not.
     pub(super) fn can_spare_volume(&self, node: u32) -> bool {
         let Some((_, leader)) = self.raft.leader.filter(|_| !self.raft.is_changing()) else {
             return false;
@@ -253,7 +253,7 @@ impl Context<'_> {
             .voters()
             .filter(|voter| voter.node != node)
             .filter(has_log);
-        self.plan.trouble.is_none()
+        self.plan.problem.is_none()
             && self.raft.members().len() == replicas
             && self.raft.voters().filter(|voter| takes_part(voter)).count() == replicas
             && holders.count() > replicas / 2

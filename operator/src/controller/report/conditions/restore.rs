@@ -2,11 +2,11 @@
 
 use kube::ResourceExt as _;
 
-use super::{Context, degraded_by};
+use super::{ClusterStatusContext, degraded_by};
 use crate::controller::report::condition::{ConditionState, RESTORED};
-use crate::controller::view::restore::{RestoreEnd, Rewind};
+use crate::controller::view::restore::{RestoreContainerOutcome, RestoreRewindWarning};
 use crate::resources::bootstrap::{self, CONFIRM_REWIND};
-use crate::resources::record::{Restore, Restored};
+use crate::resources::record::{BootstrapRestoreReport, BootstrapRestoreState};
 
 /// Reason: volumes had data. A rule of the CRD depends on this word.
 pub const RESTORE_SKIPPED: &str = "RestoreSkipped";
@@ -20,7 +20,7 @@ pub const RESTORE_FAILED: &str = "RestoreFailed";
 /// The longest line that is taken from a pod.
 const LINE_CHARS_MAX: usize = 1_000;
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     pub(super) fn restored(&self) -> ConditionState {
         let state = |is, reason, message: &str| ConditionState::new(RESTORED, is, reason, message);
         let Some(archive) = bootstrap::origin(self.desired.cluster) else {
@@ -29,8 +29,8 @@ impl Context<'_> {
         let url = &archive.url;
         let record = &self.observed.record;
         match &record.restore {
-            Some(Restore::Done(restored)) => self.done(url, restored),
-            Some(Restore::Skipped) => {
+            Some(BootstrapRestoreState::Done(restored)) => self.done(url, restored),
+            Some(BootstrapRestoreState::Skipped) => {
                 let erased = if archive.erase.is_some() {
                     ", in which only an earlier restore can have erased anything"
                 } else {
@@ -47,7 +47,7 @@ impl Context<'_> {
                 let message = "the cluster was formed without a record of the origin of its data";
                 ConditionState::unknown(RESTORED, "NotRecorded", message)
             }
-            None | Some(Restore::Due) => match self.restore_failure() {
+            None | Some(BootstrapRestoreState::Due) => match self.restore_failure() {
                 Some(message) => state(false, RESTORE_FAILED, &message),
                 None => state(
                     false,
@@ -67,7 +67,7 @@ impl Context<'_> {
     }
 
     /// The condition, unless the restore has erased what the spec asks for. The spec may have changed since the first pod started.
-    fn unconfirmed_erasure(&self, url: &str, restored: &Restored) -> Option<ConditionState> {
+    fn unconfirmed_erasure(&self, url: &str, restored: &BootstrapRestoreReport) -> Option<ConditionState> {
         let digest = bootstrap::erasure(self.desired.cluster)?;
         if restored.erased.is_some() && restored.owner.ends_with(&digest) {
             return None;
@@ -87,7 +87,7 @@ impl Context<'_> {
     }
 
     /// The condition, unless the restore has undone the erasures that the spec names.
-    fn erasures_not_ignored(&self, url: &str, restored: &Restored) -> Option<ConditionState> {
+    fn erasures_not_ignored(&self, url: &str, restored: &BootstrapRestoreReport) -> Option<ConditionState> {
         let digest = bootstrap::ignored_erasures(self.desired.cluster)?;
         if restored.owner.contains(&digest) {
             return None;
@@ -104,7 +104,7 @@ impl Context<'_> {
         ))
     }
 
-    fn done(&self, url: &str, recorded: &Restored) -> ConditionState {
+    fn done(&self, url: &str, recorded: &BootstrapRestoreReport) -> ConditionState {
         let copy = self
             .observed
             .fields
@@ -132,7 +132,7 @@ impl Context<'_> {
     }
 
     /// The delivery state of the executor `http` or `exec`. A restore that says nothing of it has not checked it.
-    fn delivery(&self, restored: &Restored) -> Option<String> {
+    fn delivery(&self, restored: &BootstrapRestoreReport) -> Option<String> {
         if let Some(line) = &restored.delivery {
             return Some(raftlog_text::one_line(line, LINE_CHARS_MAX));
         }
@@ -155,9 +155,9 @@ impl Context<'_> {
             .get(&1)
             .filter(|pod| pod.revision == self.plan.revision)?;
         let line = match pod.restore.as_ref()? {
-            RestoreEnd::Failed(line) => line,
-            RestoreEnd::Refused(rewind) => return Some(self.refused_rewind(rewind)),
-            RestoreEnd::Restored(_) | RestoreEnd::Skipped => return None,
+            RestoreContainerOutcome::Failed(line) => line,
+            RestoreContainerOutcome::Rejected(rewind) => return Some(self.rejected_rewind(rewind)),
+            RestoreContainerOutcome::Restored(_) | RestoreContainerOutcome::Skipped => return None,
         };
         let name = &pod.name;
         let image = if bootstrap::ignored_erasures(self.desired.cluster).is_some() {
@@ -172,14 +172,14 @@ impl Context<'_> {
         ))
     }
 
-    fn refused_rewind(&self, rewind: &Rewind) -> String {
+    fn rejected_rewind(&self, rewind: &RestoreRewindWarning) -> String {
         let why = match rewind {
-            Rewind::Loses(line) => format!(
+            RestoreRewindWarning::Loses(line) => format!(
                 "{}. To keep them, give spec.bootstrap.archive the url, endpoint and secretName of spec.archive, that clusterId, and no \
                  target. To give them up",
                 raftlog_text::one_line(line, LINE_CHARS_MAX)
             ),
-            Rewind::Unchecked(error) => format!(
+            RestoreRewindWarning::Unchecked(error) => format!(
                 "the restore would lose any newer operations in spec.archive, which cannot be read: {}. Correct spec.archive, or its \
                  Secret. To restore without this check",
                 raftlog_text::one_line(error, LINE_CHARS_MAX)

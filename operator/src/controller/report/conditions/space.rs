@@ -4,7 +4,7 @@ use raftlog_health::WriteAvailability;
 use raftlog_health::member::{self, MemberSpaceShortage};
 use raftlog_proto::v1::NodeStatus;
 
-use super::{Context, degraded_by};
+use super::{ClusterStatusContext, degraded_by};
 use crate::controller::report::condition::ConditionState;
 use crate::controller::report::disks::{self, DISK_FILLING};
 
@@ -22,9 +22,9 @@ pub const SNAPSHOTS_FAIL: &str = "SnapshotsFail";
 /// A snapshot may fail while a replicator restarts.
 const SNAPSHOT_ATTEMPTS_MIN: u64 = 3;
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// Why the cluster commits no submissions, as reason and message, if that is because of disks or logs.
-    pub(super) fn refusal(&self) -> Option<(&'static str, String)> {
+    pub(super) fn rejection(&self) -> Option<(&'static str, String)> {
         let writes = match self.situation.writes() {
             // Nodes of different clusters are the more urgent problem.
             _ if self.situation.clusters.len() > 1 => return None,
@@ -51,7 +51,7 @@ impl Context<'_> {
         Some((reason, format!("submissions are refused, as {why}")))
     }
 
-    /// Any full disk or log, whether submissions are refused or not.
+    /// Any full disk or log, whether submissions are rejected or not.
     pub(super) fn lack_of_space(&self) -> Option<ConditionState> {
         let lacks = self.observed.statuses().filter_map(member::space_shortage);
         Some(match lacks.min()? {
@@ -62,12 +62,12 @@ impl Context<'_> {
 
     fn full_disks(&self) -> String {
         let pods = self.pods_with(|status| member::space_shortage(status) == Some(MemberSpaceShortage::Disk));
-        match (self.next_replacement(), self.growth_obstacle()) {
+        match (self.next_replacement(), self.growth_blocker()) {
             (Some(next), _) => format!(
                 "the disk is full in {pods}, and the volumes cannot grow (see StorageResizeUnsupported): {next}"
             ),
-            (None, Some(obstacle)) => {
-                format!("the disk is full in {pods}, and the volumes cannot grow: {obstacle}")
+            (None, Some(blocker)) => {
+                format!("the disk is full in {pods}, and the volumes cannot grow: {blocker}")
             }
             (None, None) if self.desired.cluster.spec.storage.max_size.is_some() => {
                 format!(

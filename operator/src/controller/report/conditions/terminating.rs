@@ -1,6 +1,6 @@
 //! PVCs in Terminating, as a part of the condition Degraded.
 
-use super::{Context, degraded_by};
+use super::{ClusterStatusContext, degraded_by};
 use crate::controller::plan::terminating::{VOLUME_TERMINATING, held_by_pod, is_needed, warning};
 use crate::controller::report::condition::ConditionState;
 
@@ -9,7 +9,7 @@ const POD_FOLLOWS_SECONDS: i64 = 5;
 /// A PVC without a pod is gone within this time, also after the pod's grace period.
 const GONE_WITHIN_SECONDS: i64 = 120;
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// Reports a PVC in Terminating that only its pod keeps from being deleted. Among several, that of the leader is reported last.
     pub(super) fn terminating_volume(&self) -> Option<ConditionState> {
         let leader = self.raft.leader.map(|(node, _)| node);
@@ -39,7 +39,7 @@ impl Context<'_> {
     fn stuck_claim(&self) -> Option<ConditionState> {
         self.wanted_pods().find_map(|(node, pod)| {
             let claim = self.observed.claims.get(&node)?;
-            let is_unused = pod.is_none_or(|pod| pod.machine.is_none());
+            let is_unused = pod.is_none_or(|pod| pod.kube_node.is_none());
             let message = format!(
                 "PVC {0} stays in Terminating, and its pod waits for a new PVC: run kubectl describe pvc {0} to see its finalizers and \
                  the pods that use it",

@@ -10,43 +10,43 @@ use raftlog_proto::v1::{
 };
 
 use super::*;
-use crate::ca::Reported;
-use crate::controller::apply::failures::Attempt;
-use crate::controller::fixture::World;
-use crate::controller::observe::access::Applied;
+use crate::ca::NodeTlsReport;
+use crate::controller::apply::failures::FailedStepAttempt;
+use crate::controller::fixture::RaftClusterFixture;
+use crate::controller::observe::access::AccessRulesState;
 use crate::controller::observe::archiver::ArchiveView;
-use crate::controller::observe::missing_pods::CreationError;
-use crate::controller::plan::step::Step;
-use crate::controller::report::absence::Absence;
+use crate::controller::observe::missing_pods::PodCreationError;
+use crate::controller::plan::step::ReconcileStep;
 use crate::controller::report::condition::{
-    ACCESS_APPLIED, ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, RECONCILING, STALLED, dated,
+    ACCESS_APPLIED, ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, RECONCILING, STALLED, with_transition_times,
 };
 use crate::controller::report::disks;
 use crate::controller::report::executors::FailingExecutors;
-use crate::controller::report::findings::Findings;
-use crate::controller::view::claim::LostMachine;
-use crate::controller::view::container::Problem;
-use crate::controller::view::memory::MemoryKill;
+use crate::controller::report::findings::HealthFindingTracker;
+use crate::controller::report::missing_nodes::MissingNodeTracker;
+use crate::controller::view::claim::LostKubeNode;
+use crate::controller::view::container::PodProblem;
+use crate::controller::view::memory::OomKill;
 use crate::controller::view::raft::{observations, raft_of};
-use crate::controller::view::results::Results;
+use crate::controller::view::results::DivergenceCheckReport;
 use crate::controller::view::state_machine::StateMachineView;
-use crate::controller::view::tls::Certificates;
+use crate::controller::view::tls::ClusterCertificates;
 use crate::crd::RaftClusterStatus;
 
-type Change = fn(&mut World);
+type ConditionFixtureEdit = fn(&mut RaftClusterFixture);
 
 const CLASS: &str = "persistentvolumeclaims \"data-demo-0\" is forbidden: only dynamically provisioned pvc can be \
                      resized and the storageclass that provisions the pvc must support resize";
 
 fn states(
-    world: &World,
-    failures: &Failures,
+    world: &RaftClusterFixture,
+    failures: &StepFailureTracker,
     watch_failure: Option<&str>,
     lagging: Option<&str>,
 ) -> Vec<ConditionState> {
     let desired = world.desired();
-    let raft = raft_of(&world.observed.pods, desired.patience());
-    let mut absence = Absence::default();
+    let raft = raft_of(&world.observed.pods, desired.liveness_timeout());
+    let mut absence = MissingNodeTracker::default();
     let start = Instant::now();
     let mut missing = |seconds| {
         let now = start + Duration::from_secs(seconds);
@@ -59,24 +59,24 @@ fn states(
         )
     };
     missing(0);
-    let mut stall = crate::controller::report::stall::Stall::default();
+    let mut stall = crate::controller::report::stall::DiskStallTracker::default();
     let nodes = observations(&world.observed.pods, &raft);
-    let situation = ClusterHealth::new(&nodes);
-    assert!(!stall.update(&situation, start));
-    let mut findings = Findings::default();
-    let mut finding = |now| findings.update(&situation, "demo", &RaftClusterStatus::default(), now);
+    let health = ClusterHealth::new(&nodes);
+    assert!(!stall.update(&health, start));
+    let mut findings = HealthFindingTracker::default();
+    let mut finding = |now| findings.update(&health, "demo", &RaftClusterStatus::default(), now);
     assert_eq!(finding(start), None);
-    conditions(&Context {
+    conditions(&ClusterStatusContext {
         now: Timestamp::UNIX_EPOCH,
         desired: &desired,
         observed: &world.observed,
         raft: &raft,
-        situation: &situation,
+        situation: &health,
         plan: &world.plan(),
         failures,
         watch_failure,
         lagging,
-        is_stalled: stall.update(&situation, start + Duration::from_mins(1)),
+        is_stalled: stall.update(&health, start + Duration::from_mins(1)),
         finding: finding(start + Duration::from_mins(1)).as_ref(),
         missing: missing(60),
         disks: &disks::disks(&world.observed.pods, &RaftClusterStatus::default()),
@@ -89,36 +89,36 @@ fn states(
     })
 }
 
-fn find(world: &World, failures: &Failures, kind: &str) -> ConditionState {
+fn find(world: &RaftClusterFixture, failures: &StepFailureTracker, kind: &str) -> ConditionState {
     let mut states = states(world, failures, None, None).into_iter();
     states.find(|state| state.kind == kind).unwrap()
 }
 
 /// All but those about access, which are true for these clusters and no problem, and those for kstatus, which sum up the others.
-fn true_conditions(world: &World) -> Vec<&'static str> {
+fn true_conditions(world: &RaftClusterFixture) -> Vec<&'static str> {
     const OTHERS: [&str; 4] = [ACCESS_UNRESTRICTED, ACCESS_APPLIED, RECONCILING, STALLED];
-    let states = states(world, &Failures::default(), None, None).into_iter();
+    let states = states(world, &StepFailureTracker::default(), None, None).into_iter();
     states
-        .filter(|state| state.is == Some(true) && !OTHERS.contains(&state.kind))
+        .filter(|state| state.is_true == Some(true) && !OTHERS.contains(&state.kind))
         .map(|state| state.kind)
         .collect()
 }
 
-fn ready_world(replicas: u32) -> World {
-    let mut world = World::formed(replicas);
+fn ready_fixture(replicas: u32) -> RaftClusterFixture {
+    let mut world = RaftClusterFixture::formed(replicas);
     world.status(1, |status| status.ready = true);
     world
 }
 
-fn growth(reason: &'static str, message: &str) -> Attempt {
-    Attempt {
-        step: Step::GROW,
+fn growth(reason: &'static str, message: &str) -> FailedStepAttempt {
+    FailedStepAttempt {
+        step: ReconcileStep::GROW,
         ..attempt(reason, message)
     }
 }
 
-fn attempt(reason: &'static str, message: &str) -> Attempt {
-    Attempt {
+fn attempt(reason: &'static str, message: &str) -> FailedStepAttempt {
+    FailedStepAttempt {
         step: "apply",
         reason,
         message: message.into(),
@@ -128,35 +128,35 @@ fn attempt(reason: &'static str, message: &str) -> Attempt {
 
 #[test]
 fn conditions_follow_pods_and_spec() {
-    let world = ready_world(3);
+    let world = ready_fixture(3);
     assert_eq!(true_conditions(&world), ["Ready", "Available"]);
 
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.disconnect(3);
     assert_eq!(true_conditions(&world), ["Available", "QuorumAtRisk"]);
 
-    let mut world = ready_world(5);
+    let mut world = ready_fixture(5);
     world.disconnect(3);
     assert_eq!(true_conditions(&world), ["Available"]);
 
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\npaused: true");
     assert_eq!(
         true_conditions(&world),
         ["Ready", "Available", "ReconciliationPaused"]
     );
 
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 1");
     assert_eq!(true_conditions(&world), ["Available", "Progressing"]);
 
-    let world = World::unformed(3);
+    let world = RaftClusterFixture::unformed(3);
     assert_eq!(true_conditions(&world), ["Progressing"]);
 }
 
 #[test]
 fn a_missing_leader_is_a_risk_only_after_the_first_election() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.status(1, |status| status.set_role(Role::Follower));
     world.observed.claims.get_mut(&1).unwrap().cluster_id = Some("c1".into());
     assert_eq!(true_conditions(&world), ["Progressing"]);
@@ -170,18 +170,19 @@ fn a_missing_leader_is_a_risk_only_after_the_first_election() {
 
 #[test]
 fn degraded_names_the_most_urgent_cause() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.disconnect(3);
-    world.pod(3).problem = Some(Problem {
+    world.pod(3).problem = Some(PodProblem {
         reason: "Unschedulable".into(),
         message: "storageclass x not found".into(),
         of_container: false,
     });
-    let reason = |world: &World, failures: &Failures| find(world, failures, "Degraded").reason;
-    assert_eq!(reason(&world, &Failures::default()), "Unschedulable");
-    world.observed.creation_error = Some(CreationError::Warning("exceeded quota".into()));
-    assert_eq!(reason(&world, &Failures::default()), "PodsNotCreated");
-    let mut failures = Failures::default();
+    let reason =
+        |world: &RaftClusterFixture, failures: &StepFailureTracker| find(world, failures, "Degraded").reason;
+    assert_eq!(reason(&world, &StepFailureTracker::default()), "Unschedulable");
+    world.observed.creation_error = Some(PodCreationError::Warning("exceeded quota".into()));
+    assert_eq!(reason(&world, &StepFailureTracker::default()), "PodsNotCreated");
+    let mut failures = StepFailureTracker::default();
     failures.failed(
         "Service demo".into(),
         attempt("NameTaken", "exists already"),
@@ -191,27 +192,27 @@ fn degraded_names_the_most_urgent_cause() {
 }
 
 /// The type and reason of those conditions for kstatus that are true.
-fn for_kstatus(world: &World, failures: &Failures) -> String {
+fn for_kstatus(world: &RaftClusterFixture, failures: &StepFailureTracker) -> String {
     let states = states(world, failures, None, None).into_iter();
     states
-        .filter(|state| state.is == Some(true) && [RECONCILING, STALLED].contains(&state.kind))
+        .filter(|state| state.is_true == Some(true) && [RECONCILING, STALLED].contains(&state.kind))
         .map(|state| format!("{} {}", state.kind, state.reason))
         .collect()
 }
 
 #[test]
 fn only_problems_that_need_help_stall() {
-    fn problem(reason: &str, of_container: bool) -> Problem {
-        Problem {
+    fn problem(reason: &str, of_container: bool) -> PodProblem {
+        PodProblem {
             reason: reason.into(),
             message: "message".into(),
             of_container,
         }
     }
-    let cases: [(Change, &str); 9] = [
+    let cases: [(ConditionFixtureEdit, &str); 9] = [
         (|_| {}, ""),
         (
-            |world| world.observed.creation_error = Some(CreationError::Unexplained),
+            |world| world.observed.creation_error = Some(PodCreationError::Unexplained),
             "",
         ),
         (|world| world.set_spec("replicas: 1"), "Reconciling Acting"),
@@ -242,7 +243,7 @@ fn only_problems_that_need_help_stall() {
         (
             |world| {
                 world.set_spec("replicas: 5");
-                world.observed.creation_error = Some(CreationError::Warning("exceeded quota".into()));
+                world.observed.creation_error = Some(PodCreationError::Warning("exceeded quota".into()));
             },
             "Stalled PodsNotCreated",
         ),
@@ -252,50 +253,50 @@ fn only_problems_that_need_help_stall() {
         ),
     ];
     for (number, (change, expected)) in cases.into_iter().enumerate() {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         change(&mut world);
         assert_eq!(
-            for_kstatus(&world, &Failures::default()),
+            for_kstatus(&world, &StepFailureTracker::default()),
             expected,
             "case {number}"
         );
     }
     for (reason, expected) in [("NameTaken", "Stalled NameTaken"), ("Postponed", "")] {
-        let mut failures = Failures::default();
+        let mut failures = StepFailureTracker::default();
         failures.failed("Service demo".into(), attempt(reason, "message"), Instant::now());
-        assert_eq!(for_kstatus(&ready_world(3), &failures), expected);
+        assert_eq!(for_kstatus(&ready_fixture(3), &failures), expected);
     }
 }
 
 /// Flux would otherwise report the correction as failed.
 #[test]
 fn the_pod_of_a_corrected_spec_does_not_stall() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.pod(3).revision = Some("earlier".into());
-    world.pod(3).problem = Some(Problem {
+    world.pod(3).problem = Some(PodProblem {
         of_container: true,
-        ..Problem::default()
+        ..PodProblem::default()
     });
-    let conditions = for_kstatus(&world, &Failures::default());
+    let conditions = for_kstatus(&world, &StepFailureTracker::default());
     assert!(conditions.starts_with(RECONCILING), "{conditions}");
 }
 
 /// Kubernetes deletes the pods of a dead host only after five minutes.
 #[test]
 fn a_dead_machine_degrades_the_cluster() {
-    let mut world = ready_world(5);
+    let mut world = ready_fixture(5);
     world.pod(3).age_seconds = 1_000;
-    world.pod(3).machine = Some("worker-2".into());
+    world.pod(3).kube_node = Some("worker-2".into());
     world.disconnect(3);
     assert_eq!(true_conditions(&world), ["Available", "Degraded"]);
-    let cases: [(Change, &str); 4] = [
+    let cases: [(ConditionFixtureEdit, &str); 4] = [
         (|_| {}, "does not know whether the volume can move"),
         (
-            |world| world.observed.machines_error = Some("nodes is forbidden".into()),
+            |world| world.observed.kube_nodes_error = Some("nodes is forbidden".into()),
             "nodes is forbidden",
         ),
         (
-            |world| world.observed.claims.get_mut(&3).unwrap().responding = Some("worker-2".into()),
+            |world| world.observed.claims.get_mut(&3).unwrap().responsive_kube_node = Some("worker-2".into()),
             "as the volume cannot move",
         ),
         (
@@ -304,12 +305,12 @@ fn a_dead_machine_degrades_the_cluster() {
         ),
     ];
     for (change, part) in cases {
-        let mut world = ready_world(5);
+        let mut world = ready_fixture(5);
         world.pod(3).age_seconds = 1_000;
-        world.pod(3).machine = Some("worker-2".into());
+        world.pod(3).kube_node = Some("worker-2".into());
         world.disconnect(3);
         change(&mut world);
-        let degraded = find(&world, &Failures::default(), "Degraded");
+        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
         assert_eq!(degraded.reason, "NodeMissing");
         assert!(degraded.message.contains(part), "{part}: {}", degraded.message);
         assert_eq!(
@@ -322,10 +323,10 @@ fn a_dead_machine_degrades_the_cluster() {
 
 #[test]
 fn a_cluster_whose_disks_are_full_is_not_available() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.status(3, |status| status.disk_full = true);
     assert_eq!(true_conditions(&world), ["Ready", "Available", "Degraded"]);
-    let degraded = find(&world, &Failures::default(), "Degraded");
+    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
     assert_eq!(degraded.reason, "DiskFull");
     assert!(!degraded.message.contains("refused"), "{}", degraded.message);
     for (full, reason) in [((true, false), "DiskFull"), ((false, true), "LogFull")] {
@@ -334,7 +335,7 @@ fn a_cluster_whose_disks_are_full_is_not_available() {
         }
         assert_eq!(true_conditions(&world), ["Degraded"]);
         for kind in ["Available", "Degraded"] {
-            let state = find(&world, &Failures::default(), kind);
+            let state = find(&world, &StepFailureTracker::default(), kind);
             assert_eq!(state.reason, reason, "{kind}");
             let part = "submissions are refused, as the ";
             assert!(state.message.contains(part), "{}", state.message);
@@ -344,14 +345,14 @@ fn a_cluster_whose_disks_are_full_is_not_available() {
 
 #[test]
 fn a_filling_volume_is_mentioned_and_degrades_nothing() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.status(2, |status| {
         status.disk_bytes = 100;
         status.disk_free_bytes = 15;
     });
-    let degraded = find(&world, &Failures::default(), "Degraded");
+    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
     assert_eq!(
-        (degraded.is, degraded.reason.as_str()),
+        (degraded.is_true, degraded.reason.as_str()),
         (Some(false), "DiskFilling")
     );
     assert!(
@@ -367,8 +368,8 @@ fn a_filling_volume_is_mentioned_and_degrades_nothing() {
 fn a_nearly_full_volume_is_a_condition_that_says_whether_it_grows() {
     const KIND: &str = "VolumeNearlyFull";
     const GROWS: &str = "storage: {maxSize: 8Gi}";
-    let mut world = ready_world(1);
-    assert_eq!(find(&world, &Failures::default(), KIND).is, None);
+    let mut world = ready_fixture(1);
+    assert_eq!(find(&world, &StepFailureTracker::default(), KIND).is_true, None);
     for (storage, size, capacity, percent, reason) in [
         ("storage: {}", "1Gi", "1Gi", 79, "EnoughSpace"),
         ("storage: {}", "1Gi", "1Gi", 80, "NoMaxSize"),
@@ -380,11 +381,11 @@ fn a_nearly_full_volume_is_a_condition_that_says_whether_it_grows() {
         world.set_spec(&format!("replicas: 1\n{storage}"));
         world.size_claims(size, capacity);
         world.fill(1, 1_000, percent);
-        let state = find(&world, &Failures::default(), KIND);
+        let state = find(&world, &StepFailureTracker::default(), KIND);
         assert_eq!(state.reason, reason);
-        assert_eq!(state.is, Some(reason != "EnoughSpace"), "{reason}");
+        assert_eq!(state.is_true, Some(reason != "EnoughSpace"), "{reason}");
     }
-    let mut failures = Failures::default();
+    let mut failures = StepFailureTracker::default();
     failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     assert_eq!(find(&world, &failures, KIND).reason, "CannotGrow");
     let advice = find(&world, &failures, "StorageResizeUnsupported").message;
@@ -395,7 +396,7 @@ fn a_nearly_full_volume_is_a_condition_that_says_whether_it_grows() {
 
 #[test]
 fn snapshots_that_fail_repeatedly_are_reported_with_their_cause() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     for (attempts, reason) in [(2, "Fine"), (3, "SnapshotsFail")] {
         world.status(2, |status| {
             status.snapshot_failure = Some(SnapshotFailure {
@@ -403,7 +404,7 @@ fn snapshots_that_fail_repeatedly_are_reported_with_their_cause() {
                 attempts,
             });
         });
-        let degraded = find(&world, &Failures::default(), "Degraded");
+        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
         assert_eq!(degraded.reason, reason, "{attempts}");
         let has_cause = degraded.message.contains("UNIMPLEMENTED");
         assert_eq!(has_cause, attempts == 3, "{}", degraded.message);
@@ -413,21 +414,21 @@ fn snapshots_that_fail_repeatedly_are_reported_with_their_cause() {
 #[test]
 fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
     const COMMANDS: &str = "run kubectl delete pvc data-demo-2 --wait=false and kubectl delete pod demo-2";
-    let lost = |machine: Option<&str>, silent_seconds| {
-        let mut world = ready_world(3);
+    let lost = |machine: Option<&str>, unresponsive_seconds| {
+        let mut world = ready_fixture(3);
         world.disconnect(3);
         world.pod(3).age_seconds = 1_000;
-        world.pod(3).machine = machine.map(str::to_owned);
-        world.observed.claims.get_mut(&3).unwrap().machine = Some(LostMachine {
+        world.pod(3).kube_node = machine.map(str::to_owned);
+        world.observed.claims.get_mut(&3).unwrap().lost_kube_node = Some(LostKubeNode {
             name: "worker-2".into(),
-            silent_seconds,
+            unresponsive_seconds,
         });
         world
     };
     let unschedulable = || {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.disconnect(3);
-        world.pod(3).problem = Some(Problem {
+        world.pod(3).problem = Some(PodProblem {
             reason: "Unschedulable".into(),
             message: "0/2 nodes are available: 2 node(s) didn't match PersistentVolume's node affinity"
                 .into(),
@@ -435,8 +436,8 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
         });
         world
     };
-    let check = |world: &World, reason: &str, parts: [&str; 2]| {
-        let degraded = find(world, &Failures::default(), "Degraded");
+    let check = |world: &RaftClusterFixture, reason: &str, parts: [&str; 2]| {
+        let degraded = find(world, &StepFailureTracker::default(), "Degraded");
         assert_eq!(degraded.reason, reason, "{}", degraded.message);
         for part in parts {
             assert!(degraded.message.contains(part), "{part}: {}", degraded.message);
@@ -446,7 +447,7 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
     check(&world, "VolumeLost", ["worker-2, which is gone", COMMANDS]);
     world.set_spec("replicas: 3\nstorage: {replaceLostAfter: 1h}");
     check(&world, "VolumeLost", [COMMANDS, "The operator leaves it to you"]);
-    world.observed.usable_machines = vec!["worker-9".into()];
+    world.observed.usable_kube_nodes = vec!["worker-9".into()];
     check(&world, "VolumeLost", [COMMANDS, "The operator does it after 1h"]);
     world.leader().unwrap().progress[0].caught_up = false;
     check(
@@ -462,9 +463,9 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
     let mut world = unschedulable();
     check(&world, "Unschedulable", ["is permanently lost", COMMANDS]);
     world.set_spec("replicas: 3\nstorage: {replaceLostAfter: 1h}");
-    let degraded = find(&world, &Failures::default(), "Degraded");
+    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
     assert!(!degraded.message.contains("The operator"), "{}", degraded.message);
-    world.observed.machines_error = Some("nodes is forbidden".into());
+    world.observed.kube_nodes_error = Some("nodes is forbidden".into());
     check(&world, "Unschedulable", [COMMANDS, "nodes is forbidden"]);
 }
 
@@ -487,16 +488,19 @@ fn a_kill_for_lack_of_memory_is_named_although_the_container_runs_again() {
             "metadata: {{name: demo-1}}\nstatus: {{containerStatuses: [{{name: {container}, state: {{running: {{}}}}, \
              lastState: {{terminated: {{exitCode: 137, reason: {ended}, finishedAt: '1970-01-01T00:00:00Z'}}}}}}]}}"
         ));
-        let mut world = ready_world(3);
-        world.observed.memory_kills = MemoryKill::all_of(&pod, Timestamp::from_second(seconds).unwrap());
-        let state = find(&world, &Failures::default(), "Degraded");
-        assert!(state.is == Some(is) && state.message.contains(part), "{state:?}");
+        let mut world = ready_fixture(3);
+        world.observed.oom_kills = OomKill::all_of(&pod, Timestamp::from_second(seconds).unwrap());
+        let state = find(&world, &StepFailureTracker::default(), "Degraded");
+        assert!(
+            state.is_true == Some(is) && state.message.contains(part),
+            "{state:?}"
+        );
     }
 }
 
 #[test]
 fn a_drain_is_a_fault_only_if_it_lasts_or_stops_the_cluster() {
-    let cases: [(i64, Change, &str); 5] = [
+    let cases: [(i64, ConditionFixtureEdit, &str); 5] = [
         (30, |_| {}, "Draining"),
         (899, |_| {}, "Draining"),
         (900, |_| {}, "Unschedulable"),
@@ -508,19 +512,19 @@ fn a_drain_is_a_fault_only_if_it_lasts_or_stops_the_cluster() {
         ),
     ];
     for (age_seconds, change, reason) in cases {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.disconnect(3);
         world.pod(3).age_seconds = age_seconds;
-        world.pod(3).meets_cordon = true;
-        world.pod(3).problem = Some(Problem {
+        world.pod(3).is_blocked_by_cordon = true;
+        world.pod(3).problem = Some(PodProblem {
             reason: "Unschedulable".into(),
             message: "2 node(s) didn't match PersistentVolume's node affinity".into(),
             of_container: false,
         });
         change(&mut world);
-        let state = find(&world, &Failures::default(), "Degraded");
+        let state = find(&world, &StepFailureTracker::default(), "Degraded");
         assert_eq!(state.reason, reason, "{state:?}");
-        assert_eq!(state.is, Some(reason != "Draining"));
+        assert_eq!(state.is_true, Some(reason != "Draining"));
         assert!(
             state.message.contains("uncordon") && !state.message.contains("delete"),
             "{state:?}"
@@ -531,17 +535,17 @@ fn a_drain_is_a_fault_only_if_it_lasts_or_stops_the_cluster() {
 /// Its volume is not lost.
 #[test]
 fn a_drained_machine_is_to_be_uncordoned() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\nstorage: {replaceLostAfter: 1h}");
     world.disconnect(3);
-    world.observed.claims.get_mut(&3).unwrap().responding = Some("worker-2".into());
-    world.pod(3).problem = Some(Problem {
+    world.observed.claims.get_mut(&3).unwrap().responsive_kube_node = Some("worker-2".into());
+    world.pod(3).problem = Some(PodProblem {
         reason: "Unschedulable".into(),
         message: "1 node(s) were unschedulable, 2 node(s) didn't match PersistentVolume's node affinity"
             .into(),
         of_container: false,
     });
-    let message = find(&world, &Failures::default(), "Degraded").message;
+    let message = find(&world, &StepFailureTracker::default(), "Degraded").message;
     assert!(message.contains("run kubectl uncordon worker-2"), "{message}");
     assert!(
         !message.contains("kubectl delete") && !message.contains("The operator"),
@@ -555,12 +559,12 @@ fn a_machine_with_a_majority_of_the_voters_is_named() {
         (["a", "a", "b", "b", "c"], "VotersLive"),
         (["a", "b", "b", "b", "c"], "MajorityOnOneMachine"),
     ] {
-        let mut world = ready_world(5);
+        let mut world = ready_fixture(5);
         for (node, machine) in (1..).zip(machines) {
-            world.pod(node).machine = Some(machine.into());
+            world.pod(node).kube_node = Some(machine.into());
         }
-        let state = find(&world, &Failures::default(), "QuorumAtRisk");
-        assert_eq!((state.is, state.reason.as_str()), (Some(false), reason));
+        let state = find(&world, &StepFailureTracker::default(), "QuorumAtRisk");
+        assert_eq!((state.is_true, state.reason.as_str()), (Some(false), reason));
         let is_named = state.message.contains("Kubernetes node b runs 3 of 5 voters");
         assert_eq!(is_named, reason == "MajorityOnOneMachine", "{}", state.message);
     }
@@ -589,20 +593,20 @@ fn only_a_storage_class_that_refuses_makes_a_resize_unsupported() {
         ("CallFailed", "not found", false, "CallFailed"),
         ("Unreachable", "no response", false, "Unreachable"),
     ] {
-        let mut failures = Failures::default();
+        let mut failures = StepFailureTracker::default();
         failures.failed("a".into(), growth(reason, message), Instant::now());
-        let world = ready_world(3);
+        let world = ready_fixture(3);
         let resize = find(&world, &failures, "StorageResizeUnsupported");
-        assert_eq!(resize.is, Some(unsupported), "{message}");
+        assert_eq!(resize.is_true, Some(unsupported), "{message}");
         assert_eq!(
             resize.message.contains("allowVolumeExpansion: true"),
             unsupported,
             "{resize:?}"
         );
-        let is_refused = ["Forbidden", "Refused"].contains(&reason);
+        let is_rejected = ["Forbidden", "Refused"].contains(&reason);
         assert_eq!(
             resize.message.contains("return to spec.storage.size 1Gi"),
-            is_refused,
+            is_rejected,
             "{resize:?}"
         );
         assert_eq!(find(&world, &failures, "Degraded").reason, degraded, "{message}");
@@ -617,12 +621,12 @@ fn a_resize_that_the_driver_has_given_up_is_not_called_growing() {
         ("2Gi", "2Gi", "NotRefused", "Growing"),
         ("1Gi", "4Gi", "NotRefused", "NoMaxSize"),
     ] {
-        let mut world = ready_world(1);
+        let mut world = ready_fixture(1);
         world.set_spec(&format!("replicas: 1\nstorage: {{size: {size}}}"));
         world.size_claims(request, "1Gi");
         world.fail_resize(1, "4Gi");
         world.fill(1, 1_000, 90);
-        let reason = |kind| find(&world, &Failures::default(), kind).reason;
+        let reason = |kind| find(&world, &StepFailureTracker::default(), kind).reason;
         assert_eq!(reason("StorageResizeUnsupported"), resize, "{size} {request}");
         assert_eq!(reason("VolumeNearlyFull"), nearly_full, "{size} {request}");
     }
@@ -631,11 +635,11 @@ fn a_resize_that_the_driver_has_given_up_is_not_called_growing() {
 /// The leader's volume comes last, and none before new PVCs have the new size.
 #[test]
 fn a_refused_resize_names_the_next_volume_to_replace() {
-    let mut failures = Failures::default();
+    let mut failures = StepFailureTracker::default();
     failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
-    let message = |world: &World| find(world, &failures, "StorageResizeUnsupported").message;
+    let message = |world: &RaftClusterFixture| find(world, &failures, "StorageResizeUnsupported").message;
     assert!(!message(&world).contains("kubectl"), "{}", message(&world));
     world.claim_template().size = "2Gi".into();
     for node in [2, 3, 1] {
@@ -650,9 +654,9 @@ fn a_refused_resize_names_the_next_volume_to_replace() {
 
 #[test]
 fn the_next_volume_is_named_while_disks_are_full() {
-    let mut failures = Failures::default();
+    let mut failures = StepFailureTracker::default();
     failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
     world.claim_template().size = "2Gi".into();
     for node in 1..=3 {
@@ -685,36 +689,37 @@ fn the_next_volume_is_named_while_disks_are_full() {
 
 #[test]
 fn volumes_of_another_class_are_named_for_replacement() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\nstorage: {storageClassName: fast}");
     world.observed.record = world.record();
     world.claim_template().class = Some("fast".into());
-    let state = |world: &World| find(world, &Failures::default(), "StorageResizeUnsupported");
+    let state =
+        |world: &RaftClusterFixture| find(world, &StepFailureTracker::default(), "StorageResizeUnsupported");
     for node in [2, 3, 1] {
         let command = format!("kubectl delete pvc data-demo-{} ", node - 1);
         assert_eq!(state(&world).reason, "ClassDiffers");
         assert!(state(&world).message.contains(&command), "{:?}", state(&world));
         world.claim(node).class = Some("fast".into());
     }
-    assert_eq!(state(&world).is, Some(false));
+    assert_eq!(state(&world).is_true, Some(false));
 }
 
 #[test]
 fn adopted_volumes_of_another_class_are_no_obstacle() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\nstorage: {storageClassName: fast}");
     world.claim_template().class = Some("fast".into());
     world.observed.record = world.record();
-    let state = |kind| find(&world, &Failures::default(), kind);
+    let state = |kind| find(&world, &StepFailureTracker::default(), kind);
     assert_eq!(state("StorageResizeUnsupported").reason, "ClassKept");
     for (kind, expected) in [("Ready", true), ("Stalled", false), ("Degraded", false)] {
-        assert_eq!(state(kind).is, Some(expected), "{:?}", state(kind));
+        assert_eq!(state(kind).is_true, Some(expected), "{:?}", state(kind));
     }
 }
 
 #[test]
 fn a_terminating_volume_is_reported() {
-    let cases: [(u32, i64, Change, &str); 6] = [
+    let cases: [(u32, i64, ConditionFixtureEdit, &str); 6] = [
         (1, 5, |_| {}, "Do not delete it: set spec.replicas to 3"),
         (3, 5, |_| {}, "run kubectl delete pod demo-0"),
         (3, 5, |world| world.disconnect(3), "Do not delete it"),
@@ -728,11 +733,11 @@ fn a_terminating_volume_is_reported() {
         ),
     ];
     for (replicas, seconds, change, part) in cases {
-        let mut world = ready_world(replicas);
+        let mut world = ready_fixture(replicas);
         world.claim(1).deleting = true;
         world.claim(1).deleting_seconds = seconds;
         change(&mut world);
-        let degraded = find(&world, &Failures::default(), "Degraded");
+        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
         assert!(degraded.message.contains(part), "{part}: {degraded:?}");
     }
 }
@@ -740,9 +745,9 @@ fn a_terminating_volume_is_reported() {
 /// The commands destroy a copy of the data.
 #[test]
 fn no_volume_is_named_for_replacement_unless_all_members_have_caught_up() {
-    let mut failures = Failures::default();
+    let mut failures = StepFailureTracker::default();
     failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
-    let cases: [(u32, bool, &str, Change); 5] = [
+    let cases: [(u32, bool, &str, ConditionFixtureEdit); 5] = [
         (3, true, "all voters have caught up", |_| {}),
         (1, false, "it is the only copy", |_| {}),
         (3, false, "node 3 is down", |world| world.disconnect(3)),
@@ -756,7 +761,7 @@ fn no_volume_is_named_for_replacement_unless_all_members_have_caught_up() {
         }),
     ];
     for (replicas, expected, name, change) in cases {
-        let mut world = ready_world(replicas);
+        let mut world = ready_fixture(replicas);
         world.set_spec(&format!("replicas: {replicas}\nstorage: {{size: 2Gi}}"));
         world.claim_template().size = "2Gi".into();
         change(&mut world);
@@ -771,18 +776,26 @@ fn no_volume_is_named_for_replacement_unless_all_members_have_caught_up() {
 
 #[test]
 fn a_failing_watch_degrades_the_cluster_and_stops_progress() {
-    let mut failures = Failures::default();
+    let mut failures = StepFailureTracker::default();
     failures.failed("a".into(), attempt("Refused", "no"), Instant::now());
-    let states = states(&ready_world(3), &failures, Some("cannot watch"), None);
+    let states = states(&ready_fixture(3), &failures, Some("cannot watch"), None);
     let find = |kind: &str| states.iter().find(|state| state.kind == kind).unwrap();
     let degraded = find("Degraded");
     assert_eq!(
-        (degraded.is, degraded.reason.as_str(), degraded.message.as_str()),
+        (
+            degraded.is_true,
+            degraded.reason.as_str(),
+            degraded.message.as_str()
+        ),
         (Some(true), CANNOT_WATCH, "cannot watch")
     );
     assert_eq!(find("Progressing").reason, CANNOT_WATCH);
-    assert_eq!(find("Reconciling").is, Some(true), "the spec may not be applied");
-    assert_eq!(find("Ready").is, Some(true), "nodes report it themselves");
+    assert_eq!(
+        find("Reconciling").is_true,
+        Some(true),
+        "the spec may not be applied"
+    );
+    assert_eq!(find("Ready").is_true, Some(true), "nodes report it themselves");
 }
 
 #[test]
@@ -801,7 +814,7 @@ fn full_disks_are_the_reason_if_they_leave_no_ready_leader() {
         (Role::Follower, &[1], &[2, 3], "NoLeader"),
     ];
     for (number, (role, full, down, reason)) in cases.into_iter().enumerate() {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.status(1, |status| status.set_role(role));
         for node in 1..=3 {
             world.status(node, |status| {
@@ -812,10 +825,10 @@ fn full_disks_are_the_reason_if_they_leave_no_ready_leader() {
         for &node in down {
             world.disconnect(node);
         }
-        let available = find(&world, &Failures::default(), "Available");
+        let available = find(&world, &StepFailureTracker::default(), "Available");
         assert_eq!(available.reason, reason, "case {number}");
         if reason == "DiskFull" {
-            let verdict = for_kstatus(&world, &Failures::default());
+            let verdict = for_kstatus(&world, &StepFailureTracker::default());
             assert_eq!(verdict, "Stalled DiskFull", "case {number}");
         }
     }
@@ -823,13 +836,16 @@ fn full_disks_are_the_reason_if_they_leave_no_ready_leader() {
 
 #[test]
 fn a_cluster_is_unavailable_while_the_disks_of_a_majority_stall() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.status(2, |status| status.disk_stalled = true);
-    assert_eq!(find(&world, &Failures::default(), "Available").is, Some(true));
+    assert_eq!(
+        find(&world, &StepFailureTracker::default(), "Available").is_true,
+        Some(true)
+    );
     world.status(3, |status| status.disk_stalled = true);
-    let state = find(&world, &Failures::default(), "Available");
+    let state = find(&world, &StepFailureTracker::default(), "Available");
     assert!(
-        state.is == Some(false) && state.message.contains("demo-1, demo-2"),
+        state.is_true == Some(false) && state.message.contains("demo-1, demo-2"),
         "{state:?}"
     );
 }
@@ -842,47 +858,48 @@ fn a_wrong_time_of_the_log_is_reported_by_its_direction_and_size() {
         (86_400, true, "LogTimeAhead"),
         (-61, true, "LogTimeBehind"),
     ] {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.status(1, |status| {
             status.log_time_offset_micros = Some(seconds * 1_000_000);
         });
-        let degraded = find(&world, &Failures::default(), "Degraded");
-        assert_eq!((degraded.is, &*degraded.reason), (Some(is_degraded), reason));
+        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+        assert_eq!((degraded.is_true, &*degraded.reason), (Some(is_degraded), reason));
     }
 }
 
 #[test]
 fn a_single_stalled_disk_is_reported_and_stays_so_after_a_restart_of_the_operator() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.status(2, |status| status.disk_stalled = true);
-    let degraded = find(&world, &Failures::default(), "Degraded");
-    assert_eq!((degraded.is, &*degraded.reason), (Some(true), "DiskStalled"));
+    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+    assert_eq!((degraded.is_true, &*degraded.reason), (Some(true), "DiskStalled"));
     assert!(degraded.message.starts_with("in demo-1, "), "{degraded:?}");
 
     let last = RaftClusterStatus {
-        conditions: dated(vec![degraded.clone()], &[], None, Timestamp::UNIX_EPOCH),
+        conditions: with_transition_times(vec![degraded.clone()], &[], None, Timestamp::UNIX_EPOCH),
         ..RaftClusterStatus::default()
     };
-    let raft = raft_of(&world.observed.pods, world.desired().patience());
+    let raft = raft_of(&world.observed.pods, world.desired().liveness_timeout());
     let nodes = observations(&world.observed.pods, &raft);
-    let at_once = Findings::default().update(&ClusterHealth::new(&nodes), "demo", &last, Instant::now());
+    let at_once =
+        HealthFindingTracker::default().update(&ClusterHealth::new(&nodes), "demo", &last, Instant::now());
     assert_eq!(at_once, Some(degraded));
 }
 
 #[test]
 fn a_lagging_replicator_is_named() {
     let lagging = |pod| {
-        let mut states = states(&ready_world(3), &Failures::default(), None, pod).into_iter();
+        let mut states = states(&ready_fixture(3), &StepFailureTracker::default(), None, pod).into_iter();
         states.find(|state| state.kind == "ExecutionLagging").unwrap()
     };
     let state = lagging(Some("demo-1"));
-    assert!(state.is == Some(true) && state.message.contains("demo-1"));
-    assert_eq!(lagging(None).is, Some(false));
+    assert!(state.is_true == Some(true) && state.message.contains("demo-1"));
+    assert_eq!(lagging(None).is_true, Some(false));
 }
 
 #[test]
 fn a_stopped_executor_degrades_a_cluster_that_stays_ready() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.status(2, |status| {
         status.replicator = Some(ReplicatorStatus {
             connected: true,
@@ -904,9 +921,9 @@ fn a_stopped_executor_degrades_a_cluster_that_stays_ready() {
         true_conditions(&world),
         ["Ready", "Available", "Degraded", "ExecutorFailing"]
     );
-    let degraded = find(&world, &Failures::default(), "Degraded");
+    let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
     assert_eq!(degraded.reason, "ExecutorFailing");
-    let failing = find(&world, &Failures::default(), "ExecutorFailing");
+    let failing = find(&world, &StepFailureTracker::default(), "ExecutorFailing");
     assert_eq!(failing.reason, "Stopped");
     assert!(
         failing
@@ -915,13 +932,17 @@ fn a_stopped_executor_degrades_a_cluster_that_stays_ready() {
         "{}",
         failing.message
     );
-    let fine = find(&ready_world(3), &Failures::default(), "ExecutorFailing");
+    let fine = find(
+        &ready_fixture(3),
+        &StepFailureTracker::default(),
+        "ExecutorFailing",
+    );
     assert_eq!(fine.reason, "NoneFails");
 }
 
 #[test]
 fn a_cluster_is_available_without_its_state_machines() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     for node in 1..=3 {
         world.pod(node).ready = false;
         world.pod(node).state_machine = Some(StateMachineView {
@@ -930,7 +951,7 @@ fn a_cluster_is_available_without_its_state_machines() {
         });
     }
     assert_eq!(true_conditions(&world), ["Available"]);
-    let message = find(&world, &Failures::default(), "Ready").message;
+    let message = find(&world, &StepFailureTracker::default(), "Ready").message;
     assert!(
         message.contains("demo-0 is not ready, as its container state-machine"),
         "{message}"
@@ -969,11 +990,11 @@ fn an_unready_state_machine_is_reported_with_the_probes_that_may_not_reach_it() 
             "startupProbe.tcpSocket or livenessProbe.grpc",
         ),
     ] {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.set_spec(&format!(
             "replicas: 3\nreplicator: {{executor: {{stateMachine: {{image: kv, port: 7001, {probes}}}}}}}"
         ));
-        let ready = find(&world, &Failures::default(), "Ready").message;
+        let ready = find(&world, &StepFailureTracker::default(), "Ready").message;
         assert!(
             !ready.contains("Probe"),
             "a process that runs needs no advice: {ready}"
@@ -990,7 +1011,7 @@ fn an_unready_state_machine_is_reported_with_the_probes_that_may_not_reach_it() 
             format!("; {named}{ADVICE}")
         };
         assert_eq!(
-            find(&world, &Failures::default(), "Ready").message,
+            find(&world, &StepFailureTracker::default(), "Ready").message,
             format!("pod demo-0 is not ready, as its container state-machine {why}{advice}")
         );
     }
@@ -1007,14 +1028,14 @@ fn diverged_states_are_reported_until_all_members_agree_on_later_results() {
             sides: sides.iter().map(|side| side.to_vec()).collect(),
             has_majority: sides[0].len() > 1,
         });
-        Some(Results {
+        Some(DivergenceCheckReport {
             comparison: ResultComparison {
                 may_differ,
                 differences: difference.into_iter().collect(),
                 ..ResultComparison::default()
             },
             is_complete,
-            obstacle: None,
+            blocker: None,
         })
     };
     let earlier = format!("state machines gave different results for operation 7: {MINORITY}");
@@ -1053,19 +1074,19 @@ fn diverged_states_are_reported_until_all_members_agree_on_later_results() {
         (Some(&earlier), results(&[], true, false), None),
         (Some(&earlier), results(&[&[1, 2], &[3]], true, true), None),
     ] {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.set_spec("replicas: 3\nreplicator: {executor: {stateMachine: {image: 'ledger:1'}}}");
         world.observed.last_status.diverged = reported.cloned();
         world.observed.results = latest;
-        let state = find(&world, &Failures::default(), "StateDiverged");
-        assert_eq!(state.is, Some(expected.is_some()), "{}", state.message);
+        let state = find(&world, &StepFailureTracker::default(), "StateDiverged");
+        assert_eq!(state.is_true, Some(expected.is_some()), "{}", state.message);
         let part = expected.unwrap_or_default();
         assert!(state.message.contains(part), "{part}: {}", state.message);
-        let degraded = find(&world, &Failures::default(), "Degraded").reason;
+        let degraded = find(&world, &StepFailureTracker::default(), "Degraded").reason;
         assert_eq!(degraded == "StateDiverged", expected.is_some(), "{degraded}");
         world.set_spec("replicas: 3");
         assert_eq!(
-            find(&world, &Failures::default(), "StateDiverged").is,
+            find(&world, &StepFailureTracker::default(), "StateDiverged").is_true,
             Some(false)
         );
     }
@@ -1073,17 +1094,17 @@ fn diverged_states_are_reported_until_all_members_agree_on_later_results() {
 
 #[test]
 fn state_machines_that_cannot_be_compared_are_not_called_equal() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\nreplicator: {executor: {stateMachine: {image: 'ledger:1'}}}");
-    world.observed.results = Some(Results {
-        obstacle: Some("10.0.0.7:6001: this port requires TLS".into()),
-        ..Results::default()
+    world.observed.results = Some(DivergenceCheckReport {
+        blocker: Some("10.0.0.7:6001: this port requires TLS".into()),
+        ..DivergenceCheckReport::default()
     });
-    let state = find(&world, &Failures::default(), "StateDiverged");
-    assert_eq!((state.is, state.reason.as_str()), (None, "CannotCompare"));
+    let state = find(&world, &StepFailureTracker::default(), "StateDiverged");
+    assert_eq!((state.is_true, state.reason.as_str()), (None, "CannotCompare"));
     assert!(state.message.contains("requires TLS"), "{}", state.message);
     assert_ne!(
-        find(&world, &Failures::default(), "Degraded").reason,
+        find(&world, &StepFailureTracker::default(), "Degraded").reason,
         "CannotCompare"
     );
 }
@@ -1096,48 +1117,52 @@ fn a_certificate_that_expires_within_thirty_days_is_reported() {
         (30 * DAY, 31 * DAY, "a certificate of the cluster expires"),
         (31 * DAY, 30 * DAY, "in use by pod demo-1 expires"),
     ] {
-        let mut world = ready_world(3);
-        world.observed.certificates = Some(Certificates {
+        let mut world = ready_fixture(3);
+        world.observed.certificates = Some(ClusterCertificates {
             peer_expires: Some(100 * DAY),
             serving_expires: Some(present),
-            ..Certificates::default()
+            ..ClusterCertificates::default()
         });
-        world.pod(2).tls = Some(Reported {
+        world.pod(2).tls = Some(NodeTlsReport {
             expires: Some(in_use),
-            ..Reported::default()
+            ..NodeTlsReport::default()
         });
-        let found = find(&world, &Failures::default(), CERTIFICATE_EXPIRING);
-        assert_eq!(found.is, Some(!expected.is_empty()), "{found:?}");
+        let found = find(&world, &StepFailureTracker::default(), CERTIFICATE_EXPIRING);
+        assert_eq!(found.is_true, Some(!expected.is_empty()), "{found:?}");
         assert!(found.message.contains(expected), "{}", found.message);
-        let degraded = find(&world, &Failures::default(), "Degraded");
-        assert_eq!(degraded.is, found.is);
+        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
+        assert_eq!(degraded.is_true, found.is_true);
     }
 }
 
 #[test]
 fn access_counts_as_restricted_once_all_nodes_apply_the_rules() {
-    let mut world = ready_world(3);
-    let reason = |world: &World| find(world, &Failures::default(), ACCESS_UNRESTRICTED).reason;
+    let mut world = ready_fixture(3);
+    let reason =
+        |world: &RaftClusterFixture| find(world, &StepFailureTracker::default(), ACCESS_UNRESTRICTED).reason;
     assert_eq!(reason(&world), "NoRules");
     world.set_spec("access: {anonymous: [read]}");
     assert_eq!(reason(&world), "NoRules", "the pods do not read them yet");
     world.add_stateful_set(3);
     for node in 1..=3 {
         assert_eq!(reason(&world), "NotApplied", "node {node}");
-        world.pod(node).tls = Some(Reported {
+        world.pod(node).tls = Some(NodeTlsReport {
             has_rules: true,
-            ..Reported::default()
+            ..NodeTlsReport::default()
         });
     }
     for (applied, is, expected) in [
-        (Applied::No, Some(false), "Unconfirmed"),
-        (Applied::Silent, None, "Unconfirmed"),
-        (Applied::Unreported, None, "RulesApply"),
-        (Applied::Yes, Some(true), "RulesApply"),
+        (AccessRulesState::NotApplied, Some(false), "Unconfirmed"),
+        (AccessRulesState::Unresponsive, None, "Unconfirmed"),
+        (AccessRulesState::Unreported, None, "RulesApply"),
+        (AccessRulesState::Applied, Some(true), "RulesApply"),
     ] {
-        world.observed.access = [(1, Applied::Yes), (2, applied)].into();
+        world.observed.access = [(1, AccessRulesState::Applied), (2, applied)].into();
         assert_eq!(reason(&world), expected, "{applied:?}");
-        assert_eq!(find(&world, &Failures::default(), ACCESS_APPLIED).is, is);
+        assert_eq!(
+            find(&world, &StepFailureTracker::default(), ACCESS_APPLIED).is_true,
+            is
+        );
     }
     world.set_spec("access: {anonymous: [admin]}");
     assert_eq!(reason(&world), "NoRules");
@@ -1149,14 +1174,14 @@ fn a_certificate_that_a_node_cannot_use_is_reported_with_its_secret() {
         ("replicas: 3\ntls: {secretName: mine}", "tls.key in Secret mine"),
         ("replicas: 3", "kubectl logs demo-1"),
     ] {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.set_spec(spec);
         world.status(2, |status| {
             status.security_problem = "own/tls.key is not the key\nof the certificate".into();
         });
-        let degraded = find(&world, &Failures::default(), "Degraded");
+        let degraded = find(&world, &StepFailureTracker::default(), "Degraded");
         assert_eq!(
-            (degraded.is, degraded.reason.as_str()),
+            (degraded.is_true, degraded.reason.as_str()),
             (Some(true), "CertificateUnusable"),
             "{spec}"
         );
@@ -1171,29 +1196,33 @@ fn a_certificate_that_a_node_cannot_use_is_reported_with_its_secret() {
 
 #[test]
 fn failing_retention_of_the_archive_is_reported() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec("replicas: 3\narchive: {url: 's3://backups'}");
     let status = r#"{"index": 7, "retention_problem": "access is denied"}"#;
     world.observed.archive = Some(ArchiveView {
         status: serde_json::from_str(status).unwrap(),
         ..ArchiveView::default()
     });
-    let state = find(&world, &Failures::default(), "ArchiveBehind");
-    assert_eq!((state.is, &state.reason[..]), (Some(true), "RetentionFailing"));
+    let state = find(&world, &StepFailureTracker::default(), "ArchiveBehind");
+    assert_eq!(
+        (state.is_true, &state.reason[..]),
+        (Some(true), "RetentionFailing")
+    );
     assert!(state.message.contains("access is denied"), "{}", state.message);
 }
 
 #[test]
 fn the_reason_for_a_pending_feature_level_is_reported() {
-    let pending = |world: &World| find(world, &Failures::default(), "FeatureLevelPending");
-    let mut world = ready_world(3);
+    let pending =
+        |world: &RaftClusterFixture| find(world, &StepFailureTracker::default(), "FeatureLevelPending");
+    let mut world = ready_fixture(3);
     for node in 1..=3 {
         world.status(node, |status| {
             status.feature_level = 1;
             status.feature_level_max = 1;
         });
     }
-    assert_eq!(pending(&world).is, Some(false));
+    assert_eq!(pending(&world).is_true, Some(false));
     world.status(3, |status| status.feature_level_max = 3);
     world.observed.record = world.record();
     let state = pending(&world);
@@ -1234,12 +1263,12 @@ fn the_reason_for_a_pending_feature_level_is_reported() {
         );
     }
     world.disconnect(1);
-    assert_eq!(pending(&world).is, None);
+    assert_eq!(pending(&world).is_true, None);
 }
 
 #[test]
 fn members_that_lack_history_or_drop_it_are_reported() {
-    let cases: [(Change, _, _, _); 6] = [
+    let cases: [(ConditionFixtureEdit, _, _, _); 6] = [
         (|_| {}, Some(false), "Complete", "from index 1"),
         (
             |world| world.retain_from(2, 500),
@@ -1267,22 +1296,22 @@ fn members_that_lack_history_or_drop_it_are_reported() {
         ),
         (|world| world.disconnect(3), None, "NotReported", "not known"),
         (
-            |world| *world = ready_world(3),
+            |world| *world = ready_fixture(3),
             Some(false),
             "NotRetained",
             "are dropped",
         ),
     ];
     for (change, is, reason, part) in cases {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.set_spec("replicator: {retention: {all: true}}");
         for node in 1..=3 {
             world.retain_from(node, 1);
         }
         change(&mut world);
-        let state = find(&world, &Failures::default(), "HistoryIncomplete");
+        let state = find(&world, &StepFailureTracker::default(), "HistoryIncomplete");
         assert!(
-            state.is == is && state.reason == reason && state.message.contains(part),
+            state.is_true == is && state.reason == reason && state.message.contains(part),
             "{state:?}"
         );
     }
@@ -1303,11 +1332,11 @@ fn history_that_does_not_come_back_by_itself_degrades_the_cluster() {
         ),
         ([Damaged, CopyStalled, Unknown], "HistoryLost", "HistoryLost"),
     ] {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         for (node, state) in (1..).zip(states) {
             world.move_history(node, state);
         }
-        let reason = |kind| find(&world, &Failures::default(), kind).reason;
+        let reason = |kind| find(&world, &StepFailureTracker::default(), kind).reason;
         assert_eq!(reason("HistoryIncomplete"), incomplete);
         assert_eq!(reason("Degraded"), degraded);
     }
@@ -1325,7 +1354,7 @@ fn parked_operations_are_reported_with_the_worst_state() {
         // The first operation is too large.
         (Some((0, 0, true)), Some(true), "ParkingFull"),
     ] {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.retain_from(2, 1);
         let executor = parked.map(|(operations, given_up, full)| ExecutorStatus {
             parking: Some(ParkingStatus {
@@ -1339,8 +1368,8 @@ fn parked_operations_are_reported_with_the_worst_state() {
         world.status(2, |status| {
             status.replicator.as_mut().unwrap().executor.clone_from(&executor);
         });
-        let state = find(&world, &Failures::default(), "OperationsParked");
-        assert_eq!((state.is, state.reason.as_str()), (is, reason));
+        let state = find(&world, &StepFailureTracker::default(), "OperationsParked");
+        assert_eq!((state.is_true, state.reason.as_str()), (is, reason));
         assert_eq!(
             state.message.contains("parked in demo-1;"),
             is == Some(true),
@@ -1351,7 +1380,7 @@ fn parked_operations_are_reported_with_the_worst_state() {
 
 #[test]
 fn submissions_need_space_on_the_leader_and_on_a_majority() {
-    let cases: [(&str, Change, Option<&str>); 10] = [
+    let cases: [(&str, ConditionFixtureEdit, Option<&str>); 10] = [
         ("space everywhere", |_| {}, None),
         (
             "the leader's disk",
@@ -1425,20 +1454,20 @@ fn submissions_need_space_on_the_leader_and_on_a_majority() {
         ),
     ];
     for (name, change, expected) in cases {
-        let mut world = World::formed(5);
+        let mut world = RaftClusterFixture::formed(5);
         change(&mut world);
-        let stalled = find(&world, &Failures::default(), STALLED);
-        let refusal = stalled
+        let stalled = find(&world, &StepFailureTracker::default(), STALLED);
+        let rejection = stalled
             .message
             .starts_with("submissions are refused")
             .then_some(stalled.reason.as_str());
-        assert_eq!(refusal, expected, "{name}");
+        assert_eq!(rejection, expected, "{name}");
     }
 }
 
 #[test]
 fn availability_is_that_of_raftctl() {
-    let cases: [(&str, Change, &str); 4] = [
+    let cases: [(&str, ConditionFixtureEdit, &str); 4] = [
         (
             "only the leader knows that it refuses",
             |world| world.status(1, |status| status.lacks_room = true),
@@ -1469,10 +1498,10 @@ fn availability_is_that_of_raftctl() {
         ),
     ];
     for (name, change, reason) in cases {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         change(&mut world);
         assert_eq!(
-            find(&world, &Failures::default(), "Available").reason,
+            find(&world, &StepFailureTracker::default(), "Available").reason,
             reason,
             "{name}"
         );
@@ -1481,15 +1510,18 @@ fn availability_is_that_of_raftctl() {
 
 #[test]
 fn a_full_disk_is_not_blamed_for_a_missing_majority() {
-    let mut world = ready_world(5);
+    let mut world = ready_fixture(5);
     world.status(2, |status| status.disk_full = true);
     (3..=5).for_each(|node| world.disconnect(node));
-    assert_eq!(find(&world, &Failures::default(), STALLED).is, Some(false));
+    assert_eq!(
+        find(&world, &StepFailureTracker::default(), STALLED).is_true,
+        Some(false)
+    );
 }
 
 #[test]
 fn a_pod_that_responds_is_not_always_a_live_voter() {
-    let cases: [(&str, Change, bool); 3] = [
+    let cases: [(&str, ConditionFixtureEdit, bool); 3] = [
         (
             "it has lost its volume",
             |world| world.status(3, |status| (status.cluster_id, status.member_id) = (0, 203)),
@@ -1507,11 +1539,11 @@ fn a_pod_that_responds_is_not_always_a_live_voter() {
         ),
     ];
     for (name, change, expected) in cases {
-        let mut world = ready_world(3);
+        let mut world = ready_fixture(3);
         world.leader().unwrap().progress[1].last_contact_milliseconds = 60_000;
         change(&mut world);
         assert_eq!(
-            find(&world, &Failures::default(), "QuorumAtRisk").is,
+            find(&world, &StepFailureTracker::default(), "QuorumAtRisk").is_true,
             Some(expected),
             "{name}"
         );
@@ -1520,7 +1552,7 @@ fn a_pod_that_responds_is_not_always_a_live_voter() {
 
 #[test]
 fn copies_of_what_the_leader_has_parked_are_not_named() {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     for node in 1..=3 {
         world.retain_from(node, 1);
         world.status(node, |status| {
@@ -1534,17 +1566,17 @@ fn copies_of_what_the_leader_has_parked_are_not_named() {
             });
         });
     }
-    let message = find(&world, &Failures::default(), "OperationsParked").message;
+    let message = find(&world, &StepFailureTracker::default(), "OperationsParked").message;
     assert!(message.contains("parked in demo-0;"), "{message}");
 }
 
 /// The condition of a cluster whose restore has sent this report.
 fn restored(spec: &str, report: serde_json::Value) -> ConditionState {
-    let mut world = ready_world(3);
+    let mut world = ready_fixture(3);
     world.set_spec(spec);
     let report = serde_json::from_value(report).unwrap();
-    world.observed.record.restore = Some(crate::resources::record::Restore::Done(report));
-    find(&world, &Failures::default(), "Restored")
+    world.observed.record.restore = Some(crate::resources::record::BootstrapRestoreState::Done(report));
+    find(&world, &StepFailureTracker::default(), "Restored")
 }
 
 #[test]
@@ -1572,7 +1604,7 @@ fn a_restore_says_what_the_executor_may_not_have_delivered() {
             rest.contains(part) && rest.is_empty() == part.is_empty() && !rest.contains("secret"),
             "{rest}"
         );
-        assert_eq!(state.is, Some(true));
+        assert_eq!(state.is_true, Some(true));
     }
 }
 
@@ -1601,7 +1633,7 @@ fn an_erasure_counts_only_if_the_restore_has_reported_it() {
             "{state:?}"
         );
         assert_eq!(
-            state.is,
+            state.is_true,
             (reason != "NotRecorded").then_some(reason == "Restored")
         );
     }

@@ -1,20 +1,20 @@
 //! Conditions `CertificateExpiring` and `AccessUnrestricted`, and certificates or access rules that a node cannot use.
 
-use super::{Context, degraded_by};
-use crate::ca::Seconds;
+use super::{ClusterStatusContext, degraded_by};
+use crate::ca::UnixSeconds;
 use crate::ca::certificate::DAY;
-use crate::controller::observe::access::Applied;
+use crate::controller::observe::access::AccessRulesState;
 use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, ConditionState};
 
-use crate::crd::access::Permission;
+use crate::crd::access::PermissionSpec;
 use crate::resources::access::anonymous;
 use crate::resources::meta::RENEW;
 use crate::text::excerpt;
 
 /// A certificate is reported this long before it expires. Certificates are renewed yearly, which is much earlier.
-const WARNED_BEFORE: Seconds = 30 * DAY;
+const WARNED_BEFORE: UnixSeconds = 30 * DAY;
 
-impl Context<'_> {
+impl ClusterStatusContext<'_> {
     /// Reports a certificate that a node cannot use. The node's own message names the file, and the certificate that it uses instead.
     pub(super) fn unusable_certificate(&self) -> Option<ConditionState> {
         let mut problems = self
@@ -35,7 +35,7 @@ impl Context<'_> {
 
     pub(super) fn certificate_expiring(&self) -> ConditionState {
         let until = self.now.as_second().saturating_add(WARNED_BEFORE);
-        let expires_soon = |expires: Option<Seconds>| expires.is_some_and(|expires| expires <= until);
+        let expires_soon = |expires: Option<UnixSeconds>| expires.is_some_and(|expires| expires <= until);
         let own = self.observed.certificates.as_ref();
         let message = if own
             .is_some_and(|own| expires_soon(own.peer_expires) || expires_soon(own.serving_expires))
@@ -65,7 +65,7 @@ impl Context<'_> {
             |is, reason, message: String| ConditionState::new(ACCESS_UNRESTRICTED, is, reason, message);
         let set = self.observed.stateful_set.as_ref();
         if !set.is_some_and(|set| set.has_certificates)
-            || anonymous(self.desired.cluster).contains(&Permission::Admin)
+            || anonymous(self.desired.cluster).contains(&PermissionSpec::Admin)
         {
             let message = "every client that reaches the cluster may do everything: name the permissions of clients in spec.access";
             return unrestricted(true, "NoRules", message.into());
@@ -81,10 +81,10 @@ impl Context<'_> {
                     pod.name
                 ),
             ),
-            None if self.access_applied().is != Some(true) => unrestricted(
+            None if self.access_applied().is_true != Some(true) => unrestricted(
                 false,
                 // Released images never confirm which rules they apply. They keep the reason `RulesApply`, because scripts wait for it.
-                if self.observed.access.values().min() == Some(&Applied::Unreported) {
+                if self.observed.access.values().min() == Some(&AccessRulesState::Unreported) {
                     "RulesApply"
                 } else {
                     "Unconfirmed"

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use raftlog_health::RaftStatusView;
 
 use super::conditions::degraded::NODE_MISSING;
-use crate::controller::plan::Desired;
-use crate::controller::view::Observed;
+use crate::controller::plan::DesiredRaftCluster;
+use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::pod::PodView;
 use crate::crd::status::RaftClusterStatus;
 use crate::resources::pod::revision;
@@ -21,25 +21,25 @@ const STARTS_WITHIN_SECONDS: i64 = 120;
 pub(super) const DRAIN_MINUTES: i64 = 15;
 
 #[derive(Debug, Clone, Copy)]
-struct Missing {
+struct MissingNodeState {
     since: Instant,
     reported: bool,
 }
 
 /// Missing nodes by node number.
 #[derive(Debug, Clone, Default)]
-pub struct Absence {
-    by_node: BTreeMap<u32, Missing>,
+pub struct MissingNodeTracker {
+    by_node: BTreeMap<u32, MissingNodeState>,
     restored: bool,
 }
 
-impl Absence {
+impl MissingNodeTracker {
     /// The number of a wanted node that has been missing for a while. At the first call, reported nodes are restored from the last
     /// status: a restart of the operator ends no problem.
     pub fn update(
         &mut self,
-        desired: &Desired<'_>,
-        observed: &Observed,
+        desired: &DesiredRaftCluster<'_>,
+        observed: &ObservedRaftCluster,
         raft: &RaftStatusView<'_>,
         last_status: &RaftClusterStatus,
         now: Instant,
@@ -65,7 +65,7 @@ impl Absence {
             let since = known.map_or(now, |known| known.since);
             let lasts = now.saturating_duration_since(since) >= REPORTED_AFTER;
             let reported = was_reported || lasts;
-            self.by_node.insert(node, Missing { since, reported });
+            self.by_node.insert(node, MissingNodeState { since, reported });
         }
         self.reported()
     }
@@ -81,8 +81,8 @@ impl Absence {
     }
 }
 
-/// Whether the node does its part. A new member may take long to receive the log, and no node is ready without a leader, which is reported
-/// by itself. The operator may be unable to connect to a node that the kubelet and the leader reach.
+/// Whether the node counts as running. A new member may take long to receive the log, and no node is ready without a leader, which is
+/// reported by itself. The operator may be unable to connect to a node that the kubelet and the leader reach.
 fn runs(node: u32, pod: &PodView, raft: &RaftStatusView<'_>) -> bool {
     if let Some(status) = &pod.node {
         let votes = raft.member(status.member_id).is_some_and(|member| member.voter);
@@ -104,12 +104,12 @@ fn restarts(pod: &PodView) -> bool {
 }
 
 /// Whether the pod waits for the end of a drain, and not for too long. With a new template or without a volume, the cause may be another.
-pub(super) fn is_drained(node: u32, observed: &Observed) -> bool {
+pub(super) fn is_drained(node: u32, observed: &ObservedRaftCluster) -> bool {
     let (Some(pod), Some(claim)) = (observed.pods.get(&node), observed.claims.get(&node)) else {
         return false;
     };
     let good = observed.record.good_template.as_ref();
-    pod.meets_cordon
+    pod.is_blocked_by_cordon
         && pod.age_seconds < DRAIN_MINUTES * 60
         && claim.is_bound()
         && good.is_none_or(|good| revision(good) == pod.revision.as_deref())
@@ -133,29 +133,29 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::controller::fixture::World;
+    use crate::controller::fixture::RaftClusterFixture;
     use crate::controller::view::raft::raft_of;
     use crate::crd::status::MemberStatus;
 
-    struct Tracker {
-        absence: Absence,
+    struct MissingNodeFixture {
+        absence: MissingNodeTracker,
         start: Instant,
         last_status: RaftClusterStatus,
     }
 
-    impl Tracker {
+    impl MissingNodeFixture {
         fn new(last_status: RaftClusterStatus) -> Self {
             Self {
-                absence: Absence::default(),
+                absence: MissingNodeTracker::default(),
                 start: Instant::now(),
                 last_status,
             }
         }
 
         /// Updates the tracker `seconds` after its start; returns the missing node, and whether another update is due soon.
-        fn at(&mut self, seconds: u64, world: &World) -> (Option<u32>, bool) {
+        fn at(&mut self, seconds: u64, world: &RaftClusterFixture) -> (Option<u32>, bool) {
             let desired = world.desired();
-            let raft = raft_of(&world.observed.pods, desired.patience());
+            let raft = raft_of(&world.observed.pods, desired.liveness_timeout());
             let now = self.start + Duration::from_secs(seconds);
             let missing = self
                 .absence
@@ -164,8 +164,8 @@ mod tests {
         }
     }
 
-    fn long_running(replicas: u32) -> World {
-        let mut world = World::formed(replicas);
+    fn long_running(replicas: u32) -> RaftClusterFixture {
+        let mut world = RaftClusterFixture::formed(replicas);
         for node in 1..=replicas {
             world.pod(node).age_seconds = 1_000;
         }
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_node_is_missing_from_thirty_seconds_without_a_response_until_it_runs_again() {
         let mut world = long_running(5);
-        let mut tracker = Tracker::new(RaftClusterStatus::default());
+        let mut tracker = MissingNodeFixture::new(RaftClusterStatus::default());
         assert_eq!(tracker.at(0, &world), (None, false));
         world.disconnect(4);
         world.pod(4).ready = true;
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn a_restart_is_no_fault_within_the_grace_period_and_the_time_to_start() {
         let mut world = long_running(3);
-        let mut tracker = Tracker::new(RaftClusterStatus::default());
+        let mut tracker = MissingNodeFixture::new(RaftClusterStatus::default());
         world.disconnect(2);
         world.pod(2).deleting = true;
         assert_eq!(tracker.at(0, &world), (None, false));
@@ -222,7 +222,7 @@ mod tests {
         assert_eq!(tracker.at(3_152, &world), (Some(2), false));
 
         // The kubelet does not confirm the deletion.
-        let mut tracker = Tracker::new(RaftClusterStatus::default());
+        let mut tracker = MissingNodeFixture::new(RaftClusterStatus::default());
         world.pod(2).deleting = true;
         world.pod(2).overdue_seconds = 1;
         assert_eq!(tracker.at(0, &world), (None, true));
@@ -232,8 +232,8 @@ mod tests {
 
     #[test]
     fn a_node_runs_if_it_is_ready_or_about_to_join_or_others_reach_it() {
-        type Change = fn(&mut World);
-        let cases: [(&str, Change, bool); 7] = [
+        type DrainFixtureEdit = fn(&mut RaftClusterFixture);
+        let cases: [(&str, DrainFixtureEdit, bool); 7] = [
             ("ready", |_| {}, true),
             (
                 "unready voter",
@@ -268,7 +268,7 @@ mod tests {
         for (name, change, expected) in cases {
             let mut world = long_running(3);
             change(&mut world);
-            let raft = raft_of(&world.observed.pods, world.desired().patience());
+            let raft = raft_of(&world.observed.pods, world.desired().liveness_timeout());
             assert_eq!(runs(2, &world.observed.pods[&2], &raft), expected, "{name}");
         }
     }
@@ -299,11 +299,11 @@ mod tests {
             ("True", "Unschedulable", None),
             ("False", NODE_MISSING, None),
         ] {
-            let mut tracker = Tracker::new(last_status(status, reason));
+            let mut tracker = MissingNodeFixture::new(last_status(status, reason));
             assert_eq!(tracker.at(0, &world), (missing, false), "{status} {reason}");
         }
         // A pod that restarts at that moment is not mistaken for the missing node.
-        let mut tracker = Tracker::new(last_status("True", NODE_MISSING));
+        let mut tracker = MissingNodeFixture::new(last_status("True", NODE_MISSING));
         world.disconnect(1);
         world.pod(1).deleting = true;
         assert_eq!(tracker.at(0, &world), (Some(3), false));

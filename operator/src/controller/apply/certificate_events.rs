@@ -4,36 +4,36 @@ use jiff::Timestamp;
 use kube::runtime::events::EventType;
 
 use crate::ca::certificate::DAY;
-use crate::ca::{CertificateSet, Seconds};
+use crate::ca::{CertificateSet, UnixSeconds};
 use crate::resources::names;
 
 /// Clients get a new CA this long before it signs: the operator cannot know when they trust it.
-pub(super) const NOTICE: Seconds = 30 * DAY;
+pub(super) const CA_NOTICE_PERIOD: UnixSeconds = 30 * DAY;
 
 /// Type, reason and message of an Event.
-pub type News = (EventType, &'static str, String);
+pub type CertificateEvent = (EventType, &'static str, String);
 
 /// The side that verifies a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verifier {
+pub(super) enum CertificateVerifier {
     Peers,
     Clients,
 }
 
 /// The Events for the changes from one set to the next. The first certificates of a cluster get no Event.
-pub(super) fn of(
-    verifier: Verifier,
+pub(super) fn for_changes(
+    verifier: CertificateVerifier,
     cluster: &str,
     set: &CertificateSet,
     next: &CertificateSet,
-) -> Vec<News> {
+) -> Vec<CertificateEvent> {
     let (what, secret, config_map) = match verifier {
-        Verifier::Peers => (
+        CertificateVerifier::Peers => (
             "between nodes",
             names::peer_certificate(cluster),
             names::peer_trust(cluster),
         ),
-        Verifier::Clients => (
+        CertificateVerifier::Clients => (
             "for clients",
             names::serving_certificate(cluster),
             names::ca(cluster),
@@ -41,10 +41,10 @@ pub(super) fn of(
     };
     let mut news = Vec::new();
     let announced = next.next.as_ref().filter(|_| next.next != set.next);
-    if let Some(ca) = announced.filter(|_| verifier == Verifier::Clients) {
+    if let Some(ca) = announced.filter(|_| verifier == CertificateVerifier::Clients) {
         let message = format!(
             "ConfigMap {config_map} has an additional CA: clients with a copy of it need the new content by {}, or at once after a revocation",
-            time(ca.issued().saturating_add(NOTICE))
+            time(ca.issued().saturating_add(CA_NOTICE_PERIOD))
         );
         news.push((EventType::Normal, "CAPublished", message));
     }
@@ -65,7 +65,7 @@ pub(super) fn of(
 }
 
 /// The warning for a cluster with the data of an earlier cluster, but without its CA.
-pub(super) fn other_ca(cluster: &str) -> News {
+pub(super) fn ca_changed_warning(cluster: &str) -> CertificateEvent {
     let message = format!(
         "this cluster has a new CA, which the clients of the earlier cluster do not trust: give those that have a copy of it the new \
          ca.crt of ConfigMap {}",
@@ -74,6 +74,6 @@ pub(super) fn other_ca(cluster: &str) -> News {
     (EventType::Warning, "CAChanged", message)
 }
 
-fn time(seconds: Seconds) -> Timestamp {
+fn time(seconds: UnixSeconds) -> Timestamp {
     Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX)
 }

@@ -1,6 +1,5 @@
-//! Finds out whether the Kubernetes node of a volume still exists and responds. Types and fields call a Kubernetes node a machine, to tell
-//! it from a node of the cluster. Some volumes are on a local disk and cannot move. The API server is asked rarely, and only about volumes
-//! of pods that do not run.
+//! Finds out whether the Kubernetes node of a volume still exists and responds. Some volumes are on a local disk and cannot move. The API
+//! server is queried rarely, and only about volumes of pods that do not run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,149 +12,154 @@ use kube::{Api, Client, ResourceExt as _};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::api::{CallError, call};
+use crate::api::{KubeApiError, call};
 use crate::text::excerpt;
 
 /// The label by which volumes select their Kubernetes node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The taints with which autoscalers drain a Kubernetes node.
 pub const DRAIN_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
-/// The same question is asked again only after this time.
+/// The same query is repeated only after this time.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Answers that are older are forgotten.
-const OUTDATED: Duration = Duration::from_mins(1);
+/// Older responses are discarded.
+const RESPONSE_TTL: Duration = Duration::from_mins(1);
 /// Maximum length of the list of usable Kubernetes nodes.
 const USABLE_MAX: u32 = 500;
 
 /// The Kubernetes node of a volume that cannot move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Machine {
+pub enum KubeNodeState {
     /// Kubernetes has no node with this hostname.
     Gone(String),
-    /// The kubelet of this node has been silent since then.
-    Silent(String, Timestamp),
+    /// The kubelet of this node has been unresponsive since then.
+    Unresponsive(String, Timestamp),
     /// The kubelet of this node responds.
-    Responds(String),
+    Responsive(String),
 }
 
-/// Whether a volume is tied to a Kubernetes node, according to the latest answer of the API server.
+/// Whether a volume is tied to a Kubernetes node, according to the latest response of the API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeBinding {
     /// It cannot leave this Kubernetes node.
     Bound {
         /// That Kubernetes node.
-        machine: Machine,
+        kube_node: KubeNodeState,
         /// Whether it has a cordon, or the taint of a drain.
         is_cordoned: bool,
     },
     /// It can move.
     Movable,
-    /// The API server does not say, for this reason.
+    /// The binding could not be read from the API server, for this reason.
     Unknown(String),
 }
 
-/// The volumes of pods that do not run.
+/// A query about the volumes of pods that do not run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Question {
+pub struct VolumePlacementQuery {
     /// Their names.
     pub volumes: Vec<String>,
     /// The labels of Kubernetes nodes that new pods could use, if these matter.
     pub usable: Option<BTreeMap<String, String>>,
 }
 
-/// The API server's answer to a [`Question`]: where the volumes are, and where new pods could run.
+/// The API server's response to a [`VolumePlacementQuery`]: where the volumes are, and where new pods could run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Placements {
+pub struct VolumePlacements {
     /// The Kubernetes node of each volume.
     pub by_volume: BTreeMap<String, VolumeBinding>,
     /// Names of Kubernetes nodes that new pods could use.
     pub usable: Vec<String>,
 }
 
-/// Asks in a task of its own: an API server that does not answer delays no other step.
+/// Queries the API server in a separate task, so that an unresponsive API server delays no other step.
 #[derive(Debug)]
-pub struct Machines {
+pub struct VolumePlacementPoller {
     wake: Arc<Notify>,
     /// At most one task.
-    lookup: JoinSet<Placements>,
-    asked: Question,
-    answers: Placements,
-    answered_at: Option<Instant>,
+    lookup: JoinSet<VolumePlacements>,
+    last_query: VolumePlacementQuery,
+    placements: VolumePlacements,
+    responded_at: Option<Instant>,
 }
 
-impl Machines {
-    /// `wake` is notified of answers.
+impl VolumePlacementPoller {
+    /// `wake` is notified of responses.
     pub fn new(wake: Arc<Notify>) -> Self {
         Self {
             wake,
             lookup: JoinSet::new(),
-            asked: Question::default(),
-            answers: Placements::default(),
-            answered_at: None,
+            last_query: VolumePlacementQuery::default(),
+            placements: VolumePlacements::default(),
+            responded_at: None,
         }
     }
 
-    /// Asks again if the answers are old or belong to another question; returns the latest answers.
-    pub fn update(&mut self, client: &Client, question: &Question, now: Instant) -> &Placements {
-        if let Some(answers) = self.lookup.try_join_next() {
-            self.answers = answers.unwrap_or_default();
-            self.answered_at = Some(now);
+    /// Starts a new query if the placements are old or belong to another query; returns the latest placements.
+    pub fn update(
+        &mut self,
+        client: &Client,
+        request: &VolumePlacementQuery,
+        now: Instant,
+    ) -> &VolumePlacements {
+        if let Some(responses) = self.lookup.try_join_next() {
+            self.placements = responses.unwrap_or_default();
+            self.responded_at = Some(now);
         }
-        if self.lookup.is_empty() && self.is_due(question, now) {
-            self.asked = question.clone();
+        if self.lookup.is_empty() && self.is_due(request, now) {
+            self.last_query = request.clone();
             let client = client.clone();
-            let asked = question.clone();
+            let asked = request.clone();
             let wake = Arc::clone(&self.wake);
             self.lookup.spawn(async move {
-                let answers = ask(&client, &asked).await;
+                let responses = query_placements(&client, &asked).await;
                 wake.notify_one();
-                answers
+                responses
             });
         }
-        if self.age(now).is_none_or(|age| age >= OUTDATED) {
-            self.answers = Placements::default();
+        if self.age(now).is_none_or(|age| age >= RESPONSE_TTL) {
+            self.placements = VolumePlacements::default();
         }
-        let volumes = &question.volumes;
-        self.answers
+        let volumes = &request.volumes;
+        self.placements
             .by_volume
             .retain(|volume, _| volumes.contains(volume));
-        &self.answers
+        &self.placements
     }
 
     fn age(&self, now: Instant) -> Option<Duration> {
-        self.answered_at.map(|at| now.saturating_duration_since(at))
+        self.responded_at.map(|at| now.saturating_duration_since(at))
     }
 
-    fn is_due(&self, question: &Question, now: Instant) -> bool {
+    fn is_due(&self, request: &VolumePlacementQuery, now: Instant) -> bool {
         let is_old = self.age(now).is_none_or(|age| age >= INTERVAL);
-        !question.volumes.is_empty() && (is_old || self.asked != *question)
+        !request.volumes.is_empty() && (is_old || self.last_query != *request)
     }
 }
 
-async fn ask(client: &Client, question: &Question) -> Placements {
-    let mut answers = Placements::default();
-    for volume in &question.volumes {
-        let answer = match binding(client, volume).await {
+async fn query_placements(client: &Client, request: &VolumePlacementQuery) -> VolumePlacements {
+    let mut responses = VolumePlacements::default();
+    for volume in &request.volumes {
+        let response = match binding(client, volume).await {
             Ok(binding) => binding,
             Err(error) => VolumeBinding::Unknown(excerpt(&error.to_string())),
         };
-        let failed = matches!(answer, VolumeBinding::Unknown(_));
-        answers.by_volume.insert(volume.clone(), answer);
+        let failed = matches!(response, VolumeBinding::Unknown(_));
+        responses.by_volume.insert(volume.clone(), response);
         if failed {
-            // The API server does not answer, so asking about the other volumes might only take more timeouts.
-            return answers;
+            // The API server does not respond, so querying the other volumes might only take more timeouts.
+            return responses;
         }
     }
-    if let Some(labels) = &question.usable {
-        // Without an answer, no Kubernetes node is known to be usable.
-        answers.usable = usable(client, labels).await.unwrap_or_default();
+    if let Some(labels) = &request.usable {
+        // Without a response, no Kubernetes node is known to be usable.
+        responses.usable = usable(client, labels).await.unwrap_or_default();
     }
-    answers
+    responses
 }
 
 /// Names of Kubernetes nodes with these labels that a new pod could use.
-async fn usable(client: &Client, labels: &BTreeMap<String, String>) -> Result<Vec<String>, CallError> {
+async fn usable(client: &Client, labels: &BTreeMap<String, String>) -> Result<Vec<String>, KubeApiError> {
     let labels: Vec<String> = labels
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
@@ -191,7 +195,7 @@ fn is_cordoned(node: &Node) -> bool {
     })
 }
 
-async fn binding(client: &Client, volume: &str) -> Result<VolumeBinding, CallError> {
+async fn binding(client: &Client, volume: &str) -> Result<VolumeBinding, KubeApiError> {
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
     let volume = call(volumes.get_opt(volume)).await?;
     let Some(hostname) = volume.as_ref().and_then(only_hostname) else {
@@ -203,7 +207,7 @@ async fn binding(client: &Client, volume: &str) -> Result<VolumeBinding, CallErr
         .limit(1);
     let found = call(nodes.list(&labelled)).await?;
     Ok(VolumeBinding::Bound {
-        machine: state(hostname, found.items.first()),
+        kube_node: state(hostname, found.items.first()),
         is_cordoned: found.items.iter().any(is_cordoned),
     })
 }
@@ -223,17 +227,17 @@ fn only_hostname(volume: &PersistentVolume) -> Option<&str> {
 }
 
 /// The state of the node with that hostname, if it exists.
-fn state(hostname: &str, node: Option<&Node>) -> Machine {
+fn state(hostname: &str, node: Option<&Node>) -> KubeNodeState {
     let Some(node) = node else {
-        return Machine::Gone(hostname.to_owned());
+        return KubeNodeState::Gone(hostname.to_owned());
     };
     let status = node.status.as_ref();
     let conditions = status.and_then(|status| status.conditions.as_deref());
     let mut conditions = conditions.unwrap_or_default().iter();
     let silent = conditions.find(|condition| condition.type_ == "Ready" && condition.status == "Unknown");
     match silent.and_then(|condition| condition.last_transition_time.as_ref()) {
-        Some(since) => Machine::Silent(node.name_any(), since.0),
-        None => Machine::Responds(node.name_any()),
+        Some(since) => KubeNodeState::Unresponsive(node.name_any(), since.0),
+        None => KubeNodeState::Responsive(node.name_any()),
     }
 }
 
@@ -279,11 +283,14 @@ mod tests {
         };
         let since = Timestamp::from_second(7).unwrap();
         for (node, expected) in [
-            (None, Machine::Gone("worker-2".into())),
-            (Some(node("Unknown")), Machine::Silent("node-2".into(), since)),
+            (None, KubeNodeState::Gone("worker-2".into())),
+            (
+                Some(node("Unknown")),
+                KubeNodeState::Unresponsive("node-2".into(), since),
+            ),
             // Its kubelet reports a problem.
-            (Some(node("False")), Machine::Responds("node-2".into())),
-            (Some(node("True")), Machine::Responds("node-2".into())),
+            (Some(node("False")), KubeNodeState::Responsive("node-2".into())),
+            (Some(node("True")), KubeNodeState::Responsive("node-2".into())),
         ] {
             assert_eq!(state("worker-2", node.as_ref()), expected);
         }
@@ -313,7 +320,7 @@ mod tests {
         }
     }
 
-    /// The API server answers only after the test has allowed it.
+    /// The API server responds only after the test has allowed it.
     #[tokio::test]
     async fn a_late_answer_delays_nothing_and_is_renewed_after_ten_seconds() {
         let wake = Arc::new(Notify::new());
@@ -330,28 +337,28 @@ mod tests {
             }
         });
         let client = Client::new(service, "default");
-        let question = |volumes: &[&str]| Question {
+        let request = |volumes: &[&str]| VolumePlacementQuery {
             volumes: volumes.iter().map(|volume| (*volume).to_owned()).collect(),
             usable: None,
         };
-        let mut machines = Machines::new(Arc::clone(&wake));
+        let mut machines = VolumePlacementPoller::new(Arc::clone(&wake));
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(
-            *machines.update(&client, &question(&["a"]), start),
-            Placements::default()
+            *machines.update(&client, &request(&["a"]), start),
+            VolumePlacements::default()
         );
         allowed.notify_one();
         wake.notified().await;
-        let answers = loop {
-            let answers = machines.update(&client, &question(&["a"]), start).clone();
-            if answers != Placements::default() {
-                break answers;
+        let responses = loop {
+            let responses = machines.update(&client, &request(&["a"]), start).clone();
+            if responses != VolumePlacements::default() {
+                break responses;
             }
             tokio::task::yield_now().await;
         };
         assert_eq!(
-            answers.by_volume,
+            responses.by_volume,
             BTreeMap::from([("a".to_owned(), VolumeBinding::Movable)])
         );
         for (volumes, seconds, expected) in [
@@ -360,10 +367,10 @@ mod tests {
             (&["a", "b"], 1, true),
             (&[], 60, false),
         ] {
-            let due = machines.is_due(&question(volumes), after(seconds));
+            let due = machines.is_due(&request(volumes), after(seconds));
             assert_eq!(due, expected, "{volumes:?} after {seconds} s");
         }
-        let outdated = machines.update(&client, &question(&["a"]), after(60));
-        assert_eq!(*outdated, Placements::default());
+        let outdated = machines.update(&client, &request(&["a"]), after(60));
+        assert_eq!(*outdated, VolumePlacements::default());
     }
 }

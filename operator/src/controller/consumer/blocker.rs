@@ -1,17 +1,17 @@
-//! The obstacles that keep the spec of a RaftConsumer from taking effect, and the additions or changes that remove them. Pure.
+//! The blockers that keep the spec of a RaftConsumer from taking effect, and the additions or changes that remove them. Pure.
 
 use kube::ResourceExt as _;
 use raftlog_health::{CONSUMERS_LEVEL, DeliverProblem, DeliverProblemKind};
 
 use super::copy;
-use super::observe::{Cluster, Observed, Worker};
-use super::plan::{APPLY, Plan};
-use crate::controller::apply::error::LASTING;
-use crate::controller::apply::failures::Failures;
+use super::observe::{ObservedRaftConsumer, ReferencedCluster, WorkerPod};
+use super::plan::{APPLY, ConsumerReconcilePlan};
+use crate::controller::apply::error::PERMANENT_REASONS;
+use crate::controller::apply::failures::StepFailureTracker;
 use crate::controller::report::condition::FEATURE_LEVEL_PENDING;
 use crate::controller::report::conditions::word;
 use crate::crd::RaftConsumer;
-use crate::resources::consumer::{Connection, cluster_of, name_in_cluster, sources};
+use crate::resources::consumer::{WorkerTransport, cluster_of, name_in_cluster, sources};
 use crate::resources::{access, names, network_policy};
 use crate::text::excerpt;
 
@@ -20,38 +20,38 @@ const ROLLING_OUT: &str = "RollingOut";
 
 /// Why a RaftConsumer is not ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Obstacle {
+pub(super) struct ReadinessBlocker {
     pub(super) reason: String,
     pub(super) message: String,
     /// Whether it ends only if somebody acts.
-    pub(super) needs_help: bool,
+    pub(super) needs_intervention: bool,
 }
 
-fn stalls(reason: &str, message: String) -> Obstacle {
-    Obstacle {
+fn permanent(reason: &str, message: String) -> ReadinessBlocker {
+    ReadinessBlocker {
         reason: reason.to_owned(),
         message,
-        needs_help: true,
+        needs_intervention: true,
     }
 }
 
-fn waits(reason: &str, message: String) -> Obstacle {
-    Obstacle {
-        needs_help: false,
-        ..stalls(reason, message)
+fn transient(reason: &str, message: String) -> ReadinessBlocker {
+    ReadinessBlocker {
+        needs_intervention: false,
+        ..permanent(reason, message)
     }
 }
 
-/// The facts about one RaftConsumer.
+/// The inputs for the status of one RaftConsumer.
 #[derive(Clone, Copy)]
-pub(super) struct Context<'a> {
+pub(super) struct ConsumerStatusContext<'a> {
     pub(super) consumer: &'a RaftConsumer,
-    pub(super) observed: &'a Observed,
-    pub(super) plan: &'a Plan,
-    pub(super) failures: &'a Failures,
+    pub(super) observed: &'a ObservedRaftConsumer,
+    pub(super) plan: &'a ConsumerReconcilePlan,
+    pub(super) failures: &'a StepFailureTracker,
 }
 
-impl Worker {
+impl WorkerPod {
     fn problem(&self) -> Option<&DeliverProblem> {
         self.status.as_ref()?.problem.as_ref()
     }
@@ -62,9 +62,9 @@ impl Worker {
     }
 }
 
-impl<'a> Context<'a> {
+impl<'a> ConsumerStatusContext<'a> {
     /// The pods with the present spec.
-    pub(super) fn current(self) -> impl Iterator<Item = &'a Worker> {
+    pub(super) fn current(self) -> impl Iterator<Item = &'a WorkerPod> {
         let workers = self.observed.workers.iter();
         workers.filter(move |worker| !worker.pod.deleting && worker.pod.revision == self.plan.revision)
     }
@@ -74,12 +74,12 @@ impl<'a> Context<'a> {
         self.current().filter(|worker| worker.works()).count()
     }
 
-    /// The first obstacle, causes before their effects; none if the spec is in effect.
-    pub(super) fn obstacle(self) -> Option<Obstacle> {
-        self.of_copy()
-            .or_else(|| self.of_cluster())
-            .or_else(|| self.of_objects())
-            .or_else(|| self.of_pods())
+    /// The first blocker; none if the spec is in effect. Causes are checked before their effects.
+    pub(super) fn blocker(self) -> Option<ReadinessBlocker> {
+        self.copy_blocker()
+            .or_else(|| self.cluster_blocker())
+            .or_else(|| self.objects_blocker())
+            .or_else(|| self.pods_blocker())
     }
 
     fn cluster(self) -> String {
@@ -87,34 +87,34 @@ impl<'a> Context<'a> {
         format!("RaftCluster {namespace}/{name}")
     }
 
-    fn of_copy(self) -> Option<Obstacle> {
+    fn copy_blocker(self) -> Option<ReadinessBlocker> {
         let original = copy::original(self.consumer, self.observed)?;
         let message = format!(
             "this is a copy of RaftConsumer {original}, and stays stopped so that it does not deliver the operations of {} once more: \
              delete it, and create it again with a URL of its own, and with a clusterRef that names the copy of the cluster",
             self.cluster()
         );
-        Some(stalls("CopyOfAnotherConsumer", message))
+        Some(permanent("CopyOfAnotherConsumer", message))
     }
 
-    fn of_cluster(self) -> Option<Obstacle> {
+    fn cluster_blocker(self) -> Option<ReadinessBlocker> {
         let cluster = self.cluster();
         match &self.observed.cluster {
-            Cluster::Unwatched => Some(stalls(
+            ReferencedCluster::Unwatched => Some(permanent(
                 "NamespaceNotWatched",
                 format!(
                     "the operator does not manage the namespace of {cluster}: add {} to watchNamespaces of its chart",
                     cluster_of(self.consumer).0
                 ),
             )),
-            Cluster::Missing => Some(stalls(
+            ReferencedCluster::Missing => Some(permanent(
                 "ClusterNotFound",
                 format!(
                     "{cluster} does not exist: create it, or create this RaftConsumer again with another clusterRef"
                 ),
             )),
-            Cluster::Refused => None,
-            Cluster::Found(found, _) => {
+            ReferencedCluster::Rejected => None,
+            ReferencedCluster::Found(found, _) => {
                 let level = found.status.as_ref()?.feature_level?;
                 (level < i64::from(CONSUMERS_LEVEL)).then(|| {
                     let message = format!(
@@ -124,35 +124,35 @@ impl<'a> Context<'a> {
                     // The cluster raises its level by itself if it can, which its condition says.
                     let mut conditions = found.status.iter().flat_map(|status| &status.conditions);
                     let rises = conditions.any(|one| one.type_ == FEATURE_LEVEL_PENDING && one.status == "True");
-                    let kind = if rises { waits } else { stalls };
+                    let kind = if rises { transient } else { permanent };
                     kind("FeatureUnavailable", message)
                 })
             }
         }
     }
 
-    fn of_objects(self) -> Option<Obstacle> {
+    fn objects_blocker(self) -> Option<ReadinessBlocker> {
         if self.observed.has_leftover(self.consumer) {
             let message = "waits until the objects of a deleted RaftConsumer of the same name are gone";
-            return Some(waits(ROLLING_OUT, message.to_owned()));
+            return Some(transient(ROLLING_OUT, message.to_owned()));
         }
         if self.plan.objects.is_empty() {
             let message = format!(
                 "{} has not published its CA yet: see its conditions",
                 self.cluster()
             );
-            return Some(waits("ClusterNotReady", message));
+            return Some(transient("ClusterNotReady", message));
         }
         let failure = self.failures.reported().find(|failure| failure.step == APPLY)?;
-        let kind = if LASTING.contains(&failure.reason) {
-            stalls
+        let kind = if PERMANENT_REASONS.contains(&failure.reason) {
+            permanent
         } else {
-            waits
+            transient
         };
         Some(kind(failure.reason, failure.message.clone()))
     }
 
-    fn of_pods(self) -> Option<Obstacle> {
+    fn pods_blocker(self) -> Option<ReadinessBlocker> {
         let wanted = usize::try_from(self.consumer.spec.replicas).unwrap_or(0);
         // A pod on a dead Kubernetes node stays beyond its grace period.
         let workers = self.observed.workers.iter();
@@ -161,15 +161,15 @@ impl<'a> Context<'a> {
         if ready == wanted && present == wanted {
             return None;
         }
-        let refused = self
+        let rejected = self
             .observed
             .creation_error()
             .filter(|_| self.current().count() < wanted);
-        let refused = refused.map(|error| {
+        let rejected = rejected.map(|error| {
             let account = &self.consumer.spec.service_account_name;
             let message =
                 format!("Kubernetes refuses the pods: {error}; create ServiceAccount {account} if it is missing, or correct the spec");
-            stalls("PodsNotCreated", message)
+            permanent("PodsNotCreated", message)
         });
         let rolling_out = || {
             let message = format!(
@@ -177,13 +177,13 @@ impl<'a> Context<'a> {
                  and of its pods",
                 names::consumer(&self.consumer.name_any())
             );
-            waits(ROLLING_OUT, message)
+            transient(ROLLING_OUT, message)
         };
-        let of_worker = || self.current().find_map(|worker| self.of_worker(worker));
-        Some(refused.or_else(of_worker).unwrap_or_else(rolling_out))
+        let of_worker = || self.current().find_map(|worker| self.worker_blocker(worker));
+        Some(rejected.or_else(of_worker).unwrap_or_else(rolling_out))
     }
 
-    fn of_worker(self, worker: &Worker) -> Option<Obstacle> {
+    fn worker_blocker(self, worker: &WorkerPod) -> Option<ReadinessBlocker> {
         let pod = &worker.pod.name;
         if let Some(problem) = &worker.pod.problem {
             let advice = match &self.consumer.spec.http.url_secret_name {
@@ -192,7 +192,11 @@ impl<'a> Context<'a> {
                 }
                 _ => "correct the spec, or the object that the message mentions".to_owned(),
             };
-            let kind = if problem.of_container { stalls } else { waits };
+            let kind = if problem.of_container {
+                permanent
+            } else {
+                transient
+            };
             return Some(kind(
                 &word(&problem.reason),
                 format!("pod {pod}: {}; {advice}", problem.message),
@@ -202,9 +206,9 @@ impl<'a> Context<'a> {
         let said = format!("pod {pod}: {}", excerpt(&problem.message));
         Some(match problem.reason {
             DeliverProblemKind::Connecting => return None,
-            // This means that the cluster has refused to create the consumer. If an existing consumer stalls, the pods report that in their
-            // figures instead.
-            DeliverProblemKind::OutOfRange => stalls(
+            // This means that the cluster has rejected the creation of the consumer. If an existing consumer stalls, the pods report that
+            // in their statistics instead.
+            DeliverProblemKind::OutOfRange => permanent(
                 "StartOutOfRange",
                 format!(
                     "{} has dropped operations that may be later than the start, and refuses the consumer: create this RaftConsumer \
@@ -212,7 +216,7 @@ impl<'a> Context<'a> {
                     self.cluster()
                 ),
             ),
-            DeliverProblemKind::Unreachable if self.is_shut_out() => stalls(
+            DeliverProblemKind::Unreachable if self.is_blocked_by_network_policy() => permanent(
                 "AccessDenied",
                 format!(
                     "the NetworkPolicy of {} admits only the namespaces in its access rules: {}",
@@ -220,29 +224,31 @@ impl<'a> Context<'a> {
                     self.rule()
                 ),
             ),
-            DeliverProblemKind::Unreachable => waits(
+            DeliverProblemKind::Unreachable => transient(
                 "ClusterUnreachable",
                 format!(
                     "{said}; see the conditions of {}, and the NetworkPolicies of both namespaces",
                     self.cluster()
                 ),
             ),
-            DeliverProblemKind::InvalidFile => stalls(
+            DeliverProblemKind::InvalidFile => permanent(
                 "InvalidFile",
                 format!(
                     "{said}; it needs {}, and gets a change within 90 seconds",
                     sources(self.consumer).join(", ")
                 ),
             ),
-            DeliverProblemKind::Unauthenticated => stalls("AccessDenied", format!("{said}; {}", self.rule())),
-            DeliverProblemKind::Forbidden => stalls(
+            DeliverProblemKind::Unauthenticated => {
+                permanent("AccessDenied", format!("{said}; {}", self.rule()))
+            }
+            DeliverProblemKind::Forbidden => permanent(
                 "AccessDenied",
                 format!(
                     "{said}; the ServiceAccount has to own the consumer, and needs a rule: {}",
                     self.rule()
                 ),
             ),
-            DeliverProblemKind::ConsumerDiffers => stalls(
+            DeliverProblemKind::ConsumerDiffers => permanent(
                 "ConsumerDiffers",
                 format!(
                     "{said}; choose another name, or, if you can lose its position and pending work, delete the earlier consumer {} in the \
@@ -250,17 +256,17 @@ impl<'a> Context<'a> {
                     name_in_cluster(self.consumer)
                 ),
             ),
-            DeliverProblemKind::TooManyConsumers => stalls("TooManyConsumers", said),
-            DeliverProblemKind::FeatureUnavailable => waits("FeatureUnavailable", said),
-            DeliverProblemKind::InvalidSettings => stalls("InvalidSettings", said),
-            DeliverProblemKind::Refused => waits("ClusterRefuses", said),
+            DeliverProblemKind::TooManyConsumers => permanent("TooManyConsumers", said),
+            DeliverProblemKind::FeatureUnavailable => transient("FeatureUnavailable", said),
+            DeliverProblemKind::InvalidSettings => permanent("InvalidSettings", said),
+            DeliverProblemKind::Refused => transient("ClusterRefuses", said),
         })
     }
 
     /// Whether the cluster's NetworkPolicy drops the connections of the pods, which then never learn that they lack a rule.
-    fn is_shut_out(self) -> bool {
+    fn is_blocked_by_network_policy(self) -> bool {
         let namespace = self.consumer.namespace().unwrap_or_default();
-        matches!(&self.observed.cluster, Cluster::Found(cluster, _) if !network_policy::admits(cluster, &namespace))
+        matches!(&self.observed.cluster, ReferencedCluster::Found(cluster, _) if !network_policy::admits(cluster, &namespace))
     }
 
     fn rule(self) -> String {
@@ -268,14 +274,16 @@ impl<'a> Context<'a> {
             .observed
             .config_map
             .as_ref()
-            .and_then(Connection::of_config_map);
+            .and_then(WorkerTransport::of_config_map);
         let tls = match connection {
-            Some(Connection::Plaintext) => ", and set its spec.tls.clients to Allow, as a token needs TLS",
-            Some(Connection::Tls(_)) | None => "",
+            Some(WorkerTransport::Plaintext) => {
+                ", and set its spec.tls.clients to Allow, as a token needs TLS"
+            }
+            Some(WorkerTransport::Tls(_)) | None => "",
         };
         let spec = &self.consumer.spec;
         let filter: Vec<&String> = spec.subjects.iter().chain(&spec.prefixes).collect();
-        let is_open = matches!(&self.observed.cluster, Cluster::Found(cluster, _) if access::is_open_by_default(cluster));
+        let is_open = matches!(&self.observed.cluster, ReferencedCluster::Found(cluster, _) if access::is_open_by_default(cluster));
         let (prefixes, list) = if filter.is_empty() || is_open {
             (String::new(), "rules")
         } else {
