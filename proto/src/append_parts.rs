@@ -15,23 +15,23 @@ const CONDITIONS_MAX: usize = (SUBMISSIONS_MAX + 1) * 64;
 const PART_BYTES_MIN: usize = 2;
 
 #[derive(Clone, Copy)]
-enum Within {
+enum EnclosingMessage {
     Request,
     Submission,
     Operation,
 }
 
 #[derive(Default)]
-struct Parts {
+struct AppendPartCounts {
     submissions: usize,
     operations: usize,
     conditions: usize,
     headers: usize,
 }
 
-impl Parts {
+impl AppendPartCounts {
     /// `None` if the message is malformed.
-    fn count(&mut self, mut message: &[u8], within: Within) -> Option<()> {
+    fn count(&mut self, mut message: &[u8], within: EnclosingMessage) -> Option<()> {
         while !message.is_empty() {
             let (tag, wire_type) = decode_key(&mut message).ok()?;
             if wire_type != WireType::LengthDelimited {
@@ -42,16 +42,16 @@ impl Parts {
             let (field, rest) = message.split_at_checked(length)?;
             message = rest;
             match (within, tag) {
-                (Within::Request, 1) => {
+                (EnclosingMessage::Request, 1) => {
                     self.submissions += 1;
-                    self.count(field, Within::Submission)?;
+                    self.count(field, EnclosingMessage::Submission)?;
                 }
-                (Within::Submission, 1) => {
+                (EnclosingMessage::Submission, 1) => {
                     self.operations += 1;
-                    self.count(field, Within::Operation)?;
+                    self.count(field, EnclosingMessage::Operation)?;
                 }
-                (Within::Submission, 2) => self.conditions += 1,
-                (Within::Operation, 3) => self.headers += 1,
+                (EnclosingMessage::Submission, 2) => self.conditions += 1,
+                (EnclosingMessage::Operation, 3) => self.headers += 1,
                 _ => {}
             }
         }
@@ -59,16 +59,16 @@ impl Parts {
     }
 }
 
-/// Refuses a request with too many parts.
+/// Rejects a request with too many parts.
 pub(crate) fn check(request: &[u8]) -> Result<(), Status> {
     // A request this short cannot exceed even the lowest limit.
     if request.len() <= PART_BYTES_MIN * SUBMISSIONS_MAX {
         return Ok(());
     }
-    let mut parts = Parts::default();
+    let mut parts = AppendPartCounts::default();
     // A malformed message must not reach the decoder, which would allocate its parts before it fails. The decoder would also fail with the
     // code INTERNAL.
-    parts.count(request, Within::Request).ok_or_else(|| {
+    parts.count(request, EnclosingMessage::Request).ok_or_else(|| {
         Status::internal("failed to decode Protobuf message: the AppendRequest is malformed")
     })?;
     for (count, what, max) in [

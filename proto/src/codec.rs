@@ -28,15 +28,15 @@ impl<T, U> Default for Codec<T, U> {
 impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec for Codec<T, U> {
     type Encode = T;
     type Decode = U;
-    type Encoder = Encoder<T>;
-    type Decoder = Decoder<U>;
+    type Encoder = PreallocatingEncoder<T>;
+    type Decoder = PartLimitDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        Encoder(PhantomData)
+        PreallocatingEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        Decoder(ProstCodec::<T, U>::raw_decoder(BufferSettings::new(
+        PartLimitDecoder(ProstCodec::<T, U>::raw_decoder(BufferSettings::new(
             BUFFER_BYTES,
             CHUNK_BYTES,
         )))
@@ -44,9 +44,9 @@ impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec f
 }
 
 /// Checks the parts of an `AppendRequest` before it decodes them. It gets whole messages, after decompression.
-pub(crate) struct Decoder<U>(ProstDecoder<U>);
+pub(crate) struct PartLimitDecoder<U>(ProstDecoder<U>);
 
-impl<U: Message + Default + 'static> tonic::codec::Decoder for Decoder<U> {
+impl<U: Message + Default + 'static> tonic::codec::Decoder for PartLimitDecoder<U> {
     type Item = U;
     type Error = Status;
 
@@ -68,9 +68,9 @@ impl<U: Message + Default + 'static> tonic::codec::Decoder for Decoder<U> {
 }
 
 /// Reserves the space for a whole message. A buffer that grows field by field copies a batch of operations several times.
-pub(crate) struct Encoder<T>(PhantomData<T>);
+pub(crate) struct PreallocatingEncoder<T>(PhantomData<T>);
 
-impl<T: Message> tonic::codec::Encoder for Encoder<T> {
+impl<T: Message> tonic::codec::Encoder for PreallocatingEncoder<T> {
     type Item = T;
     type Error = Status;
 

@@ -128,8 +128,8 @@ mod tests {
 
     #[test]
     fn request_without_a_connection_was_never_sent() {
-        let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
-        let never = Status::from_error(Box::new(ConnectError(Box::new(refused))));
+        let rejected = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
+        let never = Status::from_error(Box::new(ConnectError(Box::new(rejected))));
         assert!(never_sent(&never));
         assert_eq!(retry(&never), Retry::Later);
         let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
@@ -139,16 +139,16 @@ mod tests {
 
     #[test]
     fn reason_can_be_read_from_a_status() {
-        let refused = status(Code::Unavailable, reason::NO_LEADER, "no leader is known");
-        assert_eq!(reason_of(&refused).as_deref(), Some(reason::NO_LEADER));
-        assert!(nothing_appended(&refused));
+        let rejected = status(Code::Unavailable, reason::NO_LEADER, "no leader is known");
+        assert_eq!(reason_of(&rejected).as_deref(), Some(reason::NO_LEADER));
+        assert!(nothing_appended(&rejected));
         let lost = status(Code::Aborted, reason::LEADERSHIP_LOST, "leadership was lost");
         assert!(!nothing_appended(&lost));
         assert_eq!(
-            (retry(&refused), retry(&lost)),
+            (retry(&rejected), retry(&lost)),
             (Retry::Later, Retry::SameSession)
         );
-        let kept = with_reason(refused, reason::INVALID_REQUEST);
+        let kept = with_reason(rejected, reason::INVALID_REQUEST);
         assert_eq!(reason_of(&kept).as_deref(), Some(reason::NO_LEADER));
         let given = with_reason(Status::out_of_range("too long"), reason::INVALID_REQUEST);
         assert_eq!(

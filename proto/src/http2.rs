@@ -1,6 +1,6 @@
 //! The limits of HTTP/2 that all servers and channels share.
 //!
-//! A call that one side has reset, after a timeout or a refusal, may still get *late frames* from the other. With its defaults, h2 remembers
+//! A call that one side has reset, after a timeout or a rejection, may still get *late frames* from the other. With its defaults, h2 remembers
 //! 50 resets, and closes a connection after 1,024 late frames for other calls in its whole life. Many clients may share that connection.
 
 use std::time::Duration;
@@ -18,11 +18,11 @@ pub const STRAY_FRAMES_MAX: usize = 65_536;
 /// that were cancelled meanwhile at once, which must not close the connection.
 pub const CANCELLED_CALLS_MAX: usize = 4_096;
 
-/// A channel that many callers share is replaced after this many calls that were given up or have failed. The calls in progress continue.
+/// A channel that many callers share is replaced after this many calls that were abandoned or have failed. The calls in progress continue.
 /// h2 counts short late frames against a budget that tonic cannot raise, and would close the connection after about 16,000.
 pub const ABANDONED_CALLS_MAX: usize = 4_096;
 
-/// How long a server waits for the answer to a ping. It may be behind a window of 8 MiB, which takes 67 seconds at 1 Mbit/s.
+/// How long a server waits for the response to a ping. It may be behind a window of 8 MiB, which takes 67 seconds at 1 Mbit/s.
 pub const PING_ANSWER_MAX: Duration = Duration::from_secs(80);
 
 /// Lets a channel survive late frames.

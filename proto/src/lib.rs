@@ -60,7 +60,7 @@ pub const QUERY_BYTES_MAX: usize = 64 << 10;
 /// The longest result of a query, in bytes.
 pub const RESULT_BYTES_MAX: usize = 64 << 10;
 
-/// Maximum number of unanswered queries from a node to its replicator.
+/// Maximum number of outstanding queries from a node to its replicator.
 pub const QUERIES_MAX: usize = 128;
 
 /// Maximum number of indexes in a `HashOperationsRequest`.

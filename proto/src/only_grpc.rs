@@ -1,4 +1,4 @@
-//! Refuses requests that are not gRPC calls. The generated servers look only at the path, so they would carry out a `GET`, which proxies
+//! Rejects requests that are not gRPC calls. The generated servers look only at the path, so they would carry out a `GET`, which proxies
 //! repeat at will, or a request of the type `text/plain`, which any web page can send.
 
 use std::pin::Pin;
@@ -53,7 +53,7 @@ where
     }
 }
 
-/// The response of the services, or a refusal.
+/// The response of the services, or a rejection.
 #[derive(Debug)]
 pub struct ResponseFuture<F>(Result<F, StatusCode>);
 
@@ -76,7 +76,7 @@ fn is_grpc(content_type: &[u8]) -> bool {
         .is_some_and(|name| name.trim_ascii().eq_ignore_ascii_case(b"application/grpc"))
 }
 
-/// The refusal of a request that is no gRPC call. It has an HTTP error status too, because other clients than those of gRPC would take 200
+/// The rejection of a request that is no gRPC call. It has an HTTP error status too, because other clients than those of gRPC would take 200
 /// for success.
 fn refusal(code: StatusCode) -> Response<Body> {
     let message =

@@ -15,7 +15,7 @@ impl ExecutionOutcomes {
         })
     }
 
-    /// Whether an operation at or below the replicator's executed index was given up; `None` if that is unknown.
+    /// Whether an operation at or below the replicator's executed index was skipped; `None` if that is unknown.
     pub fn is_skipped(&self, index: u64) -> Option<bool> {
         match self.of(index) {
             ExecutionOutcome::Executed => Some(false),

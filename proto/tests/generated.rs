@@ -22,7 +22,7 @@ const FILES: [&str; 14] = [
     "raftlog/v1/consumers.proto",
     "raftlog/v1/erasures.proto",
 ];
-/// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
+/// Methods that were added after the first release. Servers written before do not have them, so their traits have default implementations.
 const LATER_METHODS: [&str; 21] = [
     "accept_history_loss",
     "announce_addresses",
