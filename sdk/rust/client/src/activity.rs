@@ -1,4 +1,4 @@
-//! Counts the calls and the bytes of a connection. [`crate::liveness`] decides from these counts whether a silent server is dead.
+//! Counts the calls and the bytes of a connection. [`crate::liveness`] decides from these counts whether an unresponsive server is dead.
 
 use std::{
     pin::Pin,
@@ -21,23 +21,23 @@ use tonic::{
 
 /// The counters of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Activity {
-    signs_of_life: AtomicUsize,
+pub(crate) struct ConnectionActivity {
+    receive_count: AtomicUsize,
     calls: AtomicUsize,
-    unanswered_bytes: AtomicUsize,
-    /// The bytes that were written since the last moment without unanswered bytes.
+    outstanding_bytes: AtomicUsize,
+    /// The bytes that were written since the last moment without outstanding bytes.
     written_bytes: AtomicUsize,
     abandoned_calls: AtomicUsize,
 }
 
-impl Activity {
+impl ConnectionActivity {
     /// Changes whenever bytes arrive, or a call takes some that arrived earlier. hyper sends no ping in either case.
-    pub(crate) fn signs_of_life(&self) -> usize {
-        self.signs_of_life.load(Relaxed)
+    pub(crate) fn receive_count(&self) -> usize {
+        self.receive_count.load(Relaxed)
     }
 
-    pub(crate) fn add_sign_of_life(&self) {
-        self.signs_of_life.fetch_add(1, Relaxed);
+    pub(crate) fn count_receive(&self) {
+        self.receive_count.fetch_add(1, Relaxed);
     }
 
     pub(crate) fn has_calls(&self) -> bool {
@@ -48,15 +48,15 @@ impl Activity {
         self.written_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// The bytes of all [`Upload`]s that may be on their way. They are few if the server was dead before it could widen its window.
+    /// The bytes of all [`UploadGuard`]s that may be on their way. They are few if the server was dead before it could widen its window.
     pub(crate) fn bytes_in_transit(&self) -> usize {
-        self.unanswered_bytes
+        self.outstanding_bytes
             .load(Relaxed)
             .min(self.written_bytes.load(Relaxed))
     }
 
     /// Whether further calls need another connection.
-    pub(crate) fn is_worn_out(&self) -> bool {
+    pub(crate) fn needs_replacement(&self) -> bool {
         self.abandoned_calls.load(Relaxed) >= ABANDONED_CALLS_MAX
     }
 }
@@ -64,33 +64,33 @@ impl Activity {
 /// Bytes of requests that may still be on their way to the server, until this is dropped.
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct Upload {
-    activity: Arc<Activity>,
+pub(crate) struct UploadGuard {
+    activity: Arc<ConnectionActivity>,
     bytes: usize,
 }
 
-impl Upload {
-    pub(crate) fn new(activity: Arc<Activity>, bytes: usize) -> Self {
-        if activity.unanswered_bytes.fetch_add(bytes, Relaxed) == 0 {
+impl UploadGuard {
+    pub(crate) fn new(activity: Arc<ConnectionActivity>, bytes: usize) -> Self {
+        if activity.outstanding_bytes.fetch_add(bytes, Relaxed) == 0 {
             activity.written_bytes.store(0, Relaxed);
         }
         Self { activity, bytes }
     }
 }
 
-impl Drop for Upload {
+impl Drop for UploadGuard {
     fn drop(&mut self) {
-        self.activity.unanswered_bytes.fetch_sub(self.bytes, Relaxed);
+        self.activity.outstanding_bytes.fetch_sub(self.bytes, Relaxed);
     }
 }
 
 /// Counts a call as in progress until it is dropped.
-struct InProgress {
-    activity: Arc<Activity>,
+struct ActiveCallGuard {
+    activity: Arc<ConnectionActivity>,
     has_ended: bool,
 }
 
-impl Drop for InProgress {
+impl Drop for ActiveCallGuard {
     fn drop(&mut self) {
         self.activity.calls.fetch_sub(1, Relaxed);
         if !self.has_ended {
@@ -102,16 +102,16 @@ impl Drop for InProgress {
 /// A call until its response begins.
 pub(crate) struct CountedCall {
     response: ResponseFuture,
-    call: Option<InProgress>,
+    call: Option<ActiveCallGuard>,
 }
 
 impl CountedCall {
-    pub(crate) fn new(activity: Arc<Activity>, response: ResponseFuture) -> Self {
+    pub(crate) fn new(activity: Arc<ConnectionActivity>, response: ResponseFuture) -> Self {
         activity.calls.fetch_add(1, Relaxed);
         let has_ended = false;
         Self {
             response,
-            call: Some(InProgress { activity, has_ended }),
+            call: Some(ActiveCallGuard { activity, has_ended }),
         }
     }
 }
@@ -127,10 +127,10 @@ impl Future for CountedCall {
     }
 }
 
-/// The rest of a call.
+/// The body of a response. Its call counts as in progress until this is dropped.
 pub(crate) struct CountedBody {
     body: Body,
-    call: InProgress,
+    call: ActiveCallGuard,
 }
 
 impl http_body::Body for CountedBody {
@@ -142,7 +142,7 @@ impl http_body::Body for CountedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        self.call.activity.add_sign_of_life();
+        self.call.activity.count_receive();
         self.call.has_ended = !matches!(&frame, Some(Ok(frame)) if frame.is_data());
         Poll::Ready(frame)
     }

@@ -11,15 +11,15 @@ use thiserror::Error;
 pub enum Cause {
     /// Nothing listens at the address.
     Refused,
-    /// The connection or the answer takes too long.
+    /// The connection or the response takes too long.
     TimedOut,
     /// Client and server disagree about TLS, or one does not accept the credentials of the other.
     Untrusted,
     /// Another kind of server listens at the address.
     NotANode,
-    /// The node answers, and gets no status from the member that it was asked for.
+    /// The node responds, but gets no status from the member that it was asked for.
     MemberSilent,
-    /// Only the message tells.
+    /// Any other cause, which the message describes.
     Other,
 }
 

@@ -3,7 +3,7 @@
 //! A caller waits only briefly for a connection, and then tries another endpoint. The attempt continues, so that an endpoint that is only
 //! slow is ready for a later call.
 //!
-//! If a name cannot be resolved, its last address is used, provided that the same cluster answers there.
+//! If a name cannot be resolved, its last address is used, provided that the same cluster responds there.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,46 +21,46 @@ use tonic::transport::Error;
 
 use crate::{
     cause::Cause,
-    connection::Connection,
-    dial::Dialer,
+    connection::GrpcConnection,
+    dial::EndpointDialer,
     endpoint::Endpoint,
     error::MESSAGE_CHARS_MAX,
     options::Options,
-    security::{Identity, Security},
+    security::{CallCredentials, CredentialProvider},
 };
 
 /// Maximum number of cached connections.
 const CHANNELS_MAX: usize = 64;
 /// An attempt to connect continues for at most this time after its caller has left.
-const LATE_MAX: Duration = Duration::from_secs(30);
+const BACKGROUND_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which the names of the endpoints are looked up again.
 const LOOK_UP_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Requests the ID of the cluster that a server belongs to; `None` if it does not tell.
-pub(crate) type ClusterOf = Arc<dyn Fn(Connection) -> ClusterIdFuture + Send + Sync>;
+/// Requests the ID of the cluster that a server belongs to; `None` if it does not report it.
+pub(crate) type ClusterIdLookup = Arc<dyn Fn(GrpcConnection) -> ClusterIdFuture + Send + Sync>;
 type ClusterIdFuture = Pin<Box<dyn Future<Output = Option<u64>> + Send>>;
 
 /// The connections of one client.
-pub(crate) struct Channels {
-    open: Arc<Open>,
+pub(crate) struct ConnectionPool {
+    open: Arc<ConnectionCache>,
     /// The attempts to connect that continue without a caller, at most one for each endpoint.
-    late: Mutex<BTreeMap<Endpoint, JoinHandle<()>>>,
-    /// See [`Dialer::deaths`].
-    deaths: Arc<AtomicUsize>,
-    security: Security,
-    outage: Arc<Outage>,
+    background_connects: Mutex<BTreeMap<Endpoint, JoinHandle<()>>>,
+    /// See [`EndpointDialer::dead_server_count`].
+    dead_server_count: Arc<AtomicUsize>,
+    security: CredentialProvider,
+    dns_fallback: Arc<DnsFallback>,
 }
 
 /// The cached connections.
 #[derive(Default)]
-struct Open(Mutex<BTreeMap<Endpoint, Connection>>);
+struct ConnectionCache(Mutex<BTreeMap<Endpoint, GrpcConnection>>);
 
-impl Open {
-    fn get(&self, endpoint: &Endpoint, identity: &Identity) -> Option<Connection> {
+impl ConnectionCache {
+    fn get(&self, endpoint: &Endpoint, identity: &CallCredentials) -> Option<GrpcConnection> {
         self.lock().get(endpoint)?.with_identity(identity)
     }
 
-    fn insert(&self, endpoint: Endpoint, connection: Connection) {
+    fn insert(&self, endpoint: Endpoint, connection: GrpcConnection) {
         let mut open = self.lock();
         if open.len() >= CHANNELS_MAX {
             open.pop_first();
@@ -68,14 +68,14 @@ impl Open {
         open.insert(endpoint, connection);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Endpoint, Connection>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Endpoint, GrpcConnection>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Why there is no connection to an endpoint.
 #[derive(Debug)]
-pub(crate) struct NoConnection {
+pub(crate) struct EndpointConnectError {
     pub(crate) cause: Cause,
     /// One line that does not name the endpoint.
     pub(crate) message: String,
@@ -83,7 +83,7 @@ pub(crate) struct NoConnection {
     pub(crate) is_untrusted: bool,
 }
 
-impl NoConnection {
+impl EndpointConnectError {
     fn new(cause: Cause, message: String) -> Self {
         Self {
             cause,
@@ -93,7 +93,7 @@ impl NoConnection {
     }
 }
 
-impl From<Error> for NoConnection {
+impl From<Error> for EndpointConnectError {
     fn from(error: Error) -> Self {
         Self::new(
             Cause::of(&error),
@@ -103,36 +103,36 @@ impl From<Error> for NoConnection {
 }
 
 /// The state of a client for times in which names cannot be resolved.
-struct Outage {
+struct DnsFallback {
     names: DnsCache,
     /// The host names of the endpoints.
     hosts: BTreeSet<String>,
     first_look_up: Once,
-    cluster_of: ClusterOf,
-    state: Mutex<State>,
+    cluster_of: ClusterIdLookup,
+    state: Mutex<DnsFallbackState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct DnsFallbackState {
     cluster: Option<u64>,
     looked_up_at: Option<Instant>,
 }
 
-impl Channels {
+impl ConnectionPool {
     /// `endpoints` are those that the client was created with.
     pub(crate) fn new(
         endpoints: &[Endpoint],
-        security: Security,
+        security: CredentialProvider,
         names: DnsCache,
-        cluster_of: ClusterOf,
+        cluster_of: ClusterIdLookup,
     ) -> Self {
         let hosts = endpoints.iter().filter_map(|endpoint| name_in(endpoint.as_str()));
         Self {
             open: Arc::default(),
-            late: Mutex::default(),
-            deaths: Arc::default(),
+            background_connects: Mutex::default(),
+            dead_server_count: Arc::default(),
             security,
-            outage: Arc::new(Outage {
+            dns_fallback: Arc::new(DnsFallback {
                 names,
                 hosts: hosts.map(str::to_owned).collect(),
                 first_look_up: Once::new(),
@@ -148,20 +148,20 @@ impl Channels {
         endpoint: &Endpoint,
         options: &Options,
         timeout: Duration,
-    ) -> Result<Connection, NoConnection> {
+    ) -> Result<GrpcConnection, EndpointConnectError> {
         let identity = self.security.identity();
         let connection = if let Some(connection) = self.open.get(endpoint, &identity) {
             connection
         } else {
             // Boxed, because few calls connect.
             let connecting = Box::pin(self.connect(endpoint, &identity, options, timeout));
-            connecting.await.map_err(|failed| NoConnection {
+            connecting.await.map_err(|failed| EndpointConnectError {
                 is_untrusted: failed.is_untrusted && !self.security.has_replaced(&identity),
                 ..failed
             })?
         };
-        if self.outage.is_due() {
-            let outage = Arc::clone(&self.outage);
+        if self.dns_fallback.is_due() {
+            let outage = Arc::clone(&self.dns_fallback);
             let connection = connection.clone();
             tokio::spawn(async move { outage.prepare(connection).await });
         }
@@ -169,12 +169,12 @@ impl Channels {
     }
 
     /// The certificates and the token of the next call.
-    pub(crate) fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> CallCredentials {
         self.security.identity()
     }
 
     /// Whether a call that was denied can succeed now, because the files contain another identity.
-    pub(crate) fn has_replaced(&self, used: &Identity) -> bool {
+    pub(crate) fn has_replaced(&self, used: &CallCredentials) -> bool {
         self.security.has_replaced(used)
     }
 
@@ -187,18 +187,18 @@ impl Channels {
     async fn connect(
         &self,
         endpoint: &Endpoint,
-        identity: &Identity,
+        identity: &CallCredentials,
         options: &Options,
         timeout: Duration,
-    ) -> Result<Connection, NoConnection> {
-        let dialer = Dialer {
-            names: self.outage.names.clone(),
+    ) -> Result<GrpcConnection, EndpointConnectError> {
+        let dialer = EndpointDialer {
+            names: self.dns_fallback.names.clone(),
             endpoint: endpoint.clone(),
             identity: identity.clone(),
             options: *options,
-            deaths: Arc::clone(&self.deaths),
+            dead_server_count: Arc::clone(&self.dead_server_count),
         };
-        let outage = Arc::clone(&self.outage);
+        let outage = Arc::clone(&self.dns_fallback);
         let open = Arc::clone(&self.open);
         let key = endpoint.clone();
         let mut connecting = Box::pin(async move {
@@ -211,43 +211,47 @@ impl Channels {
         if let Some(of_earlier_attempt) = self.open.get(endpoint, identity) {
             return Ok(of_earlier_attempt);
         }
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self
+            .background_connects
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         late.retain(|_, attempt| !attempt.is_finished());
         if late.len() < CHANNELS_MAX {
             // A later call reports its own failure.
-            let continued = async { drop(tokio::time::timeout(LATE_MAX, connecting).await) };
+            let continued =
+                async { drop(tokio::time::timeout(BACKGROUND_CONNECT_TIMEOUT, connecting).await) };
             late.entry(endpoint.clone())
                 .or_insert_with(|| tokio::spawn(continued));
         }
-        Err(NoConnection::new(
+        Err(EndpointConnectError::new(
             Cause::TimedOut,
             format!("no connection within {} ms", timeout.as_millis()),
         ))
     }
 }
 
-impl fmt::Debug for Channels {
+impl fmt::Debug for ConnectionPool {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Channels").finish_non_exhaustive()
     }
 }
 
-impl Outage {
-    /// `patience` limits only the wait for DNS, whose answer is remembered in any case.
+impl DnsFallback {
+    /// `patience` limits only the wait for DNS, whose response is remembered in any case.
     async fn connect(
         self: Arc<Self>,
-        dialer: Dialer,
+        dialer: EndpointDialer,
         patience: Duration,
-    ) -> Result<Connection, NoConnection> {
-        // With slow DNS, each endpoint would otherwise wait for its own answer in turn.
+    ) -> Result<GrpcConnection, EndpointConnectError> {
+        // With slow DNS, each endpoint would otherwise wait for its own response in turn.
         self.first_look_up
             .call_once(|| self.hosts.iter().for_each(|host| self.names.prefetch(host)));
         let resolved = dialer.resolve(patience).await.map_err(|error| {
-            NoConnection::new(Cause::Other, one_line(&root_cause(&error), MESSAGE_CHARS_MAX))
+            EndpointConnectError::new(Cause::Other, one_line(&root_cause(&error), MESSAGE_CHARS_MAX))
         })?;
         let connection = dialer.open(resolved.addresses).await?;
         if resolved.failure.is_some() && !self.is_same_cluster(connection.clone()).await {
-            return Err(NoConnection::new(
+            return Err(EndpointConnectError::new(
                 Cause::Other,
                 "its name cannot be resolved, and its last address is not known to be of this cluster"
                     .to_owned(),
@@ -256,7 +260,7 @@ impl Outage {
         Ok(connection)
     }
 
-    async fn is_same_cluster(&self, connection: Connection) -> bool {
+    async fn is_same_cluster(&self, connection: GrpcConnection) -> bool {
         let known = self.state().cluster;
         known.is_some() && (self.cluster_of)(connection).await == known
     }
@@ -277,18 +281,18 @@ impl Outage {
     }
 
     /// Learns the cluster, through a connection to it, and the addresses of all endpoints.
-    async fn prepare(&self, connection: Connection) {
+    async fn prepare(&self, connection: GrpcConnection) {
         if self.state().cluster.is_none() {
             let cluster = (self.cluster_of)(connection).await;
             self.state().cluster = cluster;
         }
         for host in &self.hosts {
-            // The names remember the answer.
+            // The resolver caches the result.
             let _ = self.names.resolve(host, LOOK_UP_INTERVAL).await;
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DnsFallbackState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -311,28 +315,28 @@ mod tests {
         let works = Arc::new(AtomicBool::new(true));
         let cluster = Arc::new(AtomicU64::new(5));
         let dns = Arc::clone(&works);
-        let answers = Arc::clone(&cluster);
+        let responses = Arc::clone(&cluster);
         let names = DnsCache::new(Arc::new(move |_| {
-            let answer = if dns.load(Ordering::Relaxed) {
+            let response = if dns.load(Ordering::Relaxed) {
                 Ok(vec![SocketAddr::from(([127, 0, 0, 1], 0))])
             } else {
                 Err(io::Error::other("Name or service not known"))
             };
-            Box::pin(async { answer })
+            Box::pin(async { response })
         }));
-        let cluster_of: ClusterOf = Arc::new(move |_| {
-            let cluster = answers.load(Ordering::Relaxed);
+        let cluster_of: ClusterIdLookup = Arc::new(move |_| {
+            let cluster = responses.load(Ordering::Relaxed);
             Box::pin(async move { Some(cluster) })
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let endpoints = Endpoint::parse_list(&format!("node1:{port},node2:{port}")).unwrap();
-        let security = Security::new(Credentials::default(), &endpoints).unwrap();
-        let channels = Channels::new(&endpoints, security, names, cluster_of);
+        let security = CredentialProvider::new(Credentials::default(), &endpoints).unwrap();
+        let channels = ConnectionPool::new(&endpoints, security, names, cluster_of);
         let options = Options::default();
         let timeout = Duration::from_secs(20);
         let channel = channels.get(&endpoints[0], &options, timeout).await.unwrap();
-        channels.outage.prepare(channel).await;
+        channels.dns_fallback.prepare(channel).await;
         works.store(false, Ordering::Relaxed);
         cluster.store(6, Ordering::Relaxed);
         let other = channels.get(&endpoints[1], &options, timeout).await;
@@ -345,7 +349,7 @@ mod tests {
     async fn short_waits_add_up_to_a_connection_behind_dead_addresses() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        // A listener whose queue is full answers nothing.
+        // A listener whose queue is full does not respond.
         let dead = SocketAddr::from(([127, 0, 0, 2], port));
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(dead).unwrap();
@@ -355,8 +359,8 @@ mod tests {
             Box::pin(std::future::ready(Ok(addresses.clone())))
         }));
         let endpoints = Endpoint::parse_list(&format!("node:{port}")).unwrap();
-        let security = Security::new(Credentials::default(), &endpoints).unwrap();
-        let channels = Channels::new(
+        let security = CredentialProvider::new(Credentials::default(), &endpoints).unwrap();
+        let channels = ConnectionPool::new(
             &endpoints,
             security,
             names,
@@ -365,6 +369,8 @@ mod tests {
         let options = Options::default();
         let wait = Duration::from_millis(100);
         let attempts = async { while channels.get(&endpoints[0], &options, wait).await.is_err() {} };
-        tokio::time::timeout(LATE_MAX, attempts).await.unwrap();
+        tokio::time::timeout(BACKGROUND_CONNECT_TIMEOUT, attempts)
+            .await
+            .unwrap();
     }
 }

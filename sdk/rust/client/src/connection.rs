@@ -16,22 +16,26 @@ use tonic::{body::Body, transport::Channel};
 use tower::Service;
 
 use crate::{
-    activity::{Activity, CountedBody, CountedCall, Upload},
-    security::Identity,
+    activity::{ConnectionActivity, CountedBody, CountedCall, UploadGuard},
+    security::CallCredentials,
 };
 
 /// An open connection. Its calls carry the token of the client, and the trace context of their task.
 #[derive(Clone, Debug)]
-pub(crate) struct Connection {
+pub(crate) struct GrpcConnection {
     channel: Channel,
-    activity: Arc<Activity>,
-    identity: Identity,
+    activity: Arc<ConnectionActivity>,
+    identity: CallCredentials,
     sends_token: bool,
 }
 
-impl Connection {
+impl GrpcConnection {
     /// `identity` has a token only on a channel with TLS.
-    pub(crate) fn new(channel: Channel, activity: Arc<Activity>, identity: Identity) -> Self {
+    pub(crate) fn new(
+        channel: Channel,
+        activity: Arc<ConnectionActivity>,
+        identity: CallCredentials,
+    ) -> Self {
         Self {
             channel,
             activity,
@@ -46,23 +50,23 @@ impl Connection {
         self
     }
 
-    pub(crate) fn identity(&self) -> &Identity {
+    pub(crate) fn identity(&self) -> &CallCredentials {
         &self.identity
     }
 
-    /// Announces the size of requests. Keep the result until they are answered, so that a slow link gets time for them.
-    pub(crate) fn upload(&self, bytes: usize) -> Upload {
-        Upload::new(Arc::clone(&self.activity), bytes)
+    /// Announces the size of requests. Keep the result until their responses arrive, so that a slow link gets time for them.
+    pub(crate) fn upload(&self, bytes: usize) -> UploadGuard {
+        UploadGuard::new(Arc::clone(&self.activity), bytes)
     }
 
     /// The same connection with a newer token; `None` if the certificates are others, or if it takes no further calls.
-    pub(crate) fn with_identity(&self, identity: &Identity) -> Option<Self> {
-        let is_usable = self.identity.has_same_certificates(identity) && !self.activity.is_worn_out();
+    pub(crate) fn with_identity(&self, identity: &CallCredentials) -> Option<Self> {
+        let is_usable = self.identity.has_same_certificates(identity) && !self.activity.needs_replacement();
         is_usable.then(|| Self::new(self.channel.clone(), Arc::clone(&self.activity), identity.clone()))
     }
 }
 
-impl Service<Request<Body>> for Connection {
+impl Service<Request<Body>> for GrpcConnection {
     type Response = Response<CountedBody>;
     type Error = tonic::transport::Error;
     type Future = CountedCall;
@@ -84,12 +88,12 @@ impl Service<Request<Body>> for Connection {
     }
 }
 
-pub(crate) fn operations(channel: Connection) -> OperationsClient<Connection> {
+pub(crate) fn operations(channel: GrpcConnection) -> OperationsClient<GrpcConnection> {
     OperationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// Sends no token: the status needs none, and is also requested from hosts that may not belong to this cluster.
-pub(crate) async fn status_through(channel: Connection) -> Result<NodeStatus, Status> {
+pub(crate) async fn status_through(channel: GrpcConnection) -> Result<NodeStatus, Status> {
     let response = operations(channel.without_token())
         .get_status(GetStatusRequest {})
         .await?

@@ -20,34 +20,34 @@ use tokio::{
 use tonic::transport::Error;
 
 use crate::{
-    activity::Activity, connection::Connection, endpoint::Endpoint, liveness, options::Options,
-    security::Identity,
+    activity::ConnectionActivity, connection::GrpcConnection, endpoint::Endpoint, liveness, options::Options,
+    security::CallCredentials,
 };
 
 /// The next address of a name is tried after this time, while the earlier attempts continue (RFC 8305).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
-/// hyper's limit for the answer to a ping, which [`liveness`] replaces.
+/// hyper's limit for the response to a ping, which [`liveness`] replaces.
 const NEVER: Duration = Duration::from_hours(24);
-/// A host that takes no connection within this time is dead. The queue of a slow link can hold the handshake up for seconds.
-const ACCEPT_MAX: Duration = Duration::from_secs(6);
-/// A server that does not greet within this time, and [`GREETING_ROUND_TRIPS`], hangs.
-const GREETING_MAX: Duration = Duration::from_secs(2);
-const GREETING_ROUND_TRIPS: u32 = 16;
+/// A host that takes no connection within this time is dead. The queue of a slow link can delay the handshake for seconds.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(6);
+/// A server hangs if it does not begin its HTTP/2 preface within this time plus [`SERVER_PREFACE_ROUND_TRIPS`] round trips.
+const SERVER_PREFACE_TIMEOUT: Duration = Duration::from_secs(2);
+const SERVER_PREFACE_ROUND_TRIPS: u32 = 16;
 /// The preface of a client of HTTP/2, and its empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Everything that is needed to connect to an endpoint.
 #[derive(Clone)]
-pub(crate) struct Dialer {
+pub(crate) struct EndpointDialer {
     pub(crate) names: DnsCache,
     pub(crate) endpoint: Endpoint,
-    pub(crate) identity: Identity,
+    pub(crate) identity: CallCredentials,
     pub(crate) options: Options,
     /// The number of servers that the client has found dead. It selects the first address, as a server that hangs still takes connections.
-    pub(crate) deaths: Arc<AtomicUsize>,
+    pub(crate) dead_server_count: Arc<AtomicUsize>,
 }
 
-impl Dialer {
+impl EndpointDialer {
     /// The addresses of the endpoint, in the order in which to try them.
     pub(crate) async fn resolve(&self, within: Duration) -> io::Result<ResolvedAddresses> {
         if let Ok(address) = self.endpoint.as_str().parse() {
@@ -61,20 +61,20 @@ impl Dialer {
         for address in &mut resolved.addresses {
             address.set_port(port);
         }
-        let first = self.deaths.load(Relaxed) % resolved.addresses.len();
+        let first = self.dead_server_count.load(Relaxed) % resolved.addresses.len();
         resolved.addresses.rotate_left(first);
         Ok(resolved)
     }
 
     /// Connects to one of the addresses, without a time limit.
-    pub(crate) async fn open(self, addresses: Vec<SocketAddr>) -> Result<Connection, Error> {
+    pub(crate) async fn open(self, addresses: Vec<SocketAddr>) -> Result<GrpcConnection, Error> {
         let settings = dns::endpoint(&self.endpoint.uri(), self.identity.certificates().is_some())?
             .http2_keep_alive_interval(self.options.keep_alive)
             .keep_alive_timeout(NEVER)
             .initial_connection_window_size(8 << 20)
             .initial_stream_window_size(4 << 20);
         let identity = self.identity.clone();
-        let activity = Arc::<Activity>::default();
+        let activity = Arc::<ConnectionActivity>::default();
         let shared = Arc::clone(&activity);
         let mut first = Some(addresses);
         let dial: SocketDialer = Box::new(move || {
@@ -86,11 +86,11 @@ impl Dialer {
             }
         });
         let channel = dns::open_over(settings, dial).await?;
-        Ok(Connection::new(channel, activity, identity))
+        Ok(GrpcConnection::new(channel, activity, identity))
     }
 
     /// A call waits for this, so it has a time limit. It uses no remembered address, because nothing checks the cluster there.
-    async fn reconnect(self, activity: Arc<Activity>) -> io::Result<Box<dyn AsyncSocket>> {
+    async fn reconnect(self, activity: Arc<ConnectionActivity>) -> io::Result<Box<dyn AsyncSocket>> {
         let limit = self.options.connect_timeout;
         let connecting = async {
             let ResolvedAddresses { addresses, failure } = self.resolve(limit).await?;
@@ -105,13 +105,13 @@ impl Dialer {
     async fn connect(
         self,
         addresses: Vec<SocketAddr>,
-        activity: Arc<Activity>,
+        activity: Arc<ConnectionActivity>,
     ) -> io::Result<Box<dyn AsyncSocket>> {
         let (socket, address) = self.first_to_accept(addresses).await?;
         let (socket, watchdog) = liveness::watch(socket, activity, self.options.keep_alive);
         tokio::spawn(async move {
-            if watchdog.finds_dead(|| self.is_greeted_at(address)).await {
-                self.deaths.fetch_add(1, Relaxed);
+            if watchdog.finds_dead(|| self.responds_at(address)).await {
+                self.dead_server_count.fetch_add(1, Relaxed);
             }
         });
         Ok(Box::new(socket))
@@ -127,9 +127,9 @@ impl Dialer {
     }
 
     /// Whether the server sends anything on a new connection.
-    async fn is_greeted_at(&self, address: SocketAddr) -> bool {
+    async fn responds_at(&self, address: SocketAddr) -> bool {
         let began = Instant::now();
-        let Ok(Ok(stream)) = timeout(ACCEPT_MAX, TcpStream::connect(address)).await else {
+        let Ok(Ok(stream)) = timeout(ACCEPT_TIMEOUT, TcpStream::connect(address)).await else {
             return false;
         };
         let greeting = async {
@@ -138,7 +138,7 @@ impl Dialer {
             socket.flush().await?;
             socket.read_u8().await
         };
-        let limit = GREETING_MAX + GREETING_ROUND_TRIPS * began.elapsed();
+        let limit = SERVER_PREFACE_TIMEOUT + SERVER_PREFACE_ROUND_TRIPS * began.elapsed();
         matches!(timeout(limit, greeting).await, Ok(Ok(_)))
     }
 
@@ -162,7 +162,7 @@ impl Dialer {
             tokio::select! {
                 ended = attempts.join_next() => match ended.transpose()? {
                     Some(Ok((secured, address))) => return Ok((secured?, address)),
-                    // A refusal says more than the error for an address family that this host lacks.
+                    // A refused connection says more than the error for an address family that this host lacks.
                     Some(Err(_)) if failure.kind() == io::ErrorKind::ConnectionRefused => {}
                     Some(Err(error)) => failure = error,
                     None => return Err(failure),

@@ -4,8 +4,8 @@ use raftlog_proto::v1::{self, erasures_client::ErasuresClient};
 use raftlog_proto::{error, reason};
 use tonic::{Code, Request, Response, Status};
 
-use crate::client::{Call, Client, Writes};
-use crate::connection::Connection;
+use crate::client::{CallWriteScope, Client, ClientCallSpec};
+use crate::connection::GrpcConnection;
 use crate::error::Error;
 
 impl Client {
@@ -13,7 +13,7 @@ impl Client {
     pub async fn erase(&self, message: v1::EraseRequest) -> Result<v1::EraseResponse, Error> {
         self.call_erasures(
             "erase",
-            Writes::Erasure,
+            CallWriteScope::Erasure,
             message,
             |mut service, request| async move { service.erase(request).await },
         )
@@ -24,7 +24,7 @@ impl Client {
     pub async fn get_erasure(&self, message: v1::GetErasureRequest) -> Result<v1::GetErasureResponse, Error> {
         self.call_erasures(
             "check the erasure",
-            Writes::Nothing,
+            CallWriteScope::Nothing,
             message,
             |mut service, request| async move { service.get_erasure(request).await },
         )
@@ -34,23 +34,23 @@ impl Client {
     async fn call_erasures<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         action: &'static str,
-        writes: Writes,
+        writes: CallWriteScope,
         message: M,
-        method: impl Fn(ErasuresClient<Connection>, Request<M>) -> F,
+        method: impl Fn(ErasuresClient<GrpcConnection>, Request<M>) -> F,
     ) -> Result<T, Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action,
             timeout: self.options().timeout,
             writes,
             repeatable: true,
         };
-        let answer = self.call(call, |connection, remaining| {
+        let response = self.call(call, |connection, remaining| {
             let mut request = Request::new(message.clone());
             request.set_timeout(remaining);
-            let answer = method(ErasuresClient::new(connection), request);
-            async { answer.await.map_err(explain_old_node) }
+            let response = method(ErasuresClient::new(connection), request);
+            async { response.await.map_err(explain_old_node) }
         });
-        Ok(answer.await?.0)
+        Ok(response.await?.0)
     }
 }
 

@@ -20,7 +20,7 @@ pub enum Error {
     /// The request is invalid and cannot succeed. Nothing was appended.
     #[error("{0}")]
     Invalid(String),
-    /// The cluster refused the request. Nothing was appended.
+    /// The cluster rejected the request. Nothing was appended.
     #[error("{message}")]
     Refused {
         /// The reason in `google.rpc.ErrorInfo`: one of [`raftlog_proto::reason::NOTHING_APPENDED`], or a reason of membership
@@ -42,7 +42,7 @@ pub enum Error {
         /// The error message.
         message: String,
     },
-    /// No replicator that answers still holds the requested operations.
+    /// No replicator that responds still holds the requested operations.
     #[error("{message}")]
     NoLongerHeld {
         /// The lowest operation index that any of them holds.
@@ -293,7 +293,7 @@ mod tests {
             (Code::Unimplemented, "", "", true),
             (Code::Internal, "", http1, true),
             (Code::Unknown, "", http1, true),
-            // A reason proves that the answer is from a node.
+            // A reason proves that the response is from a node.
             (Code::Unimplemented, reason::FORWARD_BROKEN, "", false),
             (Code::Internal, reason::LEADERSHIP_LOST, http1, false),
             // These may occur after a node has received the request.

@@ -6,7 +6,7 @@ use raftlog_proto::v1::{
 };
 
 use crate::{
-    client::{Call, Client, Writes},
+    client::{CallWriteScope, Client, ClientCallSpec},
     error::Error,
 };
 
@@ -15,10 +15,10 @@ impl Client {
     ///
     /// If an endpoint does not serve the gRPC service `Cluster`, the call goes to the peer address that the node reports.
     pub async fn list_parked(&self, request: ListParkedRequest) -> Result<ListParkedResponse, Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action: "list parked operations",
             timeout: self.options().timeout,
-            writes: Writes::Nothing,
+            writes: CallWriteScope::Nothing,
             repeatable: true,
         };
         let listing = self.call_cluster(call, request, |mut cluster, request| async move {
@@ -27,7 +27,7 @@ impl Client {
         Ok(listing.await?.0)
     }
 
-    /// Retries or drops parked operations, or continues an execution that has stopped, and returns once that is durable. It is refused with
+    /// Retries or drops parked operations, or continues an execution that has stopped, and returns once that is durable. It is rejected with
     /// `NOT_APPLICABLE` if the operation is not parked or does not fail, or if execution has not stopped.
     ///
     /// An attempt with an unknown outcome is not repeated: a second drop of a subject could remove operations that were parked meanwhile.
@@ -35,7 +35,7 @@ impl Client {
         &self,
         request: ControlExecutionRequest,
     ) -> Result<ControlExecutionResponse, Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action: match request.command {
                 Some(Command::Retry(_)) => "retry parked operations",
                 Some(Command::Drop(_)) => "drop parked operations",
@@ -43,7 +43,7 @@ impl Client {
                 Some(Command::Resume(_)) | None => "resume execution",
             },
             timeout: self.options().timeout,
-            writes: Writes::Execution,
+            writes: CallWriteScope::Execution,
             repeatable: false,
         };
         let controlling = self.call_cluster(call, request, |mut cluster, request| async move {

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use crate::{endpoint::Endpoint, error::Error, selection::Selection};
 
-/// The answers since a reader's last progress. A replicator that gives none may be restarting, so it may hold the operations.
+/// The responses since a reader's last progress. A replicator that gives none may be restarting, so it may hold the operations.
 #[derive(Debug, Default)]
-pub(crate) struct HolderSearch {
+pub(crate) struct RetainingReplicaSearch {
     /// The lowest index at which the history of a replicator begins; `None` until one has dropped the operations.
     first_index: Option<u64>,
-    asked: BTreeSet<Endpoint>,
+    queried: BTreeSet<Endpoint>,
     ruled_out: BTreeSet<Endpoint>,
 }
 
-impl HolderSearch {
+impl RetainingReplicaSearch {
     /// Records a failed attempt. With `first_index`, the replicator has dropped the operations.
     pub(crate) fn failed(&mut self, replicator: &Endpoint, first_index: Option<u64>) {
-        self.asked.insert(replicator.clone());
+        self.queried.insert(replicator.clone());
         if let Some(first) = first_index {
             self.first_index = Some(self.first_index.map_or(first, |lowest| lowest.min(first)));
             self.rule_out(replicator);
@@ -28,8 +28,8 @@ impl HolderSearch {
         self.ruled_out.insert(endpoint.clone());
     }
 
-    pub(crate) fn has_asked_all(&self, endpoints: &[Endpoint]) -> bool {
-        endpoints.iter().all(|endpoint| self.asked.contains(endpoint))
+    pub(crate) fn has_queried_all(&self, endpoints: &[Endpoint]) -> bool {
+        endpoints.iter().all(|endpoint| self.queried.contains(endpoint))
     }
 
     /// The endpoints that may still hold the operations.

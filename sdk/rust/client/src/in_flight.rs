@@ -1,4 +1,4 @@
-//! The unanswered operations of a stream. Pure.
+//! The outstanding operations of a stream. Pure.
 
 use std::collections::VecDeque;
 
@@ -11,21 +11,21 @@ const MESSAGE_BYTES: usize = 256 << 10;
 /// Maximum number of operations in a message.
 const MESSAGE_OPERATIONS: usize = 256;
 
-/// Until the first answer on a connection, messages are this many times smaller. A busy leader takes a message of each stream in turn, and
-/// thousands of streams would wait for their turn beyond their timeout. Each answer frees capacity for a message of its own size, so messages
-/// grow where the leader answers several at once.
+/// Until the first response on a connection, messages are this many times smaller. A busy leader takes a message of each stream in turn,
+/// and thousands of streams would wait for their turn beyond their timeout. Each response frees capacity for a message of its own size, so
+/// messages grow where the leader responds to several at once.
 const START_DIVISOR: usize = 8;
 
-/// The unanswered operations of a stream in order, kept for retries.
+/// The outstanding operations of a stream in order, kept for retries.
 #[derive(Clone, Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightOperations {
     first_sequence: u64,
     operations: VecDeque<Bytes>,
     bytes: usize,
     /// Number of operations that were sent on the current connection.
     sent: usize,
-    /// Whether the current connection has brought an answer.
-    is_answered: bool,
+    /// Whether the current connection has brought a response.
+    has_response: bool,
     operations_max: usize,
     bytes_max: usize,
 }
@@ -41,22 +41,22 @@ pub struct Answered {
     pub count: u64,
 }
 
-/// An answer that does not match the operations that were sent.
+/// A response that does not match the operations that were sent.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error("the node answered {} operations at index {}, but {sent} were unanswered", .run.count, .run.first_index)]
-pub(crate) struct UnexpectedAnswer {
+pub(crate) struct UnexpectedResponseError {
     run: IndexRun,
     sent: usize,
 }
 
-impl InFlight {
+impl InFlightOperations {
     pub(crate) fn new(first_sequence: u64, operations_max: usize, bytes_max: usize) -> Self {
         Self {
             first_sequence,
             operations: VecDeque::new(),
             bytes: 0,
             sent: 0,
-            is_answered: false,
+            has_response: false,
             operations_max,
             bytes_max,
         }
@@ -79,7 +79,7 @@ impl InFlight {
         self.operations.is_empty()
     }
 
-    /// The size of all unanswered operations.
+    /// The size of all outstanding operations.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -88,16 +88,16 @@ impl InFlight {
         self.sent < self.operations.len()
     }
 
-    /// Sequence of the first operation without an answer.
+    /// Sequence of the first operation without a response.
     pub(crate) fn first_sequence(&self) -> u64 {
         self.first_sequence
     }
 
-    /// Returns the operations of the next message and marks them as sent. Not empty while [`InFlight::has_unsent`].
+    /// Returns the operations of the next message and marks them as sent. Not empty while [`InFlightOperations::has_unsent`].
     pub(crate) fn next_message(&mut self) -> Vec<Bytes> {
         let mut message = Vec::new();
         let mut bytes = 0;
-        let divisor = if self.is_answered { 1 } else { START_DIVISOR };
+        let divisor = if self.has_response { 1 } else { START_DIVISOR };
         for operation in self
             .operations
             .range(self.sent..)
@@ -113,17 +113,17 @@ impl InFlight {
         message
     }
 
-    /// Marks all unanswered operations as unsent after the connection broke.
+    /// Marks all outstanding operations as unsent after the connection broke.
     pub(crate) fn connection_lost(&mut self) {
         self.sent = 0;
-        self.is_answered = false;
+        self.has_response = false;
     }
 
-    /// Removes answered operations. Fails if the answer does not match the operations that were sent.
-    pub(crate) fn answered(&mut self, run: IndexRun) -> Result<Answered, UnexpectedAnswer> {
+    /// Removes the operations that a response covers. Fails if the response does not match the operations that were sent.
+    pub(crate) fn on_response(&mut self, run: IndexRun) -> Result<Answered, UnexpectedResponseError> {
         let count = usize::try_from(run.count).unwrap_or(usize::MAX);
         if run.count == 0 || run.first_index == 0 || count > self.sent {
-            return Err(UnexpectedAnswer { run, sent: self.sent });
+            return Err(UnexpectedResponseError { run, sent: self.sent });
         }
         let answered = Answered {
             first_sequence: self.first_sequence,
@@ -134,7 +134,7 @@ impl InFlight {
             self.bytes -= operation.len();
         }
         self.sent -= count;
-        self.is_answered = true;
+        self.has_response = true;
         self.first_sequence += run.count;
         Ok(answered)
     }
@@ -148,8 +148,8 @@ mod tests {
         Bytes::from(format!("operation-{number}"))
     }
 
-    fn in_flight(operations: usize) -> InFlight {
-        let mut in_flight = InFlight::new(10, 8, 1 << 20);
+    fn in_flight(operations: usize) -> InFlightOperations {
+        let mut in_flight = InFlightOperations::new(10, 8, 1 << 20);
         for number in 0..operations {
             in_flight.push(operation(number));
         }
@@ -177,7 +177,7 @@ mod tests {
     fn unanswered_operations_are_sent_again_after_a_lost_connection() {
         let mut in_flight = in_flight(4);
         in_flight.next_message();
-        let answered = in_flight.answered(run(100, 2)).unwrap();
+        let answered = in_flight.on_response(run(100, 2)).unwrap();
         assert_eq!(
             answered,
             Answered {
@@ -189,7 +189,7 @@ mod tests {
         in_flight.connection_lost();
         assert_eq!(in_flight.first_sequence(), 12);
         assert_eq!(in_flight.next_message(), [operation(2), operation(3)]);
-        in_flight.answered(run(102, 2)).unwrap();
+        in_flight.on_response(run(102, 2)).unwrap();
         assert!(in_flight.is_empty());
         assert_eq!(in_flight.first_sequence(), 14);
     }
@@ -199,12 +199,12 @@ mod tests {
         for (first_index, count) in [(1, 0), (0, 1), (1, 4), (1, u64::MAX)] {
             let mut in_flight = in_flight(4);
             in_flight.next_message();
-            in_flight.answered(run(1, 1)).unwrap();
-            let error = in_flight.answered(run(first_index, count)).unwrap_err();
+            in_flight.on_response(run(1, 1)).unwrap();
+            let error = in_flight.on_response(run(first_index, count)).unwrap_err();
             assert!(error.to_string().contains("3 were unanswered"), "{error}");
         }
         let mut unsent = in_flight(2);
-        assert!(unsent.answered(run(1, 1)).is_err(), "nothing was sent");
+        assert!(unsent.on_response(run(1, 1)).is_err(), "nothing was sent");
     }
 
     #[test]
@@ -214,10 +214,10 @@ mod tests {
         in_flight.push(operation(7));
         assert!(!in_flight.has_capacity());
         in_flight.next_message();
-        in_flight.answered(run(1, 1)).unwrap();
+        in_flight.on_response(run(1, 1)).unwrap();
         assert!(in_flight.has_capacity());
 
-        let mut in_flight = InFlight::new(1, 100, 10);
+        let mut in_flight = InFlightOperations::new(1, 100, 10);
         in_flight.push(Bytes::from_static(&[0; 50]));
         assert!(
             !in_flight.has_capacity(),
@@ -228,8 +228,8 @@ mod tests {
     #[test]
     fn messages_are_limited_by_count_and_size() {
         let large = Bytes::from(vec![0; MESSAGE_BYTES - 1]);
-        let mut in_flight = InFlight::new(1, 2000, 1 << 30);
-        in_flight.is_answered = true;
+        let mut in_flight = InFlightOperations::new(1, 2000, 1 << 30);
+        in_flight.has_response = true;
         for operation in [
             large.clone(),
             Bytes::from_static(b"x"),
@@ -243,12 +243,12 @@ mod tests {
             std::iter::from_fn(|| in_flight.has_unsent().then(|| in_flight.next_message().len())).collect();
         assert_eq!(lengths, [2, 2, 1]);
 
-        let mut in_flight = InFlight::new(1, 2000, 1 << 30);
+        let mut in_flight = InFlightOperations::new(1, 2000, 1 << 30);
         for number in 0..632 {
             in_flight.push(operation(number));
         }
         assert_eq!(in_flight.next_message().len(), 32, "before the first answer");
-        in_flight.answered(run(1, 1)).unwrap();
+        in_flight.on_response(run(1, 1)).unwrap();
         let lengths: Vec<usize> =
             std::iter::from_fn(|| in_flight.has_unsent().then(|| in_flight.next_message().len())).collect();
         assert_eq!(lengths, [256, 256, 88]);

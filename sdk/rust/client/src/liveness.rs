@@ -1,11 +1,11 @@
 //! Closes a socket whose server is dead or hangs, and keeps one that is only slow.
 //!
-//! hyper pings a server that has been silent for `keep_alive`, but does not judge the answer. That answer may wait behind megabytes that
-//! the server sends, so any byte from the server counts as an answer.
+//! hyper pings a server that has sent nothing for `keep_alive`, but does not time out the response. That response may wait behind megabytes
+//! that the server sends, so any byte from the server counts as a response.
 //!
-//! The ping itself may wait behind megabytes that the client sends, and then the server is silent. The server gets the time that these
-//! bytes take on a slow link, provided that it answers on a new connection. That answer alone is not enough, because behind a load balancer
-//! it may come from another server.
+//! The ping itself may wait behind megabytes that the client sends, and then the server sends nothing. The server gets the time that these
+//! bytes take on a slow link, provided that it responds on a new connection. That response alone is not enough, because behind a load
+//! balancer it may come from another server.
 
 use std::{
     io,
@@ -22,12 +22,13 @@ use tokio::{
     time::sleep,
 };
 
-use crate::activity::Activity;
+use crate::activity::ConnectionActivity;
 
 /// A socket is checked this many times within `keep_alive`.
 const CHECKS: u32 = 4;
-/// A ping is unanswered after this many silent checks: hyper sends it after one `keep_alive`, and the server gets another to answer.
-const CHECKS_UNTIL_UNANSWERED: u32 = 2 * CHECKS;
+/// A ping times out after this many checks in which nothing has arrived: hyper sends it after one `keep_alive`, and the server gets another
+/// to respond.
+const CHECKS_UNTIL_PING_TIMEOUT: u32 = 2 * CHECKS;
 /// The rate that even a slow link is assumed to have: half of 1 Mbit/s.
 const SLOW_BYTES_PER_SECOND: u32 = 64 << 10;
 /// Fewer bytes delay no ping for long.
@@ -38,33 +39,33 @@ pub(crate) fn transfer_time(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64) / SLOW_BYTES_PER_SECOND
 }
 
-/// A socket that fails once its [`Watchdog`] has ended.
-pub(crate) struct Watched {
+/// A socket that fails once its [`SocketWatchdog`] has ended.
+pub(crate) struct MonitoredSocket {
     socket: Box<dyn AsyncSocket>,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     wake_ups: mpsc::Receiver<()>,
 }
 
-/// Observes a [`Watched`] socket.
-pub(crate) struct Watchdog {
-    activity: Arc<Activity>,
+/// Observes a [`MonitoredSocket`] socket.
+pub(crate) struct SocketWatchdog {
+    activity: Arc<ConnectionActivity>,
     interval: Duration,
     wake_ups: mpsc::Sender<()>,
 }
 
 pub(crate) fn watch(
     socket: Box<dyn AsyncSocket>,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     keep_alive: Duration,
-) -> (Watched, Watchdog) {
+) -> (MonitoredSocket, SocketWatchdog) {
     let (sender, wake_ups) = mpsc::channel(1);
-    let watchdog = Watchdog {
+    let watchdog = SocketWatchdog {
         activity: Arc::clone(&activity),
         interval: keep_alive / CHECKS,
         wake_ups: sender,
     };
     (
-        Watched {
+        MonitoredSocket {
             socket,
             activity,
             wake_ups,
@@ -73,20 +74,20 @@ pub(crate) fn watch(
     )
 }
 
-impl Watchdog {
+impl SocketWatchdog {
     /// Returns true when the server is dead, and false when the socket was closed. `answers_anew` tries a new connection.
     pub(crate) async fn finds_dead<F: Future<Output = bool>>(&self, answers_anew: impl Fn() -> F) -> bool {
         let dead = async {
             loop {
-                let signs = self.ping_unanswered().await;
+                let signs = self.ping_timed_out().await;
                 let bytes = self.activity.bytes_in_transit();
                 if bytes < LONG_UPLOAD_BYTES {
                     return;
                 }
                 tokio::select! {
-                    () = self.sign_after(signs) => {}
+                    () = self.wait_for_receive(signs) => {}
                     () = sleep(transfer_time(bytes)) => return,
-                    false = answers_anew() => if self.activity.signs_of_life() == signs { return },
+                    false = answers_anew() => if self.activity.receive_count() == signs { return },
                 }
             }
         };
@@ -96,14 +97,14 @@ impl Watchdog {
         }
     }
 
-    /// Waits until the server has been silent for `keep_alive` after a ping, and returns the signs of life until then. This counts checks
-    /// and not time, because the process may have been paused.
-    async fn ping_unanswered(&self) -> usize {
-        let mut signs = self.activity.signs_of_life();
+    /// Waits until the server has sent nothing for `keep_alive` after a ping, and returns the receive count at that time. This counts
+    /// checks and not time, because the process may have been paused.
+    async fn ping_timed_out(&self) -> usize {
+        let mut signs = self.activity.receive_count();
         let mut silent = 0;
-        while silent < CHECKS_UNTIL_UNANSWERED {
+        while silent < CHECKS_UNTIL_PING_TIMEOUT {
             sleep(self.interval).await;
-            let before = std::mem::replace(&mut signs, self.activity.signs_of_life());
+            let before = std::mem::replace(&mut signs, self.activity.receive_count());
             silent = if signs == before { silent + 1 } else { 0 };
             if !self.activity.has_calls() {
                 // The next call brings a ping at once.
@@ -116,14 +117,14 @@ impl Watchdog {
         signs
     }
 
-    async fn sign_after(&self, signs: usize) {
-        while self.activity.signs_of_life() == signs {
+    async fn wait_for_receive(&self, signs: usize) {
+        while self.activity.receive_count() == signs {
             sleep(self.interval).await;
         }
     }
 }
 
-impl Watched {
+impl MonitoredSocket {
     /// Makes a step of I/O. Instead of waiting, it fails if the watchdog has ended.
     fn step<T>(
         &mut self,
@@ -145,7 +146,7 @@ impl Watched {
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for MonitoredSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -153,13 +154,13 @@ impl AsyncRead for Watched {
     ) -> Poll<io::Result<()>> {
         let read = self.step(context, |socket, context| socket.poll_read(context, buffer));
         if read.is_ready() {
-            self.activity.add_sign_of_life();
+            self.activity.count_receive();
         }
         read
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for MonitoredSocket {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
     }

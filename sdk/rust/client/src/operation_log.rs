@@ -20,23 +20,23 @@ use raftlog_proto::{
 use tonic::{Code, Status, Streaming};
 
 use crate::{
-    channels::{Channels, NoConnection},
-    connection::{Connection, status_through},
+    channels::{ConnectionPool, EndpointConnectError},
+    connection::{GrpcConnection, status_through},
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
-    holder_search::HolderSearch,
+    holder_search::RetainingReplicaSearch,
     options::Options,
     resume_token,
-    retry::{Attempts, CallKind, Failure, Step, Verdict},
-    security::{Identity, Security},
-    selection::{Count, History, Selection},
+    retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState, FailedCallOutcome},
+    security::{CallCredentials, CredentialProvider},
+    selection::{History, Selection, SelectionLimit},
     subjects::{SubjectPage, SubjectQuery},
-    targets::Targets,
+    targets::EndpointSelector,
 };
 
 /// While nothing arrives, a watch asks another replicator at this interval whether it has newer operations.
-const QUIET_MAX: Duration = Duration::from_secs(3);
+const STALENESS_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A watch moves to a replicator that is still ahead after this time: replicators receive an operation at slightly different times.
 const AHEAD_MIN: Duration = Duration::from_secs(1);
@@ -53,17 +53,17 @@ const IDLE_TIMEOUT_DIVISOR: u32 = 2;
 /// to the replicator that it reports.
 #[derive(Clone, Debug)]
 pub struct OperationLog {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLogReaderState>,
     is_archiver: bool,
     /// See [`OperationLog::waiting_for_holders`].
     holder_wait: Duration,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SharedLogReaderState {
     options: Options,
-    targets: Mutex<Targets>,
-    channels: Arc<Channels>,
+    targets: Mutex<EndpointSelector>,
+    channels: Arc<ConnectionPool>,
 }
 
 /// Committed operations.
@@ -98,18 +98,22 @@ impl OperationLog {
                 "a reader needs at least one replicator: give its HOST:PORT".to_owned(),
             ));
         }
-        let security = Security::new(credentials, &replicators)?;
+        let security = CredentialProvider::new(credentials, &replicators)?;
         let names = DnsCache::of_process().clone();
-        let channels = Channels::new(&replicators, security, names, Arc::new(cluster_of));
+        let channels = ConnectionPool::new(&replicators, security, names, Arc::new(cluster_of));
         Ok(Self::with_channels(replicators, options, Arc::new(channels)))
     }
 
-    pub(crate) fn with_channels(endpoints: Vec<Endpoint>, options: Options, channels: Arc<Channels>) -> Self {
+    pub(crate) fn with_channels(
+        endpoints: Vec<Endpoint>,
+        options: Options,
+        channels: Arc<ConnectionPool>,
+    ) -> Self {
         // Any replicator serves the log, so there is no leader to follow.
         let follow_leader = false;
-        let targets = Mutex::new(Targets::new(endpoints, follow_leader));
+        let targets = Mutex::new(EndpointSelector::new(endpoints, follow_leader));
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedLogReaderState {
                 options,
                 targets,
                 channels,
@@ -129,7 +133,7 @@ impl OperationLog {
         }
     }
 
-    /// Shortens the wait for replicators that do not answer, when the others have dropped the next operation. Each is still asked once.
+    /// Shortens the wait for replicators that do not respond, when the others have dropped the next operation. Each is still queried once.
     #[doc(hidden)]
     #[must_use]
     pub fn waiting_for_holders(self, holder_wait: Duration) -> Self {
@@ -144,9 +148,8 @@ impl OperationLog {
     /// A replicator whose node is down receives no new operations. If another replicator has had newer operations for some seconds, the
     /// watch continues there.
     ///
-    /// Replicators drop old operations. If none of them still holds the next operation, the watch ends with
-    /// [`Error::NoLongerHeld`], which contains the first index that is available. Until the timeout, it waits for replicators that do
-    /// not answer.
+    /// Replicators drop old operations. If none of them still holds the next operation, the watch ends with [`Error::NoLongerHeld`], which
+    /// contains the first index that is available. Until the timeout, it waits for replicators that do not respond.
     pub fn watch(&self, from_index: u64, until_current: bool, allow_stale: bool) -> Watch {
         let selection = Selection::new().from_index(from_index).allow_stale(allow_stale);
         self.watch_selected(selection, until_current)
@@ -155,7 +158,7 @@ impl OperationLog {
     /// Watches the selected operations like [`OperationLog::watch`]. It fails with [`Error::NoLongerHeld`] instead of leaving out
     /// operations that were dropped.
     pub fn watch_selected(&self, selection: Selection, until_current: bool) -> Watch {
-        self.start(selection, Mode::Watch { until_current })
+        self.start(selection, LogReadMode::Watch { until_current })
     }
 
     /// Continues a watch after the operation or batch that had `resume_token`, for example in another process. See [`OperationLog::watch`]
@@ -183,8 +186,8 @@ impl OperationLog {
     /// subject's history. [`Watch::collect`] returns all of them, with the index for a condition.
     pub fn read_selected(&self, selection: Selection) -> Watch {
         let mode = match selection.resume_token {
-            Some(_) => Mode::Watch { until_current: true },
-            None => Mode::Read,
+            Some(_) => LogReadMode::Watch { until_current: true },
+            None => LogReadMode::Read,
         };
         self.start(selection, mode)
     }
@@ -195,7 +198,7 @@ impl OperationLog {
     /// Replicators and nodes need version 0.3.0.
     pub async fn subjects(&self, query: SubjectQuery) -> Result<SubjectPage, Error> {
         // The list borrows the state of a read, which has the rules for retries and for the search for a replicator that keeps enough.
-        let mut read = self.start(Selection::new(), Mode::Subjects);
+        let mut read = self.start(Selection::new(), LogReadMode::Subjects);
         let request = &query.0;
         let list = |mut client: LogClient| async move { client.list_subjects(request.clone()).await };
         loop {
@@ -205,9 +208,9 @@ impl OperationLog {
                     Err(status) if status.code() == Code::Unimplemented => {
                         let status =
                             Status::unimplemented("its version cannot list subjects: upgrade the cluster");
-                        (target, status, Failure::Answered(Class::NotANode))
+                        (target, status, CallAttemptFailure::Errored(Class::NotANode))
                     }
-                    Err(status) => (target, status, Failure::NotConnected),
+                    Err(status) => (target, status, CallAttemptFailure::NotConnected),
                 },
                 Err(failed) => failed,
             };
@@ -290,10 +293,10 @@ impl OperationLog {
         self.shared.call_once(replicator, timeout, request).await
     }
 
-    fn start(&self, mut selection: Selection, mode: Mode) -> Watch {
+    fn start(&self, mut selection: Selection, mode: LogReadMode) -> Watch {
         let shared = Arc::clone(&self.shared);
         let endpoints = shared.targets().count();
-        let attempts = Attempts::new(shared.options.backoff, endpoints, CallKind::READ);
+        let attempts = CallRetryState::new(shared.options.backoff, endpoints, CallKind::READ);
         let source = None;
         let failing_since = None;
         let resume_token = selection.resume_token.take();
@@ -310,10 +313,10 @@ impl OperationLog {
             selection,
             searched_through: None,
             source,
-            identity: Identity::default(),
+            identity: CallCredentials::default(),
             attempts,
             failing_since,
-            holders: HolderSearch::default(),
+            holders: RetainingReplicaSearch::default(),
             explained: None,
             ended: false,
         }
@@ -321,7 +324,7 @@ impl OperationLog {
 }
 
 /// The cluster that a replicator belongs to.
-fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
+fn cluster_of(channel: GrpcConnection) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
     Box::pin(async {
         let mut client = OperationLogClient::new(channel);
         let status = client.get_log_status(GetLogStatusRequest::default()).await.ok()?;
@@ -330,32 +333,32 @@ fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> +
 }
 
 /// The replicator that a node reports, and their cluster.
-async fn replicator_of(node: Connection) -> Option<(Endpoint, u64)> {
+async fn replicator_of(node: GrpcConnection) -> Option<(Endpoint, u64)> {
     let status = status_through(node).await.ok()?;
     let replicator = Endpoint::parse(&status.replicator?.client_address).ok()?;
     Some((replicator, status.cluster_id))
 }
 
-type LogClient = OperationLogClient<Connection>;
+type LogClient = OperationLogClient<GrpcConnection>;
 
-impl Shared {
-    async fn channel(&self, replicator: &Endpoint, timeout: Duration) -> Result<Connection, Status> {
+impl SharedLogReaderState {
+    async fn channel(&self, replicator: &Endpoint, timeout: Duration) -> Result<GrpcConnection, Status> {
         let connected = self.channels.get(replicator, &self.options, timeout).await;
         connected.map_err(|failed| not_connected(&failed))
     }
 
     /// Makes a call through this connection, or at the replicator of a node that does not serve the log.
-    async fn call<T, F>(&self, channel: Connection, call: impl Fn(LogClient) -> F) -> Result<T, Status>
+    async fn call<T, F>(&self, channel: GrpcConnection, call: impl Fn(LogClient) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
     {
         let client = |channel| OperationLogClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let refusal = match call(client(channel.clone())).await {
-            Err(refusal) if refusal.code() == Code::Unimplemented => refusal,
+        let rejection = match call(client(channel.clone())).await {
+            Err(rejection) if rejection.code() == Code::Unimplemented => rejection,
             answer => return answer,
         };
         let Some((replicator, cluster)) = replicator_of(channel).await else {
-            return Err(refusal);
+            return Err(rejection);
         };
         let answer = async {
             let channel = self.channel(&replicator, self.options.connect_timeout).await?;
@@ -419,7 +422,7 @@ impl Shared {
         let others = endpoints.iter().filter(|endpoint| *endpoint != current).cycle();
         let status = |replicator| self.status_of(replicator, self.options.connect_timeout);
         for other in others {
-            tokio::time::sleep(QUIET_MAX).await;
+            tokio::time::sleep(STALENESS_CHECK_INTERVAL).await;
             let Ok(there) = status(other).await else { continue };
             let lacks_operations = |here: &GetLogStatusResponse| {
                 here.cluster_id == there.cluster_id && here.commit_index < there.commit_index
@@ -435,17 +438,17 @@ impl Shared {
         std::future::pending().await
     }
 
-    fn targets(&self) -> MutexGuard<'_, Targets> {
+    fn targets(&self) -> MutexGuard<'_, EndpointSelector> {
         self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn not_connected(failed: &NoConnection) -> Status {
+fn not_connected(failed: &EndpointConnectError) -> Status {
     Status::unavailable(format!("cannot connect: {}", failed.message))
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Mode {
+enum LogReadMode {
     Watch {
         until_current: bool,
     },
@@ -457,8 +460,8 @@ enum Mode {
 /// A watch or a read in progress.
 #[derive(Debug)]
 pub struct Watch {
-    shared: Arc<Shared>,
-    mode: Mode,
+    shared: Arc<SharedLogReaderState>,
+    mode: LogReadMode,
     /// Its count is what remains to be read.
     selection: Selection,
     searched_through: Option<u64>,
@@ -469,23 +472,23 @@ pub struct Watch {
     next_index: Option<u64>,
     /// From the last message, if it contained a token.
     resume_token: Option<String>,
-    source: Option<Opened>,
-    /// That of the last attempt.
-    identity: Identity,
-    attempts: Attempts,
+    source: Option<OpenLogStream>,
+    /// The identity that the last attempt used.
+    identity: CallCredentials,
+    attempts: CallRetryState,
     /// Time of the first failure since the last progress.
     failing_since: Option<Instant>,
     /// The latest replicator that explained a failure since the last progress, with its explanation. It says more than a timeout.
     explained: Option<(Endpoint, String)>,
-    holders: HolderSearch,
+    holders: RetainingReplicaSearch,
     ended: bool,
 }
 
 /// An open stream.
 #[derive(Debug)]
-struct Opened {
+struct OpenLogStream {
     endpoint: Endpoint,
-    source: Source,
+    source: LogResponseStream,
     /// Whether the request contained a resume token.
     has_token: bool,
     since: Instant,
@@ -498,16 +501,16 @@ struct Opened {
 }
 
 #[derive(Debug)]
-enum Source {
+enum LogResponseStream {
     Watch(Streaming<WatchResponse>),
     Read(Streaming<ReadResponse>),
 }
 
-impl Opened {
+impl OpenLogStream {
     /// The next message with its `searched_through`. Fails with `UNIMPLEMENTED` if the replicator has ignored a part of the request.
-    async fn message(&mut self) -> Result<Option<Message>, Status> {
+    async fn message(&mut self) -> Result<Option<LogStreamMessage>, Status> {
         let message = match &mut self.source {
-            Source::Watch(stream) => stream.message().await?.map(|mut message: WatchResponse| {
+            LogResponseStream::Watch(stream) => stream.message().await?.map(|mut message: WatchResponse| {
                 resume_token::complete(&mut message);
                 self.since_index = self.since_index.and(Some(message.since_index));
                 let batch = Batch {
@@ -517,7 +520,7 @@ impl Opened {
                 };
                 (batch, message.searched_through)
             }),
-            Source::Read(stream) => stream.message().await?.map(|message: ReadResponse| {
+            LogResponseStream::Read(stream) => stream.message().await?.map(|message: ReadResponse| {
                 self.since_index = self.since_index.and(Some(message.since_index));
                 let batch = Batch {
                     operations: message.operations,
@@ -543,12 +546,12 @@ impl Opened {
 
 /// The treatment of batches without operations, which only report that a filter has passed over operations.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum EmptyBatches {
+enum EmptyBatchPolicy {
     Skip,
     Return,
 }
 
-type Message = (Batch, Option<u64>);
+type LogStreamMessage = (Batch, Option<u64>);
 
 impl Watch {
     /// Index of the next operation. `None` after [`OperationLog::resume`], until the first batch arrives. With [`Selection::since`], it is
@@ -563,7 +566,7 @@ impl Watch {
     }
 
     /// No operation up to this index is selected, except those that were returned. At the end of a read, this is the index for
-    /// [`Append::unchanged_since`](crate::Append::unchanged_since). `None` until a replicator has answered.
+    /// [`Append::unchanged_since`](crate::Append::unchanged_since). `None` until a replicator has responded.
     pub fn searched_through(&self) -> Option<u64> {
         self.searched_through
     }
@@ -590,23 +593,23 @@ impl Watch {
     /// After a connection failure it continues at the next operation, if necessary at another replicator. It fails if there is no
     /// progress until the timeout in [`Options`]. Time in which nothing is committed does not count.
     pub async fn next(&mut self) -> Result<Option<Batch>, Error> {
-        self.receive(EmptyBatches::Skip).await
+        self.receive(EmptyBatchPolicy::Skip).await
     }
 
     /// Like [`Watch::next`], but also returns a batch without operations when a filter has passed over operations. Store its resume token,
     /// so that the position of a rare subject does not fall out of retention.
     pub async fn next_or_progress(&mut self) -> Result<Option<Batch>, Error> {
         let empty_batches = if self.selection.has_filter() {
-            EmptyBatches::Return
+            EmptyBatchPolicy::Return
         } else {
-            EmptyBatches::Skip
+            EmptyBatchPolicy::Skip
         };
         self.receive(empty_batches).await
     }
 
-    async fn receive(&mut self, empty_batches: EmptyBatches) -> Result<Option<Batch>, Error> {
-        let wants_progress = empty_batches == EmptyBatches::Return;
-        if matches!(self.mode, Mode::Watch { .. }) && self.selection.has_end() {
+    async fn receive(&mut self, empty_batches: EmptyBatchPolicy) -> Result<Option<Batch>, Error> {
+        let wants_progress = empty_batches == EmptyBatchPolicy::Return;
+        if matches!(self.mode, LogReadMode::Watch { .. }) && self.selection.has_end() {
             return Err(Error::Invalid(
                 "to_index, limit and last apply only to reads that start at an index".to_owned(),
             ));
@@ -633,7 +636,7 @@ impl Watch {
                 biased;
                 message = self.message(&mut connection, wants_progress) => message,
                 ahead = shared.replicator_ahead(&endpoint), if !is_finite => {
-                    self.shared.targets().followed(ahead);
+                    self.shared.targets().follow_leader(ahead);
                     continue;
                 }
             };
@@ -665,7 +668,7 @@ impl Watch {
                         && (self.selection.is_selective() || connection.since_index.is_some()) =>
                 {
                     // Another replicator may have been upgraded.
-                    self.failed(&endpoint, &status, Failure::Answered(Class::NotANode))
+                    self.failed(&endpoint, &status, CallAttemptFailure::Errored(Class::NotANode))
                         .await?;
                 }
                 Err(status) => self.broken(&connection, &status).await?,
@@ -676,7 +679,7 @@ impl Watch {
 
     /// Handles a replicator of an earlier version that ignored the resume token and started at index 1. The watch continues by index
     /// if it knows the next index.
-    async fn token_ignored(&mut self, connection: &Opened) -> Result<(), Error> {
+    async fn token_ignored(&mut self, connection: &OpenLogStream) -> Result<(), Error> {
         if self.next_index.is_some() {
             self.resume_token = None;
             return Ok(());
@@ -688,9 +691,9 @@ impl Watch {
     /// Waits for the next message that is no keep-alive. The timeout applies only to finite streams, as others may have nothing to send.
     async fn message(
         &mut self,
-        source: &mut Opened,
+        source: &mut OpenLogStream,
         wants_progress: bool,
-    ) -> Result<Option<Message>, Status> {
+    ) -> Result<Option<LogStreamMessage>, Status> {
         while !self.is_finite() {
             let message = source.message().await?;
             self.began_at(source.since_index);
@@ -722,25 +725,25 @@ impl Watch {
 
     /// Whether the stream ends after the requested operations.
     fn is_finite(&self) -> bool {
-        !matches!(self.mode, Mode::Watch { until_current: false })
+        !matches!(self.mode, LogReadMode::Watch { until_current: false })
     }
 
     fn progressed(&mut self) {
         self.failing_since = None;
-        self.holders = HolderSearch::default();
+        self.holders = RetainingReplicaSearch::default();
         self.explained = None;
         self.attempts.progressed();
     }
 
     /// Handles a broken stream. If it lasted for some time, it counts as progress, even if there was nothing to send. So does the end of
     /// a watch at a replicator that has lost contact with the cluster, which may last long.
-    async fn broken(&mut self, connection: &Opened, status: &Status) -> Result<(), Error> {
+    async fn broken(&mut self, connection: &OpenLogStream, status: &Status) -> Result<(), Error> {
         let is_live = !self.is_finite() && reason_of(status) == reason::NO_LEADER;
         let has_lasted = connection.since.elapsed() >= self.shared.options.timeout;
         if is_live || has_lasted || self.may_be_idle(connection.since, status) {
             self.progressed();
         }
-        self.failed(&connection.endpoint, status, Failure::NotConnected)
+        self.failed(&connection.endpoint, status, CallAttemptFailure::NotConnected)
             .await
     }
 
@@ -750,7 +753,7 @@ impl Watch {
         !self.is_finite() && reason_of(status).is_empty() && began.elapsed() >= idle_min
     }
 
-    /// Whether a replicator answers, and has no operation that this watch is known to lack.
+    /// Whether a replicator responds, and has no operation that this watch is known to lack.
     async fn has_nothing_new(&self, replicator: &Endpoint) -> bool {
         let status = self
             .shared
@@ -765,7 +768,9 @@ impl Watch {
     }
 
     /// The connection for the next attempt.
-    async fn connection(&mut self) -> Result<(Endpoint, Connection), (Endpoint, Status, Failure)> {
+    async fn connection(
+        &mut self,
+    ) -> Result<(Endpoint, GrpcConnection), (Endpoint, Status, CallAttemptFailure)> {
         let target = self.shared.targets().current();
         let options = &self.shared.options;
         let timeout = options.connect_timeout.min(self.remaining());
@@ -773,9 +778,13 @@ impl Watch {
         let channel = match connected {
             Ok(channel) => channel,
             Err(failed) if failed.is_untrusted => {
-                return Err((target, not_connected(&failed), Failure::Answered(Class::NotANode)));
+                return Err((
+                    target,
+                    not_connected(&failed),
+                    CallAttemptFailure::Errored(Class::NotANode),
+                ));
             }
-            Err(failed) => return Err((target, not_connected(&failed), Failure::NotConnected)),
+            Err(failed) => return Err((target, not_connected(&failed), CallAttemptFailure::NotConnected)),
         };
         self.identity = channel.identity().clone();
         Ok((target, channel))
@@ -786,26 +795,26 @@ impl Watch {
         answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
     }
 
-    async fn connect(&mut self) -> Result<(), (Endpoint, Status, Failure)> {
+    async fn connect(&mut self) -> Result<(), (Endpoint, Status, CallAttemptFailure)> {
         let (target, channel) = self.connection().await?;
         match self.in_time(self.open(channel)).await {
             Ok(source) => {
-                self.source = Some(Opened {
+                self.source = Some(OpenLogStream {
                     endpoint: target,
                     source,
-                    has_token: matches!(self.mode, Mode::Watch { .. }) && self.resume_token.is_some(),
+                    has_token: matches!(self.mode, LogReadMode::Watch { .. }) && self.resume_token.is_some(),
                     since: Instant::now(),
                     is_unconfirmed: self.selection.is_selective(),
-                    has_limit: matches!(self.selection.count, Count::First(_)),
+                    has_limit: matches!(self.selection.count, SelectionLimit::First(_)),
                     since_index: (self.selection.since_micros > 0).then_some(0),
                 });
                 Ok(())
             }
-            Err(status) => Err((target, status, Failure::NotConnected)),
+            Err(status) => Err((target, status, CallAttemptFailure::NotConnected)),
         }
     }
 
-    async fn open(&self, channel: Connection) -> Result<Source, Status> {
+    async fn open(&self, channel: GrpcConnection) -> Result<LogResponseStream, Status> {
         let Selection {
             subjects,
             prefixes,
@@ -818,7 +827,7 @@ impl Watch {
         let next_index = self.next_index.unwrap_or_default();
         let open = |mut client: LogClient| async move {
             Ok(match self.mode {
-                Mode::Watch { until_current } => {
+                LogReadMode::Watch { until_current } => {
                     let request = WatchRequest {
                         from_index: if self.resume_token.is_some() {
                             0
@@ -834,13 +843,13 @@ impl Watch {
                         subject_prefixes: prefixes.clone(),
                         since_micros: *since_micros,
                     };
-                    Source::Watch(client.watch(request).await?.into_inner())
+                    LogResponseStream::Watch(client.watch(request).await?.into_inner())
                 }
-                Mode::Read | Mode::Subjects => {
+                LogReadMode::Read | LogReadMode::Subjects => {
                     let (limit, last) = match *count {
-                        Count::All => (0, 0),
-                        Count::First(limit) => (limit, 0),
-                        Count::Last(last) => (0, last),
+                        SelectionLimit::All => (0, 0),
+                        SelectionLimit::First(limit) => (limit, 0),
+                        SelectionLimit::Last(last) => (0, last),
                     };
                     let request = ReadRequest {
                         from_index: next_index,
@@ -852,7 +861,7 @@ impl Watch {
                         last,
                         since_micros: *since_micros,
                     };
-                    Source::Read(client.read(request).await?.into_inner())
+                    LogResponseStream::Read(client.read(request).await?.into_inner())
                 }
             })
         };
@@ -890,7 +899,7 @@ impl Watch {
     fn searched(&mut self, through: Option<u64>) {
         self.searched_through = self.searched_through.max(through);
         // The last operations of a range can precede what was searched.
-        let skips = self.selection.has_filter() && !matches!(self.selection.count, Count::Last(_));
+        let skips = self.selection.has_filter() && !matches!(self.selection.count, SelectionLimit::Last(_));
         if let Some(through) = through.filter(|_| skips) {
             self.continue_at(through.saturating_add(1));
         }
@@ -903,7 +912,7 @@ impl Watch {
 
     /// The next operation, for error messages.
     fn next_description(&self) -> String {
-        if matches!(self.mode, Mode::Subjects) {
+        if matches!(self.mode, LogReadMode::Subjects) {
             return "the whole list of subjects".to_owned();
         }
         if self.selection.since_micros > 0 {
@@ -916,13 +925,18 @@ impl Watch {
     }
 
     /// Waits before the next attempt, or returns the final error.
-    async fn failed(&mut self, target: &Endpoint, status: &Status, failure: Failure) -> Result<(), Error> {
+    async fn failed(
+        &mut self,
+        target: &Endpoint,
+        status: &Status,
+        failure: CallAttemptFailure,
+    ) -> Result<(), Error> {
         self.shared.channels.forget(target);
         self.shared.targets().failed(target);
         let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let held_from = first_index_of(status);
         self.holders.failed(target, held_from);
-        if failure == Failure::Answered(Class::NotANode) {
+        if failure == CallAttemptFailure::Errored(Class::NotANode) {
             self.holders.rule_out(target);
         }
         let message = describe(status);
@@ -960,21 +974,21 @@ impl Watch {
         }
         let step = self.attempts.failed(failure, self.remaining(), rand::random());
         let endpoints = self.shared.targets().endpoints().to_vec();
-        let is_search_over = matches!(step, Step::Stop(_))
+        let is_search_over = matches!(step, CallRetryDecision::Stop(_))
             || self.holders.candidates(&endpoints).is_empty()
-            || (failing_for >= self.holder_wait && self.holders.has_asked_all(&endpoints));
+            || (failing_for >= self.holder_wait && self.holders.has_queried_all(&endpoints));
         if is_search_over && let Some(dropped) = self.holders.error(&endpoints, &next, &self.selection) {
             return Err(dropped);
         }
         match step {
-            Step::Retry(delay) => {
+            CallRetryDecision::Retry(delay) => {
                 tokio::time::sleep(delay).await;
                 Ok(())
             }
-            Step::Stop(Verdict::NoNode) => Err(Error::Failed(format!(
+            CallRetryDecision::Stop(FailedCallOutcome::NoNode) => Err(Error::Failed(format!(
                 "cannot read {next} from {target}: {message}"
             ))),
-            Step::Stop(_) => fail("check --replicators, and that a replicator is ready"),
+            CallRetryDecision::Stop(_) => fail("check --replicators, and that a replicator is ready"),
         }
     }
 }

@@ -17,8 +17,8 @@ pub struct Options {
     pub follow_timeout: Duration,
     /// Whether to connect directly to the leader. Default: true.
     pub follow_leader: bool,
-    /// A connection with pending calls sends a ping after this time of silence, and is closed if no byte arrives within this time again.
-    /// Long requests extend that by a second for each 64 KiB, if the server answers on a new connection. Default: 2 s.
+    /// A connection with pending calls sends a ping after this time without incoming data, and is closed if no byte arrives within this
+    /// time again. Long requests extend that by a second for each 64 KiB, if the server responds on a new connection. Default: 2 s.
     pub keep_alive: Duration,
     /// Delay between attempts.
     pub backoff: Backoff,

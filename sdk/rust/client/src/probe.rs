@@ -12,13 +12,13 @@ use tonic::{Request, Status, metadata::AsciiMetadataValue};
 pub use crate::cause::{Cause, ProbeError};
 use crate::{
     Client, Endpoint,
-    client::FailedAttempt,
-    connection::{Connection, operations},
+    client::FailedCallAttempt,
+    connection::{GrpcConnection, operations},
     error::{is_denied, reason_of},
 };
 
-/// A node gets less time than its caller waits. This part of the timeout is left for its answer to arrive.
-const ANSWER_TIMEOUT_DIVISOR: u32 = 4;
+/// A node gets less time than its caller waits. This part of the timeout is left for its response to arrive.
+const RESPONSE_TIMEOUT_DIVISOR: u32 = 4;
 
 /// A call that changes nothing, and that a follower of any version completes only with its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +32,9 @@ pub enum LeaderCall {
 /// The information about the leader that a [`LeaderCall`] has given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Confirmation {
-    /// A leader has answered.
+    /// A leader has responded.
     Confirmed,
-    /// No leader has answered, for this reason.
+    /// No leader has responded, for this reason.
     Failed(String),
     /// The caller lacks the permission.
     Denied,
@@ -43,7 +43,7 @@ pub enum Confirmation {
 }
 
 impl Client {
-    /// Asks the node at `through` for the status of another member. Nodes up to version 0.2.0 answer with their own.
+    /// Asks the node at `through` for the status of another member. Nodes up to version 0.2.0 return their own.
     #[doc(hidden)]
     pub async fn probe_member(
         &self,
@@ -56,7 +56,7 @@ impl Client {
         if let Ok(id) = AsciiMetadataValue::try_from(format!("{member_id:016x}")) {
             request.metadata_mut().insert(STATUS_OF_MEMBER, id);
         }
-        let failed = |FailedAttempt { cause, message, .. }| ProbeError { cause, message };
+        let failed = |FailedCallAttempt { cause, message, .. }| ProbeError { cause, message };
         let fetch = async {
             let channel = self.connect(through, timeout).await.map_err(failed)?;
             match operations(channel.without_token()).get_status(request).await {
@@ -69,7 +69,7 @@ impl Client {
             }
         };
         let answer = tokio::time::timeout(timeout, fetch).await;
-        answer.unwrap_or_else(|_| Err(failed(FailedAttempt::timed_out())))
+        answer.unwrap_or_else(|_| Err(failed(FailedCallAttempt::timed_out())))
     }
 
     /// Requests the status of a node with the client's token, without which a cluster that is shared by prefixes leaves out its hashes. The
@@ -84,7 +84,7 @@ impl Client {
         tokio::time::timeout(timeout, fetch).await.ok()?
     }
 
-    /// Finds out whether a leader answers the node at `through`, with a single attempt.
+    /// Finds out whether a leader responds to the node at `through`, with a single attempt.
     #[doc(hidden)]
     pub async fn confirm_leader(
         &self,
@@ -117,21 +117,21 @@ impl Client {
 }
 
 impl LeaderCall {
-    async fn make(self, channel: Connection, timeout: Duration) -> Result<(), Status> {
+    async fn make(self, channel: GrpcConnection, timeout: Duration) -> Result<(), Status> {
         match self {
             Self::EmptyStream => {
                 let header = tokio_stream::once(SubmitStreamRequest {
                     header: Some(SubmitStreamHeader::default()),
                     ..SubmitStreamRequest::default()
                 });
-                let mut answers = operations(channel).submit_stream(header).await?.into_inner();
-                answers.message().await.map(drop)
+                let mut responses = operations(channel).submit_stream(header).await?.into_inner();
+                responses.message().await.map(drop)
             }
             Self::Query => {
                 let mut request = Request::new(QueryRequest::default());
                 // The node has to say in time whether it waits for the leader or for its executor.
-                let for_the_answer = timeout / ANSWER_TIMEOUT_DIVISOR;
-                request.set_timeout(timeout.saturating_sub(for_the_answer));
+                let for_the_response = timeout / RESPONSE_TIMEOUT_DIVISOR;
+                request.set_timeout(timeout.saturating_sub(for_the_response));
                 operations(channel).query(request).await.map(drop)
             }
         }
@@ -151,8 +151,8 @@ mod tests {
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let endpoint = Endpoint::parse(&socket.local_addr().unwrap().to_string()).unwrap();
         let client = Client::new(vec![endpoint.clone()], Options::default()).unwrap();
-        let refused = client.probe(&endpoint, Duration::from_secs(20)).await;
-        assert_eq!(refused.unwrap_err().cause, Cause::Refused);
+        let rejected = client.probe(&endpoint, Duration::from_secs(20)).await;
+        assert_eq!(rejected.unwrap_err().cause, Cause::Refused);
         let _listener = socket.listen(1).unwrap();
         let silent = client.probe(&endpoint, Duration::from_millis(100)).await;
         assert_eq!(silent.unwrap_err().cause, Cause::TimedOut);

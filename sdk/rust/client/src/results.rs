@@ -39,8 +39,9 @@ pub struct ResultDifference {
 }
 
 impl ResultComparison {
-    /// Compares the results of members that answered `GetResultHashes`. Members that did not answer, or have no hashes because they are of
-    /// an earlier version, are left out of `responses`, but count in `members`, of which a majority is needed to call others a minority.
+    /// Compares the results of members that responded to `GetResultHashes`. Members that did not respond, or have no hashes because they
+    /// are of an earlier version, are left out of `responses`, but count in `members`, of which a majority is needed to call others a
+    /// minority.
     ///
     /// Responses of other clusters than `cluster_id` are ignored, and so is everything in a response after indexes that do not ascend.
     pub fn new(cluster_id: u64, members: usize, responses: &[GetResultHashesResponse]) -> Self {
@@ -51,7 +52,7 @@ impl ResultComparison {
             .filter(|response| response.cluster_id == cluster_id)
         {
             comparison.may_differ |= response.results_may_differ;
-            // A member may have answered twice.
+            // A member may have responded twice.
             known
                 .entry(response.node)
                 .or_insert_with(|| ascending(response).peekable());
@@ -196,7 +197,7 @@ mod tests {
         }
     }
 
-    /// Compares nodes 1, 2, ... of which all answered.
+    /// Compares nodes 1, 2, ... of which all responded.
     fn compare(letters: &[&str]) -> ResultComparison {
         let responses = (1..).zip(letters).map(|(node, letters)| response(node, letters));
         let responses: Vec<_> = responses.collect();
@@ -204,13 +205,13 @@ mod tests {
     }
 
     /// A difference as an index, the sides, and whether there is a majority.
-    type Expected<'a> = (u64, &'a [&'a [u32]], bool);
+    type ExpectedDifference<'a> = (u64, &'a [&'a [u32]], bool);
     /// The results of all nodes, the expected differences, and the minority.
-    type Case<'a> = (&'a [&'a str], &'a [Expected<'a>], Option<&'a [u32]>);
+    type ComparisonTestCase<'a> = (&'a [&'a str], &'a [ExpectedDifference<'a>], Option<&'a [u32]>);
 
     #[test]
     fn each_operation_that_separates_members_is_reported() {
-        let cases: [Case<'_>; 14] = [
+        let cases: [ComparisonTestCase<'_>; 14] = [
             (&[], &[], Some(&[])),
             (&["aaa"], &[], Some(&[])),
             (&["aaa", "aaa", "aaa"], &[], Some(&[])),

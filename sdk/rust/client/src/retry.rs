@@ -32,30 +32,30 @@ impl Backoff {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum CallAttemptFailure {
     /// There was no connection, so the request was not sent.
     NotConnected,
-    /// The endpoint answered with an error, or the connection broke.
-    Answered(Class),
+    /// The endpoint responded with an error, or the connection broke.
+    Errored(Class),
     /// The call timed out during the attempt.
-    Unanswered,
+    TimedOut,
 }
 
 /// The next step after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum CallRetryDecision {
     /// Retry at the next endpoint after this delay.
     Retry(Duration),
     /// End the call.
-    Stop(Verdict),
+    Stop(FailedCallOutcome),
 }
 
 /// The outcome of a call that ended without success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum FailedCallOutcome {
     /// Nothing was appended; the request is invalid.
     Invalid,
-    /// Nothing was appended; the cluster refused the request.
+    /// Nothing was appended; the cluster rejected the request.
     Refused,
     /// Nothing was appended before the timeout.
     TimedOut,
@@ -87,19 +87,19 @@ impl CallKind {
 
 /// The state of the attempts of a call.
 #[derive(Clone, Debug)]
-pub(crate) struct Attempts {
+pub(crate) struct CallRetryState {
     backoff: Backoff,
     endpoints: u32,
     kind: CallKind,
     maybe_appended: bool,
     /// Attempts that did not reach a node.
     unreached: u32,
-    /// Consecutive answers from servers that are not nodes.
+    /// Consecutive responses from servers that are not nodes.
     not_nodes: u32,
     delays: u32,
 }
 
-impl Attempts {
+impl CallRetryState {
     /// Starts a call that can use any of `endpoints`.
     pub(crate) fn new(backoff: Backoff, endpoints: usize, kind: CallKind) -> Self {
         let endpoints = u32::try_from(endpoints).unwrap_or(u32::MAX).max(1);
@@ -115,44 +115,53 @@ impl Attempts {
     }
 
     /// An attempt before the call may have appended the operation.
-    pub(crate) fn began_earlier(&mut self) {
+    pub(crate) fn mark_maybe_appended(&mut self) {
         self.maybe_appended = true;
     }
 
     /// Records a failed attempt. `remaining` is the time until the timeout, and `random` a number in 0..1.
-    pub(crate) fn failed(&mut self, failure: Failure, remaining: Duration, random: f64) -> Step {
+    pub(crate) fn failed(
+        &mut self,
+        failure: CallAttemptFailure,
+        remaining: Duration,
+        random: f64,
+    ) -> CallRetryDecision {
         self.not_nodes = match failure {
-            Failure::Answered(Class::NotANode) => self.not_nodes.saturating_add(1),
+            CallAttemptFailure::Errored(Class::NotANode) => self.not_nodes.saturating_add(1),
             _ => 0,
         };
         let (retry, verdict) = match failure {
-            Failure::NotConnected | Failure::Answered(Class::Retry) => (true, Verdict::TimedOut),
-            Failure::Answered(Class::NotANode) => (self.not_nodes < self.endpoints, Verdict::NoNode),
-            Failure::Answered(Class::Refused) => (false, Verdict::Refused),
-            Failure::Answered(Class::Invalid) => (false, Verdict::Invalid),
-            Failure::Answered(Class::Unknown { repeat }) => {
-                self.maybe_appended = self.kind.appends;
-                (repeat && self.kind.repeatable, Verdict::Unknown)
+            CallAttemptFailure::NotConnected | CallAttemptFailure::Errored(Class::Retry) => {
+                (true, FailedCallOutcome::TimedOut)
             }
-            Failure::Unanswered => {
+            CallAttemptFailure::Errored(Class::NotANode) => {
+                (self.not_nodes < self.endpoints, FailedCallOutcome::NoNode)
+            }
+            CallAttemptFailure::Errored(Class::Refused) => (false, FailedCallOutcome::Refused),
+            CallAttemptFailure::Errored(Class::Invalid) => (false, FailedCallOutcome::Invalid),
+            CallAttemptFailure::Errored(Class::Unknown { repeat }) => {
                 self.maybe_appended = self.kind.appends;
-                (false, Verdict::TimedOut)
+                (repeat && self.kind.repeatable, FailedCallOutcome::Unknown)
+            }
+            CallAttemptFailure::TimedOut => {
+                self.maybe_appended = self.kind.appends;
+                (false, FailedCallOutcome::TimedOut)
             }
         };
         if !retry {
-            return Step::Stop(self.final_verdict(verdict));
+            return CallRetryDecision::Stop(self.final_outcome(verdict));
         }
         let delay = self.next_delay(failure, random);
         if delay >= remaining {
-            Step::Stop(self.timed_out())
+            CallRetryDecision::Stop(self.timed_out())
         } else {
-            Step::Retry(delay)
+            CallRetryDecision::Retry(delay)
         }
     }
 
     /// The outcome if the call times out between two attempts.
-    pub(crate) fn timed_out(&self) -> Verdict {
-        self.final_verdict(Verdict::TimedOut)
+    pub(crate) fn timed_out(&self) -> FailedCallOutcome {
+        self.final_outcome(FailedCallOutcome::TimedOut)
     }
 
     /// Resets the state after progress.
@@ -163,20 +172,20 @@ impl Attempts {
         self.delays = 0;
     }
 
-    /// If an earlier attempt may have appended the operation, a later refusal does not change that.
-    fn final_verdict(&self, verdict: Verdict) -> Verdict {
+    /// If an earlier attempt may have appended the operation, a later rejection does not change that.
+    fn final_outcome(&self, verdict: FailedCallOutcome) -> FailedCallOutcome {
         if self.maybe_appended {
-            Verdict::Unknown
+            FailedCallOutcome::Unknown
         } else {
             verdict
         }
     }
 
     /// Skips unreachable endpoints, and those that are not nodes, without a delay until all endpoints were tried.
-    fn next_delay(&mut self, failure: Failure, random: f64) -> Duration {
+    fn next_delay(&mut self, failure: CallAttemptFailure, random: f64) -> Duration {
         if matches!(
             failure,
-            Failure::NotConnected | Failure::Answered(Class::NotANode)
+            CallAttemptFailure::NotConnected | CallAttemptFailure::Errored(Class::NotANode)
         ) {
             self.unreached = self.unreached.saturating_add(1);
             if !self.unreached.is_multiple_of(self.endpoints) {
@@ -193,11 +202,11 @@ mod tests {
     use super::*;
 
     const LONG: Duration = Duration::from_mins(1);
-    const RETRY: Failure = Failure::Answered(Class::Retry);
-    const LOST: Failure = Failure::Answered(Class::Unknown { repeat: true });
-    const FORGOTTEN: Failure = Failure::Answered(Class::Unknown { repeat: false });
-    const REFUSED: Failure = Failure::Answered(Class::Refused);
-    const INVALID: Failure = Failure::Answered(Class::Invalid);
+    const RETRY: CallAttemptFailure = CallAttemptFailure::Errored(Class::Retry);
+    const LOST: CallAttemptFailure = CallAttemptFailure::Errored(Class::Unknown { repeat: true });
+    const FORGOTTEN: CallAttemptFailure = CallAttemptFailure::Errored(Class::Unknown { repeat: false });
+    const REJECTED: CallAttemptFailure = CallAttemptFailure::Errored(Class::Refused);
+    const INVALID: CallAttemptFailure = CallAttemptFailure::Errored(Class::Invalid);
 
     #[test]
     fn delays_grow_up_to_the_maximum() {
@@ -228,12 +237,15 @@ mod tests {
         );
     }
 
-    fn verdict_after(attempts: &mut Attempts, failures: &[Failure]) -> Option<Verdict> {
+    fn outcome_after(
+        attempts: &mut CallRetryState,
+        failures: &[CallAttemptFailure],
+    ) -> Option<FailedCallOutcome> {
         let steps = failures
             .iter()
             .map(|failure| attempts.failed(*failure, LONG, 0.5));
         match steps.last() {
-            Some(Step::Stop(verdict)) => Some(verdict),
+            Some(CallRetryDecision::Stop(verdict)) => Some(verdict),
             _ => None,
         }
     }
@@ -241,20 +253,24 @@ mod tests {
     #[test]
     fn verdict_depends_on_the_last_failure_and_on_unknown_outcomes() {
         for (repeatable, failures, expected) in [
-            (true, vec![INVALID], Some(Verdict::Invalid)),
-            (true, vec![REFUSED], Some(Verdict::Refused)),
-            (true, vec![RETRY, REFUSED], Some(Verdict::Refused)),
+            (true, vec![INVALID], Some(FailedCallOutcome::Invalid)),
+            (true, vec![REJECTED], Some(FailedCallOutcome::Refused)),
+            (true, vec![RETRY, REJECTED], Some(FailedCallOutcome::Refused)),
             (true, vec![RETRY, RETRY], None),
             (true, vec![LOST], None),
-            (false, vec![LOST], Some(Verdict::Unknown)),
-            (false, vec![RETRY, Failure::NotConnected], None),
-            (true, vec![FORGOTTEN], Some(Verdict::Unknown)),
-            // An unknown outcome remains unknown after any later answer.
-            (true, vec![LOST, REFUSED], Some(Verdict::Unknown)),
-            (true, vec![LOST, INVALID], Some(Verdict::Unknown)),
-            (true, vec![RETRY, Failure::Unanswered], Some(Verdict::Unknown)),
+            (false, vec![LOST], Some(FailedCallOutcome::Unknown)),
+            (false, vec![RETRY, CallAttemptFailure::NotConnected], None),
+            (true, vec![FORGOTTEN], Some(FailedCallOutcome::Unknown)),
+            // An unknown outcome remains unknown after any later response.
+            (true, vec![LOST, REJECTED], Some(FailedCallOutcome::Unknown)),
+            (true, vec![LOST, INVALID], Some(FailedCallOutcome::Unknown)),
+            (
+                true,
+                vec![RETRY, CallAttemptFailure::TimedOut],
+                Some(FailedCallOutcome::Unknown),
+            ),
         ] {
-            let mut attempts = Attempts::new(
+            let mut attempts = CallRetryState::new(
                 Backoff::default(),
                 5,
                 CallKind {
@@ -262,23 +278,29 @@ mod tests {
                     repeatable,
                 },
             );
-            let verdict = verdict_after(&mut attempts, &failures);
+            let verdict = outcome_after(&mut attempts, &failures);
             assert_eq!(verdict, expected, "repeatable {repeatable} {failures:?}");
         }
     }
 
     #[test]
     fn call_ends_when_none_of_the_endpoints_is_a_node() {
-        let not_a_node = Failure::Answered(Class::NotANode);
+        let not_a_node = CallAttemptFailure::Errored(Class::NotANode);
         for (failures, expected) in [
             (vec![not_a_node], None),
-            (vec![not_a_node, not_a_node], Some(Verdict::NoNode)),
+            (vec![not_a_node, not_a_node], Some(FailedCallOutcome::NoNode)),
             (vec![not_a_node, RETRY, not_a_node], None),
-            (vec![not_a_node, Failure::NotConnected, not_a_node], None),
-            (vec![LOST, not_a_node, not_a_node], Some(Verdict::Unknown)),
+            (
+                vec![not_a_node, CallAttemptFailure::NotConnected, not_a_node],
+                None,
+            ),
+            (
+                vec![LOST, not_a_node, not_a_node],
+                Some(FailedCallOutcome::Unknown),
+            ),
         ] {
-            let mut attempts = Attempts::new(Backoff::default(), 2, CallKind::APPEND_IN_SESSION);
-            let verdict = verdict_after(&mut attempts, &failures);
+            let mut attempts = CallRetryState::new(Backoff::default(), 2, CallKind::APPEND_IN_SESSION);
+            let verdict = outcome_after(&mut attempts, &failures);
             assert_eq!(verdict, expected, "{failures:?}");
         }
     }
@@ -286,28 +308,28 @@ mod tests {
     #[test]
     fn call_ends_at_the_timeout() {
         for (failure, expected) in [
-            (RETRY, Verdict::TimedOut),
-            (Failure::NotConnected, Verdict::TimedOut),
-            (LOST, Verdict::Unknown),
+            (RETRY, FailedCallOutcome::TimedOut),
+            (CallAttemptFailure::NotConnected, FailedCallOutcome::TimedOut),
+            (LOST, FailedCallOutcome::Unknown),
         ] {
-            let mut attempts = Attempts::new(Backoff::default(), 1, CallKind::APPEND_IN_SESSION);
+            let mut attempts = CallRetryState::new(Backoff::default(), 1, CallKind::APPEND_IN_SESSION);
             assert_eq!(
                 attempts.failed(failure, Duration::ZERO, 0.5),
-                Step::Stop(expected),
+                CallRetryDecision::Stop(expected),
                 "{failure:?}"
             );
         }
-        let mut attempts = Attempts::new(Backoff::default(), 1, CallKind::APPEND_IN_SESSION);
-        assert_eq!(attempts.timed_out(), Verdict::TimedOut);
+        let mut attempts = CallRetryState::new(Backoff::default(), 1, CallKind::APPEND_IN_SESSION);
+        assert_eq!(attempts.timed_out(), FailedCallOutcome::TimedOut);
         attempts.failed(LOST, LONG, 0.5);
-        assert_eq!(attempts.timed_out(), Verdict::Unknown);
+        assert_eq!(attempts.timed_out(), FailedCallOutcome::Unknown);
         attempts.progressed();
-        assert_eq!(attempts.timed_out(), Verdict::TimedOut);
+        assert_eq!(attempts.timed_out(), FailedCallOutcome::TimedOut);
     }
 
     #[test]
     fn unreachable_endpoints_are_skipped_without_delay() {
-        let mut attempts = Attempts::new(
+        let mut attempts = CallRetryState::new(
             Backoff::default(),
             3,
             CallKind {
@@ -316,20 +338,26 @@ mod tests {
             },
         );
         let delays: Vec<bool> = (0..6)
-            .map(|_| attempts.failed(Failure::NotConnected, LONG, 1.0) == Step::Retry(Duration::ZERO))
+            .map(|_| {
+                attempts.failed(CallAttemptFailure::NotConnected, LONG, 1.0)
+                    == CallRetryDecision::Retry(Duration::ZERO)
+            })
             .collect();
         assert_eq!(delays, [true, true, false, true, true, false]);
     }
 
     #[test]
     fn outcome_of_a_call_that_appends_nothing_is_never_unknown() {
-        let mut attempts = Attempts::new(Backoff::default(), 1, CallKind::READ);
+        let mut attempts = CallRetryState::new(Backoff::default(), 1, CallKind::READ);
         attempts.failed(LOST, LONG, 0.5);
-        assert_eq!(attempts.timed_out(), Verdict::TimedOut);
+        assert_eq!(attempts.timed_out(), FailedCallOutcome::TimedOut);
         assert_eq!(
-            attempts.failed(Failure::Unanswered, LONG, 0.5),
-            Step::Stop(Verdict::TimedOut)
+            attempts.failed(CallAttemptFailure::TimedOut, LONG, 0.5),
+            CallRetryDecision::Stop(FailedCallOutcome::TimedOut)
         );
-        assert_eq!(attempts.failed(REFUSED, LONG, 0.5), Step::Stop(Verdict::Refused));
+        assert_eq!(
+            attempts.failed(REJECTED, LONG, 0.5),
+            CallRetryDecision::Stop(FailedCallOutcome::Refused)
+        );
     }
 }

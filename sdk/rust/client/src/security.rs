@@ -1,4 +1,4 @@
-//! Certificates and tokens that follow their files.
+//! Certificates and tokens that are reloaded when their files change.
 
 use std::{
     fmt,
@@ -21,25 +21,25 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of a token. Servers accept 16 KiB of headers.
 const TOKEN_BYTES_MAX: u64 = 12 << 10;
 
-/// The credentials of a client, as its files say. Without TLS there are none.
+/// The credentials of a client, loaded from its files. Without TLS there are none.
 #[derive(Debug)]
-pub(crate) struct Security(Option<Mutex<Files>>);
+pub(crate) struct CredentialProvider(Option<Mutex<CredentialFiles>>);
 
 #[derive(Debug)]
-struct Files {
-    certificates: Followed<raftlog_tls::TlsClient>,
-    token: Option<Followed<HeaderValue>>,
+struct CredentialFiles {
+    certificates: FileBackedValue<raftlog_tls::TlsClient>,
+    token: Option<FileBackedValue<HeaderValue>>,
     checked_at: Instant,
 }
 
 /// The certificates and the token that a call uses. Without TLS there are none.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Identity {
+pub(crate) struct CallCredentials {
     certificates: Option<Arc<raftlog_tls::TlsClient>>,
     token: Option<Arc<HeaderValue>>,
 }
 
-impl Security {
+impl CredentialProvider {
     /// Reads the files, if the credentials or an endpoint ask for TLS.
     pub(crate) fn new(credentials: Credentials, endpoints: &[Endpoint]) -> Result<Self, Error> {
         if !credentials.has_tls && !endpoints.iter().any(Endpoint::is_tls) {
@@ -48,48 +48,48 @@ impl Security {
         }
         let token = credentials.token_file.clone().map(|file| {
             let paths = vec![file.clone()];
-            Followed::new(paths, move || read_token(&file))
+            FileBackedValue::new(paths, move || read_token(&file))
         });
         let pair = credentials.certificate.iter().flat_map(|(cert, key)| [cert, key]);
         let paths = pair.chain(&credentials.authorities).cloned().collect();
-        Ok(Self(Some(Mutex::new(Files {
-            certificates: Followed::new(paths, move || read_certificates(&credentials))?,
+        Ok(Self(Some(Mutex::new(CredentialFiles {
+            certificates: FileBackedValue::new(paths, move || read_certificates(&credentials))?,
             token: token.transpose()?,
             checked_at: Instant::now(),
         }))))
     }
 
     /// The identity for the next call.
-    pub(crate) fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> CallCredentials {
         self.read(CHECK_INTERVAL)
     }
 
     /// Whether the files contain another identity by now.
-    pub(crate) fn has_replaced(&self, used: &Identity) -> bool {
+    pub(crate) fn has_replaced(&self, used: &CallCredentials) -> bool {
         !self.read(Duration::ZERO).is_same(used)
     }
 
     /// Reads changed files, unless this was done within `interval`.
-    fn read(&self, interval: Duration) -> Identity {
+    fn read(&self, interval: Duration) -> CallCredentials {
         let Some(files) = &self.0 else {
-            return Identity::default();
+            return CallCredentials::default();
         };
         let mut files = files.lock().unwrap_or_else(PoisonError::into_inner);
         if files.checked_at.elapsed() >= interval {
             files.checked_at = Instant::now();
-            files.certificates.follow(raftlog_tls::TlsClient::may_replace);
+            files.certificates.reload(raftlog_tls::TlsClient::may_replace);
             if let Some(token) = &mut files.token {
-                token.follow(|_, _| true);
+                token.reload(|_, _| true);
             }
         }
-        Identity {
+        CallCredentials {
             certificates: Some(Arc::clone(&files.certificates.value)),
             token: files.token.as_ref().map(|token| Arc::clone(&token.value)),
         }
     }
 }
 
-impl Identity {
+impl CallCredentials {
     /// The certificates with which to connect; `None` without TLS.
     pub(crate) fn certificates(&self) -> Option<&Arc<raftlog_tls::TlsClient>> {
         self.certificates.as_ref()
@@ -118,8 +118,8 @@ fn is_same<T>(one: Option<&Arc<T>>, other: Option<&Arc<T>>) -> bool {
     }
 }
 
-/// A value that follows its files.
-struct Followed<T> {
+/// A value that is reloaded when its files change.
+struct FileBackedValue<T> {
     changes: FileChangeDetector,
     /// Whether changed files have not been read successfully yet. A certificate and its key do not change at the same moment.
     is_due: bool,
@@ -127,7 +127,7 @@ struct Followed<T> {
     value: Arc<T>,
 }
 
-impl<T> Followed<T> {
+impl<T> FileBackedValue<T> {
     fn new(files: Vec<PathBuf>, read: impl Fn() -> Result<T, Error> + Send + 'static) -> Result<Self, Error> {
         let changes = FileChangeDetector::new(files);
         let value = Arc::new(read()?);
@@ -140,7 +140,7 @@ impl<T> Followed<T> {
     }
 
     /// Reads changed files. If that fails, or the new value may not replace the previous one, that stays, and the next call tries again.
-    fn follow(&mut self, may_replace: fn(&T, &T) -> bool) {
+    fn reload(&mut self, may_replace: fn(&T, &T) -> bool) {
         self.is_due |= self.changes.check();
         if self.is_due
             && let Ok(value) = (self.read)()
@@ -152,7 +152,7 @@ impl<T> Followed<T> {
     }
 }
 
-impl<T> fmt::Debug for Followed<T> {
+impl<T> fmt::Debug for FileBackedValue<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("Followed")

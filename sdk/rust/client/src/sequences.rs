@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Maximum number of pending operations in a session. The cluster remembers the answers to the highest 1,024 sequences of a session,
+/// Maximum number of pending operations in a session. The cluster remembers the responses to the highest 1,024 sequences of a session,
 /// so each pending operation can be retried.
 pub const SEQUENCES_MAX: u64 = 1024;
 
@@ -45,7 +45,7 @@ impl Sequences {
         SEQUENCES_MAX - self.pending.len() as u64
     }
 
-    /// Ends a sequence whose answer has arrived or is no longer needed.
+    /// Ends a sequence whose response has arrived or is no longer needed.
     pub fn end(&mut self, sequence: u64) {
         let at = sequence
             .checked_sub(self.lowest())
@@ -56,7 +56,7 @@ impl Sequences {
         while self.pending.pop_front_if(|is_pending| !*is_pending).is_some() {}
     }
 
-    /// The highest sequence up to which no answers are needed.
+    /// The highest sequence up to which no responses are needed.
     pub fn acknowledged_through(&self) -> u64 {
         self.lowest().saturating_sub(1)
     }
@@ -68,7 +68,7 @@ impl Sequences {
 
 /// The fields that identify an attempt in a session. The default stands for no session.
 #[derive(Debug, Default)]
-pub(crate) struct Stamp {
+pub(crate) struct AttemptSessionFields {
     pub(crate) client_id: String,
     pub(crate) sequence: u64,
     pub(crate) acknowledged_through: u64,

@@ -8,10 +8,10 @@ use tokio::sync::Notify;
 use tonic::Request;
 
 use crate::{
-    client::{Call, Client, Committed, Receipt, WaitFor, Writes, check_client_id},
+    client::{CallWriteScope, Client, ClientCallSpec, Committed, Receipt, WaitFor, check_client_id},
     connection::operations,
     error::Error,
-    sequences::{Sequences, Stamp},
+    sequences::{AttemptSessionFields, Sequences},
     stream::{self, OperationReceiver, OperationSender},
 };
 
@@ -34,10 +34,10 @@ impl Client {
     /// If the cluster evicts the session because there are too many, it rejects further operations, so an operation is never
     /// appended twice.
     pub async fn open_session(&self) -> Result<Session, Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action: "open a session",
             timeout: self.options().timeout,
-            writes: Writes::Nothing,
+            writes: CallWriteScope::Nothing,
             repeatable: true,
         };
         let response = self
@@ -116,9 +116,9 @@ impl Session {
             .await
     }
 
-    /// Converts the session to a pipelined stream. Operations are appended, and answered, in the order of sending.
+    /// Converts the session to a pipelined stream. Operations are appended, and acknowledged, in the order of sending.
     ///
-    /// Use the sender and the receiver concurrently: the sender waits while too many answers have not been received.
+    /// Use the sender and the receiver concurrently: the sender waits while too many responses have not been received.
     pub fn into_stream(self) -> (OperationSender, OperationReceiver) {
         let next = self.next_sequence();
         stream::open(self.client, self.client_id, next)
@@ -128,7 +128,7 @@ impl Session {
         &self.client
     }
 
-    pub(crate) async fn begin(&self) -> PendingSequence<'_> {
+    pub(crate) async fn begin(&self) -> SessionSequenceGuard<'_> {
         loop {
             let ended = self.ended.notified();
             tokio::pin!(ended);
@@ -136,7 +136,7 @@ impl Session {
             let begun = self.sequences().begin();
             match begun {
                 Some(sequence) => {
-                    return PendingSequence {
+                    return SessionSequenceGuard {
                         session: self,
                         sequence,
                     };
@@ -152,14 +152,14 @@ impl Session {
 }
 
 /// A pending sequence. It ends when dropped, including when the caller cancels the submission.
-pub(crate) struct PendingSequence<'a> {
+pub(crate) struct SessionSequenceGuard<'a> {
     session: &'a Session,
     sequence: u64,
 }
 
-impl PendingSequence<'_> {
-    pub(crate) fn stamp(&self) -> Stamp {
-        Stamp {
+impl SessionSequenceGuard<'_> {
+    pub(crate) fn stamp(&self) -> AttemptSessionFields {
+        AttemptSessionFields {
             client_id: self.session.client_id.clone(),
             sequence: self.sequence,
             acknowledged_through: self.session.sequences().acknowledged_through(),
@@ -167,7 +167,7 @@ impl PendingSequence<'_> {
     }
 }
 
-impl Drop for PendingSequence<'_> {
+impl Drop for SessionSequenceGuard<'_> {
     fn drop(&mut self) {
         self.session.sequences().end(self.sequence);
         self.session.ended.notify_waiters();

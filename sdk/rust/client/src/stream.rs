@@ -17,35 +17,35 @@ use tonic::{Status, Streaming};
 
 use crate::{
     cause::Cause,
-    client::{Call, Client, FailedAttempt, Writes, check_operation},
+    client::{CallWriteScope, Client, ClientCallSpec, FailedCallAttempt, check_operation},
     connection::operations,
     endpoint::Endpoint,
     error::{Class, Error},
-    in_flight::{Answered, InFlight, UnexpectedAnswer},
-    retry::{Attempts, CallKind, Failure, Step},
+    in_flight::{Answered, InFlightOperations, UnexpectedResponseError},
+    retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState},
     sequences::SEQUENCES_MAX,
 };
 
-/// Maximum size in bytes of the unanswered operations. A single operation may be larger.
+/// Maximum size in bytes of the outstanding operations. A single operation may be larger.
 const WINDOW_BYTES: usize = 8 << 20;
 
-/// Maximum number of operations that wait for capacity in [`InFlight`].
+/// Maximum number of operations that wait for capacity in [`InFlightOperations`].
 const INPUT_QUEUE: usize = 256;
 
-/// Maximum number of answers that wait for the caller.
-const ANSWER_QUEUE: usize = 256;
+/// Maximum number of responses that wait for the caller.
+const RESPONSE_QUEUE: usize = 256;
 
 /// Maximum number of messages that wait for the connection.
 const MESSAGE_QUEUE: usize = 4;
 
-/// The sending half of a stream. After it is dropped, the stream ends when all operations are answered.
+/// The sending half of a stream. After it is dropped, the stream ends when all operations have a response.
 #[derive(Clone, Debug)]
 pub struct OperationSender {
     operations: mpsc::Sender<Bytes>,
 }
 
 impl OperationSender {
-    /// Sends an operation. Waits while too many operations are unanswered.
+    /// Sends an operation. Waits while too many operations are outstanding.
     ///
     /// Returns false if the stream has failed; the receiver then returns the error. Fails only for an operation of an invalid size,
     /// which does not affect the stream.
@@ -59,19 +59,19 @@ impl OperationSender {
 /// The receiving half of a stream. Dropping it cancels the stream.
 #[derive(Debug)]
 pub struct OperationReceiver {
-    answers: mpsc::Receiver<Result<Answered, Error>>,
+    responses: mpsc::Receiver<Result<Answered, Error>>,
     not_compared: Arc<AtomicU64>,
 }
 
 impl OperationReceiver {
-    /// Waits for the next answers, in the order of sending. `None` after the sender was dropped and all operations are answered.
+    /// Waits for the next responses, in the order of sending. `None` after the sender was dropped and all operations have a response.
     ///
-    /// An error applies to all unanswered operations and ends the stream.
+    /// An error applies to all outstanding operations and ends the stream.
     pub async fn next(&mut self) -> Option<Result<Answered, Error>> {
-        self.answers.recv().await
+        self.responses.recv().await
     }
 
-    /// The number of operations that the cluster has answered so far to which [`Receipt::not_compared`](crate::Receipt::not_compared)
+    /// The number of operations that the cluster has acknowledged so far to which [`Receipt::not_compared`](crate::Receipt::not_compared)
     /// applies.
     pub fn not_compared(&self) -> u64 {
         self.not_compared.load(Ordering::Relaxed)
@@ -85,19 +85,19 @@ pub(crate) fn open(
     first_sequence: u64,
 ) -> (OperationSender, OperationReceiver) {
     let (operations, input) = mpsc::channel(INPUT_QUEUE);
-    let (output, answers) = mpsc::channel(ANSWER_QUEUE);
-    let in_flight = InFlight::new(
+    let (output, responses) = mpsc::channel(RESPONSE_QUEUE);
+    let in_flight = InFlightOperations::new(
         first_sequence,
         usize::try_from(SEQUENCES_MAX).unwrap_or(1),
         WINDOW_BYTES,
     );
-    let attempts = Attempts::new(
+    let attempts = CallRetryState::new(
         client.options().backoff,
         client.endpoints().len(),
         CallKind::APPEND_IN_SESSION,
     );
     let not_compared = Arc::default();
-    let driver = Driver {
+    let driver = SubmitStreamDriver {
         client,
         client_id,
         input,
@@ -112,35 +112,35 @@ pub(crate) fn open(
     (
         OperationSender { operations },
         OperationReceiver {
-            answers,
+            responses,
             not_compared,
         },
     )
 }
 
-/// Transfers operations from the caller to a node, and answers back to the caller.
-struct Driver {
+/// Transfers operations from the caller to a node, and responses back to the caller.
+struct SubmitStreamDriver {
     client: Client,
     client_id: String,
     input: mpsc::Receiver<Bytes>,
     input_open: bool,
     output: mpsc::Sender<Result<Answered, Error>>,
     not_compared: Arc<AtomicU64>,
-    in_flight: InFlight,
-    attempts: Attempts,
-    /// Time of the last answer, or when there was last nothing to wait for.
+    in_flight: InFlightOperations,
+    attempts: CallRetryState,
+    /// Time of the last response, or when there was last nothing to wait for.
     last_progress: Instant,
 }
 
 /// The reason why a connection ended.
 enum ConnectionEnd {
-    /// All operations are answered, or the caller dropped the receiver.
+    /// All operations have a response, or the caller dropped the receiver.
     Done,
-    /// The unanswered operations have to be sent again.
-    Broken(FailedAttempt),
+    /// The outstanding operations have to be sent again.
+    Broken(FailedCallAttempt),
 }
 
-impl Driver {
+impl SubmitStreamDriver {
     async fn run(mut self) {
         loop {
             if self.in_flight.is_empty() && !self.wait_for_input().await {
@@ -160,8 +160,8 @@ impl Driver {
                 .attempts
                 .failed(failed.failure, self.remaining(), rand::random())
             {
-                Step::Retry(delay) => tokio::time::sleep(delay).await,
-                Step::Stop(verdict) => {
+                CallRetryDecision::Retry(delay) => tokio::time::sleep(delay).await,
+                CallRetryDecision::Stop(verdict) => {
                     let error = self.call().error_for(verdict, &target, failed);
                     let _ = self.output.send(Err(error)).await;
                     return;
@@ -170,12 +170,12 @@ impl Driver {
         }
     }
 
-    fn call(&self) -> Call {
+    fn call(&self) -> ClientCallSpec {
         let timeout = self.client.options().timeout;
-        Call {
+        ClientCallSpec {
             action: "submit the unanswered operations",
             timeout,
-            writes: Writes::Log,
+            writes: CallWriteScope::Log,
             repeatable: true,
         }
     }
@@ -210,7 +210,7 @@ impl Driver {
         self.attempts.progressed();
     }
 
-    /// Connects, then sends operations and receives answers until the connection ends.
+    /// Connects, then sends operations and receives responses until the connection ends.
     async fn run_connection(&mut self, target: &Endpoint) -> ConnectionEnd {
         let channel = match self.client.connect(target, self.remaining()).await {
             Ok(channel) => channel,
@@ -227,10 +227,10 @@ impl Driver {
         let mut client = operations(channel.clone());
         let mut upload = channel.upload(self.in_flight.bytes());
         let opening = client.submit_stream(ReceiverStream::new(queue));
-        let mut answers = match tokio::time::timeout(self.remaining(), opening).await {
+        let mut responses = match tokio::time::timeout(self.remaining(), opening).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return ConnectionEnd::Broken(failed(&self.client, &status)),
-            Err(_) => return ConnectionEnd::Broken(FailedAttempt::timed_out()),
+            Err(_) => return ConnectionEnd::Broken(FailedCallAttempt::timed_out()),
         };
         loop {
             self.take_waiting();
@@ -242,29 +242,31 @@ impl Driver {
             if !self.input_open && !self.in_flight.has_unsent() {
                 messages = None;
             }
-            match self.next_event(messages.as_ref(), &mut answers).await {
-                Event::Input(Some(operation)) => self.push(operation),
-                Event::Input(None) => self.input_open = false,
-                Event::Sent => {}
-                Event::Closed => messages = None,
-                Event::Answer(Ok(Some(response))) => match self.answered(response, target).await {
-                    Ok(true) => {}
-                    Ok(false) => return ConnectionEnd::Done,
-                    Err(error) => return ConnectionEnd::Broken(protocol_error(error.to_string())),
-                },
-                Event::Answer(Ok(None)) if self.in_flight.is_empty() && !self.input_open => {
+            match self.next_event(messages.as_ref(), &mut responses).await {
+                SubmitStreamEvent::Input(Some(operation)) => self.push(operation),
+                SubmitStreamEvent::Input(None) => self.input_open = false,
+                SubmitStreamEvent::Sent => {}
+                SubmitStreamEvent::Closed => messages = None,
+                SubmitStreamEvent::Response(Ok(Some(response))) => {
+                    match self.on_response(response, target).await {
+                        Ok(true) => {}
+                        Ok(false) => return ConnectionEnd::Done,
+                        Err(error) => return ConnectionEnd::Broken(protocol_error(error.to_string())),
+                    }
+                }
+                SubmitStreamEvent::Response(Ok(None)) if self.in_flight.is_empty() && !self.input_open => {
                     return ConnectionEnd::Done;
                 }
-                Event::Answer(Ok(None)) => {
+                SubmitStreamEvent::Response(Ok(None)) => {
                     return ConnectionEnd::Broken(protocol_error(
                         "the node ended the stream early".to_owned(),
                     ));
                 }
-                Event::Answer(Err(status)) => {
+                SubmitStreamEvent::Response(Err(status)) => {
                     return ConnectionEnd::Broken(failed(&self.client, &status));
                 }
-                Event::ReceiverDropped => return ConnectionEnd::Done,
-                Event::TimedOut => return ConnectionEnd::Broken(FailedAttempt::timed_out()),
+                SubmitStreamEvent::ReceiverDropped => return ConnectionEnd::Done,
+                SubmitStreamEvent::TimedOut => return ConnectionEnd::Broken(FailedCallAttempt::timed_out()),
             }
         }
     }
@@ -273,8 +275,8 @@ impl Driver {
     async fn next_event(
         &mut self,
         messages: Option<&mpsc::Sender<SubmitStreamRequest>>,
-        answers: &mut Streaming<SubmitStreamResponse>,
-    ) -> Event {
+        responses: &mut Streaming<SubmitStreamResponse>,
+    ) -> SubmitStreamEvent {
         let remaining = self.remaining();
         let reserving = async {
             match messages {
@@ -283,17 +285,17 @@ impl Driver {
             }
         };
         tokio::select! {
-            answer = answers.message() => Event::Answer(answer),
+            answer = responses.message() => SubmitStreamEvent::Response(answer),
             permit = reserving, if self.in_flight.has_unsent() => match permit {
                 Some(permit) => {
                     permit.send(self.message());
-                    Event::Sent
+                    SubmitStreamEvent::Sent
                 }
-                None => Event::Closed,
+                None => SubmitStreamEvent::Closed,
             },
-            operation = self.input.recv(), if self.input_open && self.in_flight.has_capacity() => Event::Input(operation),
-            () = self.output.closed() => Event::ReceiverDropped,
-            () = tokio::time::sleep(remaining), if !self.in_flight.is_empty() => Event::TimedOut,
+            operation = self.input.recv(), if self.input_open && self.in_flight.has_capacity() => SubmitStreamEvent::Input(operation),
+            () = self.output.closed() => SubmitStreamEvent::ReceiverDropped,
+            () = tokio::time::sleep(remaining), if !self.in_flight.is_empty() => SubmitStreamEvent::TimedOut,
         }
     }
 
@@ -327,16 +329,16 @@ impl Driver {
         }
     }
 
-    /// Passes answers to the caller. Returns false if the receiver was dropped, and an error if the answers do not match.
-    async fn answered(
+    /// Passes responses to the caller. Returns false if the receiver was dropped, and an error if the responses do not match.
+    async fn on_response(
         &mut self,
         response: SubmitStreamResponse,
         target: &Endpoint,
-    ) -> Result<bool, UnexpectedAnswer> {
+    ) -> Result<bool, UnexpectedResponseError> {
         self.not_compared
             .fetch_add(response.not_compared.len() as u64, Ordering::Relaxed);
         for run in response.runs {
-            let answered = self.in_flight.answered(run)?;
+            let answered = self.in_flight.on_response(run)?;
             self.progressed();
             if self.output.send(Ok(answered)).await.is_err() {
                 return Ok(false);
@@ -349,20 +351,20 @@ impl Driver {
     }
 }
 
-enum Event {
+enum SubmitStreamEvent {
     Input(Option<Bytes>),
     Sent,
-    /// The connection accepts no more messages. The next answer contains the reason.
+    /// The connection accepts no more messages. The next response contains the reason.
     Closed,
-    Answer(Result<Option<SubmitStreamResponse>, Status>),
+    Response(Result<Option<SubmitStreamResponse>, Status>),
     ReceiverDropped,
     TimedOut,
 }
 
-fn protocol_error(message: String) -> FailedAttempt {
-    FailedAttempt {
+fn protocol_error(message: String) -> FailedCallAttempt {
+    FailedCallAttempt {
         cause: Cause::Other,
-        failure: Failure::Answered(Class::Unknown { repeat: true }),
+        failure: CallAttemptFailure::Errored(Class::Unknown { repeat: true }),
         reason: String::new(),
         message,
     }

@@ -15,7 +15,7 @@ const AVOIDED_MAX: usize = 64;
 
 /// The endpoints and the current target. Every node forwards to the leader; a direct connection to the leader saves this hop.
 #[derive(Clone, Debug)]
-pub(crate) struct Targets {
+pub(crate) struct EndpointSelector {
     endpoints: Vec<Endpoint>,
     cursor: usize,
     leader: Option<Endpoint>,
@@ -24,7 +24,7 @@ pub(crate) struct Targets {
     follow: bool,
 }
 
-impl Targets {
+impl EndpointSelector {
     /// `endpoints` must not be empty. Without `follow` the leader's address is ignored.
     pub(crate) fn new(endpoints: Vec<Endpoint>, follow: bool) -> Self {
         assert!(!endpoints.is_empty(), "a client needs at least one endpoint");
@@ -42,7 +42,7 @@ impl Targets {
         self.endpoints.len() + usize::from(self.leader.is_some())
     }
 
-    /// The endpoints that were passed to [`Targets::new`].
+    /// The endpoints that were passed to [`EndpointSelector::new`].
     pub(crate) fn endpoints(&self) -> &[Endpoint] {
         &self.endpoints
     }
@@ -68,8 +68,8 @@ impl Targets {
         }
     }
 
-    /// Processes an answer from `leader` that arrived through `target`. Returns the leader's address if a connection should be tried.
-    pub(crate) fn answered(&self, target: &Endpoint, leader: &str, now: Instant) -> Option<Endpoint> {
+    /// Processes a response from `leader` that arrived through `target`. Returns the leader's address if a connection should be tried.
+    pub(crate) fn on_response(&self, target: &Endpoint, leader: &str, now: Instant) -> Option<Endpoint> {
         if !self.follow || *target != self.current() || leader.is_empty() {
             return None;
         }
@@ -82,7 +82,7 @@ impl Targets {
     }
 
     /// Uses the leader's address, which is confirmed to work, until it fails.
-    pub(crate) fn followed(&mut self, leader: Endpoint) {
+    pub(crate) fn follow_leader(&mut self, leader: Endpoint) {
         if let Some(position) = self.endpoints.iter().position(|endpoint| *endpoint == leader) {
             self.cursor = position;
             self.leader = None;
@@ -109,8 +109,8 @@ mod tests {
         Endpoint::parse(text).unwrap()
     }
 
-    fn targets(follow: bool) -> Targets {
-        Targets::new(Endpoint::parse_list("a:1,b:1,c:1").unwrap(), follow)
+    fn targets(follow: bool) -> EndpointSelector {
+        EndpointSelector::new(Endpoint::parse_list("a:1,b:1,c:1").unwrap(), follow)
     }
 
     #[test]
@@ -145,7 +145,7 @@ mod tests {
             (true, "not an address", None),
             (false, "b:1", None),
         ] {
-            let candidate = targets(follow).answered(&endpoint("a:1"), leader, now);
+            let candidate = targets(follow).on_response(&endpoint("a:1"), leader, now);
             assert_eq!(candidate, expected.map(endpoint), "{follow} {leader}");
         }
     }
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn leader_is_used_until_it_fails() {
         let mut targets = targets(true);
-        targets.followed(endpoint("elsewhere:5001"));
+        targets.follow_leader(endpoint("elsewhere:5001"));
         assert_eq!(targets.current(), endpoint("elsewhere:5001"));
         assert_eq!(targets.count(), 4);
         targets.failed(&endpoint("elsewhere:5001"));
@@ -162,7 +162,7 @@ mod tests {
             endpoint("a:1"),
             "the endpoint before the leader"
         );
-        targets.followed(endpoint("c:1"));
+        targets.follow_leader(endpoint("c:1"));
         assert_eq!(targets.current(), endpoint("c:1"));
         assert_eq!(targets.count(), 3);
     }
@@ -172,9 +172,9 @@ mod tests {
         let now = Instant::now();
         let mut targets = targets(true);
         targets.avoid(endpoint("b:1"), now);
-        assert_eq!(targets.answered(&endpoint("a:1"), "b:1", now), None);
+        assert_eq!(targets.on_response(&endpoint("a:1"), "b:1", now), None);
         assert_eq!(
-            targets.answered(&endpoint("a:1"), "b:1", now + AVOID_FOR),
+            targets.on_response(&endpoint("a:1"), "b:1", now + AVOID_FOR),
             Some(endpoint("b:1"))
         );
     }

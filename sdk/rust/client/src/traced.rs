@@ -13,7 +13,7 @@ pub(crate) fn is_sampled() -> bool {
 }
 
 /// Runs a submission with all its attempts in a span. Without a tracer, it runs in the context of the caller. `position` gives the
-/// term and the index of an answer.
+/// term and the index of a response.
 pub(crate) async fn submit<T, E: std::fmt::Display>(
     submission: impl Future<Output = Result<T, E>>,
     position: fn(&T) -> (u64, u64),
@@ -23,8 +23,8 @@ pub(crate) async fn submit<T, E: std::fmt::Display>(
     };
     let result = raftlog_trace::scope(Some(span.context().clone()), submission).await;
     match &result {
-        Ok(answer) => {
-            let (term, index) = position(answer);
+        Ok(response) => {
+            let (term, index) = position(response);
             span.operation(term, index);
             span.succeed();
         }

@@ -10,11 +10,13 @@ use tonic::{Request, Response, Status};
 
 use super::{Append, AppendError, Appended, outcome};
 use crate::{
-    client::batches::{Content as _, Earlier, SUBMISSION_BYTES_MAX, Shareable as _, SharedOutcome},
-    client::{Call, Client, FailedAttempt, Writes},
+    client::batches::{
+        BatchableSubmission as _, BatchedOutcome, Content as _, PriorAttemptsOutcome, SUBMISSION_BYTES_MAX,
+    },
+    client::{CallWriteScope, Client, ClientCallSpec, FailedCallAttempt},
     error::Error,
-    retry::Verdict,
-    sequences::Stamp,
+    retry::FailedCallOutcome,
+    sequences::AttemptSessionFields,
     session::Session,
     traced,
 };
@@ -22,7 +24,7 @@ use crate::{
 impl Client {
     /// Appends operations atomically if all conditions hold. The cluster has to be at feature level 3.
     ///
-    /// Retries until an answer or the timeout, and appends at most once: the client opens a session for that, unless there is an
+    /// Retries until a response or the timeout, and appends at most once: the client opens a session for that, unless there is an
     /// idempotency key. Nothing is sent after the call has returned or was dropped. Concurrent calls share requests.
     pub async fn append(&self, append: Append) -> Result<Appended, AppendError> {
         append.check()?;
@@ -39,16 +41,22 @@ impl Client {
         let (_in_progress, shared) = can_share.then(|| batches.begin(self, &append.submission)).unzip();
         let answer = match shared.flatten() {
             Some(shared) => shared.wait(deadline).await,
-            None => Ok(SharedOutcome::Unsent),
+            None => Ok(BatchedOutcome::Unsent),
         };
         let (mut sequence, mut earlier) = match answer {
-            Ok(SharedOutcome::Final(outcome)) => return outcome,
-            Ok(SharedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
-            Ok(SharedOutcome::Unsent) => (None, Earlier::NotAppended),
+            Ok(BatchedOutcome::Final(outcome)) => return outcome,
+            Ok(BatchedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
+            Ok(BatchedOutcome::Unsent) => (None, PriorAttemptsOutcome::NotAppended),
             Err(verdict) => return Err(self.append_timed_out(verdict)),
         };
         if append.has_key {
-            return Box::pin(self.append_alone(append, Stamp::default(), deadline, earlier)).await;
+            return Box::pin(self.append_unbatched(
+                append,
+                AttemptSessionFields::default(),
+                deadline,
+                earlier,
+            ))
+            .await;
         }
         let mut may_reopen = true;
         loop {
@@ -56,9 +64,9 @@ impl Client {
                 Some(pending) => pending,
                 None => tokio::time::timeout_at(deadline.into(), batches.open_sequence(self))
                     .await
-                    .map_err(|_| self.append_timed_out(Verdict::TimedOut))??,
+                    .map_err(|_| self.append_timed_out(FailedCallOutcome::TimedOut))??,
             };
-            match Box::pin(self.append_alone(append, pending.stamp(), deadline, earlier)).await {
+            match Box::pin(self.append_unbatched(append, pending.stamp(), deadline, earlier)).await {
                 // The session has ended, or belongs to an identity that this client had before. Nothing was appended.
                 Err(AppendError::NotAppended(Error::Refused { reason, .. }))
                     if may_reopen
@@ -66,7 +74,7 @@ impl Client {
                 {
                     batches.forget_session();
                     may_reopen = false;
-                    earlier = Earlier::NotAppended;
+                    earlier = PriorAttemptsOutcome::NotAppended;
                 }
                 outcome => return outcome,
             }
@@ -74,12 +82,12 @@ impl Client {
     }
 
     /// Appends by requests of its own.
-    async fn append_alone(
+    async fn append_unbatched(
         &self,
         append: &Append,
-        stamp: Stamp,
+        stamp: AttemptSessionFields,
         deadline: Instant,
-        earlier: Earlier,
+        earlier: PriorAttemptsOutcome,
     ) -> Result<Appended, AppendError> {
         let submission = std::iter::once((stamp.sequence, append.submission.clone()));
         let message = AppendSubmission::request(
@@ -91,7 +99,7 @@ impl Client {
         // Failed attempts record here where the operations are committed, and where the history begins.
         let committed_at = &AtomicU64::new(0);
         let history_from = &AtomicU64::new(0);
-        if let Earlier::Committed(first_index) = earlier {
+        if let PriorAttemptsOutcome::Committed(first_index) = earlier {
             committed_at.store(first_index, Relaxed);
         }
         let answer = self.call_until(deadline, earlier, self.append_call(), |channel, remaining| {
@@ -125,18 +133,18 @@ impl Client {
         }
     }
 
-    fn append_call(&self) -> Call {
-        Call {
+    fn append_call(&self) -> ClientCallSpec {
+        ClientCallSpec {
             action: "append",
             timeout: self.options().timeout,
-            writes: Writes::Log,
+            writes: CallWriteScope::Log,
             repeatable: true,
         }
     }
 
-    fn append_timed_out(&self, verdict: Verdict) -> AppendError {
+    fn append_timed_out(&self, verdict: FailedCallOutcome) -> AppendError {
         let call = self.append_call();
-        call.error_for(verdict, &self.target(), FailedAttempt::timed_out())
+        call.error_for(verdict, &self.target(), FailedCallAttempt::timed_out())
             .into()
     }
 }
@@ -153,12 +161,12 @@ impl Session {
         };
         let stamp = match &pending {
             Some(pending) => pending.stamp(),
-            None => Stamp::default(),
+            None => AttemptSessionFields::default(),
         };
         let deadline = Instant::now() + self.client().options().timeout;
-        let appending = self
-            .client()
-            .append_alone(&append, stamp, deadline, Earlier::NotAppended);
+        let appending =
+            self.client()
+                .append_unbatched(&append, stamp, deadline, PriorAttemptsOutcome::NotAppended);
         Box::pin(traced::submit(appending, position)).await
     }
 }

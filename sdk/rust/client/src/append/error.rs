@@ -42,7 +42,7 @@ pub enum AppendError {
     /// The cluster is below feature level 3. Nothing was appended.
     #[error("{0}")]
     FeatureUnavailable(String),
-    /// The submission is invalid or was refused, or no leader was reachable. Nothing was appended.
+    /// The submission is invalid or was rejected, or no leader was reachable. Nothing was appended.
     #[error(transparent)]
     NotAppended(Error),
     /// The operations are committed, but were not executed in time. Do not append them again.
@@ -54,13 +54,13 @@ pub enum AppendError {
         /// The error message.
         message: String,
     },
-    /// The operations are committed, but the executor has given up at least one of them. Do not append them again.
+    /// The operations are committed, but the executor has skipped, parked or dropped at least one of them. Do not append them again.
     #[error("{message}")]
     #[non_exhaustive]
     GivenUp {
         /// Their position, and the results that are known.
         appended: Box<Appended>,
-        /// The fate of the first such operation: `skipped`, `parked` or `dropped`. Later versions may add causes.
+        /// The outcome of the first such operation: `skipped`, `parked` or `dropped`. Later versions may add causes.
         cause: String,
         /// The error message.
         message: String,

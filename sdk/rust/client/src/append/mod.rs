@@ -57,7 +57,7 @@ pub(crate) fn operation_bytes(operation: &v1::NewOperation) -> usize {
 #[must_use]
 pub struct Append {
     submission: v1::AppendSubmission,
-    /// Tells an empty key, which is a mistake, from none.
+    /// Distinguishes an empty key, which is a mistake, from no key.
     has_key: bool,
     wait_for: WaitFor,
 }
@@ -101,7 +101,7 @@ impl Append {
         self
     }
 
-    /// Checks the limits that keep a request small enough to be answered. The cluster checks the texts.
+    /// Checks the limits that keep a request small enough to get a response. The cluster checks the texts.
     fn check(&self) -> Result<(), Error> {
         let v1::AppendSubmission {
             operations,
@@ -148,13 +148,13 @@ pub struct Appended {
     pub first_index: u64,
     /// The term that the leader reports for the operations.
     pub term: u64,
-    /// Time of the operations: Unix time in microseconds. `None` if a retry was answered after the leader had forgotten it.
+    /// Time of the operations: Unix time in microseconds. `None` if a retry got its response after the leader had forgotten it.
     pub time_micros: Option<u64>,
     /// With [`WaitFor::Executed`]: one for each operation. Otherwise empty.
     pub results: Vec<Execution>,
     /// As [`Receipt::not_compared`](crate::Receipt::not_compared).
     pub not_compared: bool,
-    /// Node number of the leader that answered.
+    /// Node number of the leader that responded.
     pub leader_node: u32,
     /// Client address that this leader advertises, as `HOST:PORT`.
     pub leader_address: String,

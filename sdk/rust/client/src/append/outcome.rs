@@ -10,19 +10,19 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{AppendError, Appended, Execution};
 use crate::{
-    connection::Connection,
+    connection::GrpcConnection,
     connection::{operations, status_through},
     error::MESSAGE_CHARS_MAX,
 };
 
 /// Calls `Append`. A node that does not know the call keeps its cluster below feature level 3.
 pub(crate) async fn request(
-    channel: Connection,
+    channel: GrpcConnection,
     request: Request<AppendRequest>,
 ) -> Result<Response<AppendResponse>, Status> {
     match operations(channel.clone()).append(request).await {
-        Err(refusal) if refusal.code() == Code::Unimplemented && reason_of(&refusal).is_none() => {
-            let node = status_through(channel).await.map_err(|_| refusal)?.node;
+        Err(rejection) if rejection.code() == Code::Unimplemented && reason_of(&rejection).is_none() => {
+            let node = status_through(channel).await.map_err(|_| rejection)?.node;
             let message = format!("node {node} has a version without feature level 3: upgrade all members");
             Err(status(
                 Code::FailedPrecondition,
@@ -36,7 +36,7 @@ pub(crate) async fn request(
 
 /// Returns an outcome that ends a call, whatever became of its earlier attempts, or else the failure of this attempt.
 ///
-/// The leader looks for a duplicate before it checks conditions, and refuses on the basis of committed operations. So after a failed
+/// The leader looks for a duplicate before it checks conditions, and rejects on the basis of committed operations. So after a failed
 /// condition or a reused key no earlier attempt was appended, and none that is still on its way can be.
 pub(crate) fn read(
     outcome: SubmissionOutcome,

@@ -1,4 +1,4 @@
-//! Calls to a cluster, retried at different nodes until an answer or the timeout.
+//! Calls to a cluster, retried at different nodes until a response or the timeout.
 
 pub(crate) mod batches;
 
@@ -22,20 +22,22 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
     cause::{Cause, ProbeError},
-    channels::Channels,
-    connection::{Connection, operations, status_through},
+    channels::ConnectionPool,
+    connection::{GrpcConnection, operations, status_through},
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, classify_status, describe, is_denied, reason_of, reason_of_denial},
     operation_log::OperationLog,
     options::Options,
-    retry::{Attempts, CallKind, Failure, Step, Verdict},
-    security::{Identity, Security},
-    sequences::Stamp,
-    targets::Targets,
+    retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState, FailedCallOutcome},
+    security::{CallCredentials, CredentialProvider},
+    sequences::AttemptSessionFields,
+    targets::EndpointSelector,
     traced,
 };
-use batches::{Batches, Deduplication, Earlier, SUBMISSION_BYTES_MAX, SharedOutcome};
+use batches::{
+    BatchedOutcome, DeduplicationMode, PriorAttemptsOutcome, SUBMISSION_BYTES_MAX, SubmissionBatcher,
+};
 
 /// An attempt of a query may take the remaining time divided by this.
 pub(crate) const QUERY_ATTEMPTS: u32 = 3;
@@ -45,7 +47,7 @@ pub(crate) const QUERY_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// The error message for an endpoint that is not a node.
 const NOT_A_NODE: &str = "not a node's client port; check --endpoints";
 
-/// With these refusals, the server's message says what to do.
+/// With these rejections, the server's message says what to do.
 const EXPLAINED_REASONS: [&str; 7] = [
     reason::UNAUTHENTICATED,
     reason::FORBIDDEN,
@@ -75,13 +77,13 @@ pub struct Submission {
     pub client_id: String,
     /// Sequence in the session. The cluster appends each pair of `client_id` and sequence once.
     pub sequence: u64,
-    /// The client no longer needs the answers to sequences up to this sequence.
+    /// The client no longer needs the responses to sequences up to this sequence.
     pub acknowledged_through: u64,
     /// The state to wait for.
     pub wait_for: WaitFor,
 }
 
-impl Stamp {
+impl AttemptSessionFields {
     pub(crate) fn submission(self, operation: Bytes, wait_for: WaitFor) -> Submission {
         Submission {
             operation,
@@ -122,7 +124,7 @@ pub struct Committed {
     pub index: u64,
     /// Term in which the operation was appended.
     pub term: u64,
-    /// Node number of the leader that answered.
+    /// Node number of the leader that responded.
     pub leader_node: u32,
     /// Client address that this leader advertises, as `HOST:PORT`.
     pub leader_address: String,
@@ -139,17 +141,17 @@ pub struct Receipt {
     /// The session had used the sequence before, and the cluster could not compare the two operations. If they differ, the log has the
     /// earlier one. Clusters of earlier versions never say so.
     pub not_compared: bool,
-    /// With [`WaitFor::Executed`]: whether the leader's replicator gave the operation up (`--on-failure skip`) instead of executing it.
+    /// With [`WaitFor::Executed`]: whether the leader's replicator skipped the operation (`--on-failure skip`) instead of executing it.
     /// `None` if the leader does not know, as for a repeated submission after a failover, or is of an earlier version.
     pub skipped: Option<bool>,
 }
 
-/// The answer of an executor to a query.
+/// The response of an executor to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryAnswer {
     /// The result, in a format that depends on the executor.
     pub result: Bytes,
-    /// Index of the last operation that the answer reflects; 0 if there is none.
+    /// Index of the last operation that the response reflects; 0 if there is none.
     pub index: u64,
     /// Term of that operation.
     pub term: u64,
@@ -158,42 +160,42 @@ pub struct QueryAnswer {
 /// A client of a cluster. Clones are cheap, and share connections and the address of the leader.
 #[derive(Clone, Debug)]
 pub struct Client {
-    shared: Arc<Shared>,
-    pub(crate) proxy_denials: ProxyDenials,
+    shared: Arc<SharedClientState>,
+    pub(crate) proxy_denials: ProxyDenialPolicy,
 }
 
-/// What a status 401 or 403 without one of the cluster's reasons means for a call about consumers.
+/// The meaning, for a call to the consumer API, of a status 401 or 403 that carries none of the cluster's error reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProxyDenials {
+pub(crate) enum ProxyDenialPolicy {
     Refusal,
     /// A gateway denies every request while its authorizer is down.
     Outage,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SharedClientState {
     options: Options,
-    targets: Mutex<Targets>,
-    channels: Arc<Channels>,
+    targets: Mutex<EndpointSelector>,
+    channels: Arc<ConnectionPool>,
     /// Held during an attempt to connect to the leader.
     following: tokio::sync::Mutex<()>,
-    batches: Arc<Batches<Bytes>>,
-    appends: Appends,
-    appends_with_keys: Appends,
+    batches: Arc<SubmissionBatcher<Bytes>>,
+    appends: AppendBatchers,
+    appends_with_keys: AppendBatchers,
 }
 
-/// A request waits for the same state of all its submissions.
+/// One batcher for each state to wait for, because all submissions of a request wait for the same state.
 #[derive(Debug)]
-struct Appends {
-    committed: Arc<Batches<v1::AppendSubmission>>,
-    executed: Arc<Batches<v1::AppendSubmission>>,
+struct AppendBatchers {
+    committed: Arc<SubmissionBatcher<v1::AppendSubmission>>,
+    executed: Arc<SubmissionBatcher<v1::AppendSubmission>>,
 }
 
-impl Appends {
-    fn new(deduplication: Deduplication) -> Self {
+impl AppendBatchers {
+    fn new(deduplication: DeduplicationMode) -> Self {
         Self {
-            committed: Batches::new(deduplication, WaitFor::Committed),
-            executed: Batches::new(deduplication, WaitFor::Executed),
+            committed: SubmissionBatcher::new(deduplication, WaitFor::Committed),
+            executed: SubmissionBatcher::new(deduplication, WaitFor::Executed),
         }
     }
 }
@@ -216,21 +218,26 @@ impl Client {
                 "a client needs at least one endpoint: give the HOST:PORT of a node".to_owned(),
             ));
         }
-        let security = Security::new(credentials, &endpoints)?;
+        let security = CredentialProvider::new(credentials, &endpoints)?;
         let names = DnsCache::of_process().clone();
-        let channels = Arc::new(Channels::new(&endpoints, security, names, Arc::new(cluster_of)));
-        let targets = Mutex::new(Targets::new(endpoints, options.follow_leader));
+        let channels = Arc::new(ConnectionPool::new(
+            &endpoints,
+            security,
+            names,
+            Arc::new(cluster_of),
+        ));
+        let targets = Mutex::new(EndpointSelector::new(endpoints, options.follow_leader));
         let following = tokio::sync::Mutex::new(());
         Ok(Self {
-            proxy_denials: ProxyDenials::Refusal,
-            shared: Arc::new(Shared {
+            proxy_denials: ProxyDenialPolicy::Refusal,
+            shared: Arc::new(SharedClientState {
                 options,
                 targets,
                 channels,
                 following,
-                batches: Batches::new(Deduplication::Session, WaitFor::Committed),
-                appends: Appends::new(Deduplication::Session),
-                appends_with_keys: Appends::new(Deduplication::Keys),
+                batches: SubmissionBatcher::new(DeduplicationMode::Session, WaitFor::Committed),
+                appends: AppendBatchers::new(DeduplicationMode::Session),
+                appends_with_keys: AppendBatchers::new(DeduplicationMode::Keys),
             }),
         })
     }
@@ -267,7 +274,7 @@ impl Client {
 
     /// Submits an operation and waits for the state in [`Submission::wait_for`].
     ///
-    /// With a `client_id` it retries until an answer or the timeout, and the operation is appended at most once.
+    /// With a `client_id` it retries until a response or the timeout, and the operation is appended at most once.
     ///
     /// Concurrent submissions without a `client_id` share messages, which is several times faster. The client opens a session for them.
     pub async fn submit(&self, submission: Submission) -> Result<Committed, Error> {
@@ -287,7 +294,7 @@ impl Client {
         submission.check()?;
         let deadline = Instant::now() + self.options().timeout;
         traced::submit(
-            self.receipt(submission, deadline, Earlier::NotAppended),
+            self.receipt(submission, deadline, PriorAttemptsOutcome::NotAppended),
             |receipt| (receipt.committed.term, receipt.committed.index),
         )
         .await
@@ -296,36 +303,36 @@ impl Client {
     async fn submit_until(&self, submission: Submission, deadline: Instant) -> Result<Committed, Error> {
         if !submission.can_share() {
             return self
-                .submit_alone(submission, deadline, Earlier::NotAppended)
+                .submit_unbatched(submission, deadline, PriorAttemptsOutcome::NotAppended)
                 .await;
         }
         let (_in_progress, shared) = self.batches().begin(self, &submission.operation);
         let answer = match shared {
             Some(shared) => shared.wait(deadline).await,
-            None => Ok(SharedOutcome::Unsent),
+            None => Ok(BatchedOutcome::Unsent),
         };
         let (sequence, earlier) = match answer {
-            Ok(SharedOutcome::Final(committed)) => return Ok(committed),
-            Ok(SharedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
-            Ok(SharedOutcome::Unsent) => (self.batches().sequence(), Earlier::NotAppended),
+            Ok(BatchedOutcome::Final(committed)) => return Ok(committed),
+            Ok(BatchedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
+            Ok(BatchedOutcome::Unsent) => (self.batches().sequence(), PriorAttemptsOutcome::NotAppended),
             Err(verdict) => {
                 let call = submit_call(self.options().timeout, &submission);
-                return Err(call.error_for(verdict, &self.target(), FailedAttempt::timed_out()));
+                return Err(call.error_for(verdict, &self.target(), FailedCallAttempt::timed_out()));
             }
         };
         let Some(sequence) = sequence else {
-            return self.submit_alone(submission, deadline, earlier).await;
+            return self.submit_unbatched(submission, deadline, earlier).await;
         };
         let in_session = sequence
             .stamp()
             .submission(submission.operation.clone(), WaitFor::Committed);
-        match self.submit_alone(in_session, deadline, earlier).await {
+        match self.submit_unbatched(in_session, deadline, earlier).await {
             // The session has ended, or belongs to an identity that this client had before. Nothing was appended.
             Err(Error::Refused { reason, .. })
                 if [reason::SESSION_EXPIRED, reason::FORBIDDEN].contains(&reason.as_str()) =>
             {
                 self.batches().forget_session();
-                self.submit_alone(submission, deadline, Earlier::NotAppended)
+                self.submit_unbatched(submission, deadline, PriorAttemptsOutcome::NotAppended)
                     .await
             }
             submitted => submitted,
@@ -333,11 +340,11 @@ impl Client {
     }
 
     /// Submits an operation by a message of its own. `earlier` says whether an earlier message may have appended it.
-    async fn submit_alone(
+    async fn submit_unbatched(
         &self,
         submission: Submission,
         deadline: Instant,
-        earlier: Earlier,
+        earlier: PriorAttemptsOutcome,
     ) -> Result<Committed, Error> {
         Ok(self.receipt(submission, deadline, earlier).await?.committed)
     }
@@ -346,7 +353,7 @@ impl Client {
         &self,
         submission: Submission,
         deadline: Instant,
-        earlier: Earlier,
+        earlier: PriorAttemptsOutcome,
     ) -> Result<Receipt, Error> {
         let call = submit_call(self.options().timeout, &submission);
         let message = SubmitClientRequestRequest {
@@ -381,10 +388,10 @@ impl Client {
         })
     }
 
-    /// Sends a query to the executor of any replicator. Unless `allow_stale`, the answer reflects every operation that was
+    /// Sends a query to the executor of any replicator. Unless `allow_stale`, the response reflects every operation that was
     /// acknowledged before the call.
     ///
-    /// Retries at the other endpoints until an answer or the timeout. Each attempt gets only a part of the time, as a node may
+    /// Retries at the other endpoints until a response or the timeout. Each attempt gets only a part of the time, as a node may
     /// wait for a replicator that is stuck.
     pub async fn query(&self, query: impl Into<Bytes>, allow_stale: bool) -> Result<QueryAnswer, Error> {
         let query: Bytes = query.into();
@@ -395,10 +402,10 @@ impl Client {
             )));
         }
         let message = QueryRequest { query, allow_stale };
-        let call = Call {
+        let call = ClientCallSpec {
             action: "query",
             timeout: self.options().timeout,
-            writes: Writes::Nothing,
+            writes: CallWriteScope::Nothing,
             repeatable: true,
         };
         let (response, _) = self
@@ -430,7 +437,7 @@ impl Client {
         };
         match tokio::time::timeout(timeout, fetch).await {
             Ok(answer) => {
-                answer.map_err(|FailedAttempt { cause, message, .. }| ProbeError { cause, message })
+                answer.map_err(|FailedCallAttempt { cause, message, .. }| ProbeError { cause, message })
             }
             Err(_) => Err(ProbeError {
                 cause: Cause::TimedOut,
@@ -446,10 +453,10 @@ impl Client {
         let message = TransferLeadershipRequest {
             node: node.unwrap_or(0),
         };
-        let call = Call {
+        let call = ClientCallSpec {
             action: "transfer leadership",
             timeout: self.options().timeout,
-            writes: Writes::Nothing,
+            writes: CallWriteScope::Nothing,
             repeatable: false,
         };
         let response = self
@@ -464,7 +471,7 @@ impl Client {
         Ok((leader, response.term))
     }
 
-    /// Changes the members of the cluster, and returns the committed configuration after the change. Retries until an answer or the
+    /// Changes the members of the cluster, and returns the committed configuration after the change. Retries until a response or the
     /// timeout; a change that is already made is not made again.
     ///
     /// If an endpoint does not serve the gRPC service `Cluster`, the call goes to the peer address that the node reports.
@@ -472,13 +479,13 @@ impl Client {
         &self,
         request: v1::ChangeMembershipRequest,
     ) -> Result<v1::Configuration, Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action: "change the membership",
             timeout: self.options().timeout,
             writes: if request.dry_run {
-                Writes::Nothing
+                CallWriteScope::Nothing
             } else {
-                Writes::Membership
+                CallWriteScope::Membership
             },
             repeatable: true,
         };
@@ -492,12 +499,12 @@ impl Client {
     }
 
     /// Raises the feature level to the highest of the leader's version, without waiting for `--feature-level-delay`. This cannot be
-    /// undone. Returns the levels before and after the call, or is refused with `FEATURE_UNAVAILABLE` if a member holds the level back.
+    /// undone. Returns the levels before and after the call, or is rejected with `FEATURE_UNAVAILABLE` if a member holds the level back.
     pub async fn raise_feature_level(&self) -> Result<v1::RaiseFeatureLevelResponse, Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action: "raise the feature level",
             timeout: self.options().timeout,
-            writes: Writes::Nothing,
+            writes: CallWriteScope::Nothing,
             repeatable: true,
         };
         let message = v1::RaiseFeatureLevelRequest {};
@@ -507,16 +514,16 @@ impl Client {
         Ok(raising.await?.0)
     }
 
-    /// Lets a member that lacks history go on without it. This cannot be undone. It is refused with `NOT_APPLICABLE` while another member
+    /// Lets a member that lacks history go on without it. This cannot be undone. It is rejected with `NOT_APPLICABLE` while another member
     /// has the history or may have it.
     pub async fn accept_history_loss(
         &self,
         message: v1::AcceptHistoryLossRequest,
     ) -> Result<v1::AcceptHistoryLossResponse, Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action: "accept the loss of history",
             timeout: self.options().timeout,
-            writes: Writes::Nothing,
+            writes: CallWriteScope::Nothing,
             repeatable: message.dry_run,
         };
         let accepting = self.call_cluster(call, message, |mut cluster, request| async move {
@@ -530,10 +537,10 @@ impl Client {
     ///
     /// If an endpoint does not serve the gRPC service `Cluster`, the call goes to the peer address that the node reports.
     pub async fn take_snapshot(&self) -> Result<(v1::TakeSnapshotResponse, Endpoint), Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action: "take a snapshot",
             timeout: self.options().timeout,
-            writes: Writes::Nothing,
+            writes: CallWriteScope::Nothing,
             repeatable: true,
         };
         let message = v1::TakeSnapshotRequest {};
@@ -548,10 +555,10 @@ impl Client {
         &self,
         message: v1::ExportConsumersRequest,
     ) -> Result<v1::ExportConsumersResponse, Error> {
-        let call = Call {
+        let call = ClientCallSpec {
             action: "export the consumers",
             timeout: self.options().timeout,
-            writes: Writes::Nothing,
+            writes: CallWriteScope::Nothing,
             repeatable: true,
         };
         let exporting = self.call_cluster(call, message, |mut cluster, request| async move {
@@ -587,9 +594,9 @@ impl Client {
     /// Calls the gRPC service `Cluster` at the endpoint, or at its peer address if the endpoint does not serve it.
     pub(crate) async fn call_cluster<M, T, F>(
         &self,
-        call: Call,
+        call: ClientCallSpec,
         message: M,
-        method: impl Fn(ClusterClient<Connection>, Request<M>) -> F,
+        method: impl Fn(ClusterClient<GrpcConnection>, Request<M>) -> F,
     ) -> Result<(T, Endpoint), Error>
     where
         M: Clone,
@@ -614,15 +621,15 @@ impl Client {
         answer.await
     }
 
-    /// Calls the endpoints in turn until an answer or the timeout. `attempt` receives a connection and the remaining time.
+    /// Calls the endpoints in turn until a response or the timeout. `attempt` receives a connection and the remaining time.
     /// Returns the response and the endpoint that it is from.
-    pub(crate) async fn call<T, F, A>(&self, call: Call, attempt: A) -> Result<(T, Endpoint), Error>
+    pub(crate) async fn call<T, F, A>(&self, call: ClientCallSpec, attempt: A) -> Result<(T, Endpoint), Error>
     where
-        A: Fn(Connection, Duration) -> F,
+        A: Fn(GrpcConnection, Duration) -> F,
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let deadline = Instant::now() + call.timeout;
-        self.call_until(deadline, Earlier::NotAppended, call, attempt)
+        self.call_until(deadline, PriorAttemptsOutcome::NotAppended, call, attempt)
             .await
     }
 
@@ -630,27 +637,27 @@ impl Client {
     pub(crate) async fn call_until<T, F, A>(
         &self,
         deadline: Instant,
-        earlier: Earlier,
-        call: Call,
+        earlier: PriorAttemptsOutcome,
+        call: ClientCallSpec,
         attempt: A,
     ) -> Result<(T, Endpoint), Error>
     where
-        A: Fn(Connection, Duration) -> F,
+        A: Fn(GrpcConnection, Duration) -> F,
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut attempts = Attempts::new(
+        let mut attempts = CallRetryState::new(
             self.options().backoff,
             self.targets().count(),
             CallKind {
-                appends: call.writes != Writes::Nothing,
+                appends: call.writes != CallWriteScope::Nothing,
                 repeatable: call.repeatable,
             },
         );
-        if earlier != Earlier::NotAppended {
-            attempts.began_earlier();
+        if earlier != PriorAttemptsOutcome::NotAppended {
+            attempts.mark_maybe_appended();
         }
         // An earlier failure that tells more than the last: that a submitted operation is committed, or what a read waits for. The last
-        // attempt may have had too little time for an answer.
+        // attempt may have had too little time for a response.
         let mut best_error = None;
         loop {
             let target = self.targets().current();
@@ -663,7 +670,7 @@ impl Client {
                     match tokio::time::timeout(remaining, attempt(channel, remaining)).await {
                         Ok(Ok(response)) => return Ok((response.into_inner(), target)),
                         Ok(Err(status)) => self.attempt_failed_as(&identity, &target, &status),
-                        Err(_) => FailedAttempt::timed_out(),
+                        Err(_) => FailedCallAttempt::timed_out(),
                     }
                 }
             };
@@ -673,19 +680,19 @@ impl Client {
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
             let failure = match (call.writes, failed.reason.as_str()) {
-                (Writes::Execution | Writes::Erasure, reason::NO_REPLICATOR) => {
-                    Failure::Answered(Class::Retry)
+                (CallWriteScope::Execution | CallWriteScope::Erasure, reason::NO_REPLICATOR) => {
+                    CallAttemptFailure::Errored(Class::Retry)
                 }
-                (Writes::Execution | Writes::Erasure, reason::INVALID_REQUEST) => {
-                    Failure::Answered(Class::Invalid)
+                (CallWriteScope::Execution | CallWriteScope::Erasure, reason::INVALID_REQUEST) => {
+                    CallAttemptFailure::Errored(Class::Invalid)
                 }
                 _ => failed.failure,
             };
             match attempts.failed(failure, remaining, rand::random()) {
-                Step::Retry(delay) => tokio::time::sleep(delay).await,
-                Step::Stop(verdict) => {
+                CallRetryDecision::Retry(delay) => tokio::time::sleep(delay).await,
+                CallRetryDecision::Stop(verdict) => {
                     let best_error =
-                        best_error.filter(|_| call.writes == Writes::Log || failed.reason.is_empty());
+                        best_error.filter(|_| call.writes == CallWriteScope::Log || failed.reason.is_empty());
                     let (target, failed) = best_error.unwrap_or((target, failed));
                     return Err(call.error_for(verdict, &target, failed));
                 }
@@ -698,7 +705,7 @@ impl Client {
         &self,
         target: &Endpoint,
         remaining: Duration,
-    ) -> Result<Connection, FailedAttempt> {
+    ) -> Result<GrpcConnection, FailedCallAttempt> {
         self.connect_within(target, self.options().connect_timeout.min(remaining))
             .await
     }
@@ -708,16 +715,16 @@ impl Client {
         &self,
         target: &Endpoint,
         timeout: Duration,
-    ) -> Result<Connection, FailedAttempt> {
+    ) -> Result<GrpcConnection, FailedCallAttempt> {
         self.shared
             .channels
             .get(target, self.options(), timeout)
             .await
-            .map_err(|failed| FailedAttempt {
+            .map_err(|failed| FailedCallAttempt {
                 failure: if failed.is_untrusted {
-                    Failure::Answered(Class::NotANode)
+                    CallAttemptFailure::Errored(Class::NotANode)
                 } else {
-                    Failure::NotConnected
+                    CallAttemptFailure::NotConnected
                 },
                 reason: String::new(),
                 cause: failed.cause,
@@ -726,7 +733,7 @@ impl Client {
     }
 
     /// Classifies a failed attempt of a call that does not depend on who the client is.
-    pub(crate) fn attempt_failed(&self, target: &Endpoint, status: &Status) -> FailedAttempt {
+    pub(crate) fn attempt_failed(&self, target: &Endpoint, status: &Status) -> FailedCallAttempt {
         self.attempt_failed_as(&self.shared.channels.identity(), target, status)
     }
 
@@ -734,10 +741,10 @@ impl Client {
     /// that the connection works.
     pub(crate) fn attempt_failed_as(
         &self,
-        identity: &Identity,
+        identity: &CallCredentials,
         target: &Endpoint,
         status: &Status,
-    ) -> FailedAttempt {
+    ) -> FailedCallAttempt {
         let reason = reason_of(status);
         if reason.is_empty() {
             self.shared.channels.forget(target);
@@ -751,8 +758,8 @@ impl Client {
             } else {
                 Class::Refused
             };
-            return FailedAttempt {
-                failure: Failure::Answered(class),
+            return FailedCallAttempt {
+                failure: CallAttemptFailure::Errored(class),
                 cause: if status.code() == Code::Unauthenticated {
                     Cause::Untrusted
                 } else {
@@ -763,19 +770,19 @@ impl Client {
             };
         }
         let failure = if reason.is_empty() && raftlog_proto::error::never_sent(status) {
-            Failure::NotConnected
+            CallAttemptFailure::NotConnected
         } else {
-            Failure::Answered(classify_status(status))
+            CallAttemptFailure::Errored(classify_status(status))
         };
         let (cause, message) = match failure {
-            Failure::Answered(Class::NotANode) if identity.certificates().is_none() => (
+            CallAttemptFailure::Errored(Class::NotANode) if identity.certificates().is_none() => (
                 Cause::NotANode,
                 format!("{NOT_A_NODE}, or give the CA (--cacert) if it requires TLS"),
             ),
-            Failure::Answered(Class::NotANode) => (Cause::NotANode, NOT_A_NODE.to_owned()),
+            CallAttemptFailure::Errored(Class::NotANode) => (Cause::NotANode, NOT_A_NODE.to_owned()),
             _ => (Cause::of(status), message),
         };
-        FailedAttempt {
+        FailedCallAttempt {
             failure,
             cause,
             reason,
@@ -784,12 +791,16 @@ impl Client {
     }
 
     /// The plain submissions in progress.
-    fn batches(&self) -> &Arc<Batches<Bytes>> {
+    fn batches(&self) -> &Arc<SubmissionBatcher<Bytes>> {
         &self.shared.batches
     }
 
     /// The appends in progress. A request has either a session or idempotency keys.
-    pub(crate) fn appends(&self, with_keys: bool, wait_for: WaitFor) -> &Arc<Batches<v1::AppendSubmission>> {
+    pub(crate) fn appends(
+        &self,
+        with_keys: bool,
+        wait_for: WaitFor,
+    ) -> &Arc<SubmissionBatcher<v1::AppendSubmission>> {
         let appends = if with_keys {
             &self.shared.appends_with_keys
         } else {
@@ -801,14 +812,14 @@ impl Client {
         }
     }
 
-    pub(crate) fn targets(&self) -> MutexGuard<'_, Targets> {
+    pub(crate) fn targets(&self) -> MutexGuard<'_, EndpointSelector> {
         self.shared.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Processes an answer from `leader` that arrived through `target`. Uses the leader's address from now on if it is reachable
+    /// Processes a response from `leader` that arrived through `target`. Uses the leader's address from now on if it is reachable
     /// within [`Options::follow_timeout`] and leads the same cluster. Checks this in the background.
     pub(crate) fn consider_leader(&self, target: &Endpoint, leader: &str) {
-        let Some(leader) = self.targets().answered(target, leader, Instant::now()) else {
+        let Some(leader) = self.targets().on_response(target, leader, Instant::now()) else {
             return;
         };
         let client = self.clone();
@@ -821,7 +832,7 @@ impl Client {
             let confirmed =
                 tokio::time::timeout(timeout, client.leads_same_cluster(&target, &leader, timeout)).await;
             if confirmed.unwrap_or(false) {
-                client.targets().followed(leader);
+                client.targets().follow_leader(leader);
             } else {
                 client.targets().avoid(leader, Instant::now());
             }
@@ -839,7 +850,11 @@ impl Client {
     }
 
     /// Connects to the peer address of the node that `channel` is connected to.
-    async fn peer_channel(&self, channel: Connection, remaining: Duration) -> Result<Connection, Status> {
+    async fn peer_channel(
+        &self,
+        channel: GrpcConnection,
+        remaining: Duration,
+    ) -> Result<GrpcConnection, Status> {
         let status = status_through(channel).await?;
         let peer = Endpoint::parse(&status.peer_address).map_err(Status::unavailable)?;
         let connected = self.connect(&peer, remaining).await;
@@ -848,18 +863,18 @@ impl Client {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct FailedAttempt {
-    pub(crate) failure: Failure,
+pub(crate) struct FailedCallAttempt {
+    pub(crate) failure: CallAttemptFailure,
     pub(crate) cause: Cause,
     pub(crate) reason: String,
     pub(crate) message: String,
 }
 
-impl FailedAttempt {
+impl FailedCallAttempt {
     /// The call timed out during the attempt.
     pub(crate) fn timed_out() -> Self {
         Self {
-            failure: Failure::Unanswered,
+            failure: CallAttemptFailure::TimedOut,
             cause: Cause::TimedOut,
             reason: String::new(),
             message: "no answer in time".to_owned(),
@@ -869,18 +884,18 @@ impl FailedAttempt {
 
 /// The properties of a call that determine retries and error messages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
+pub(crate) struct ClientCallSpec {
     /// Verb phrase for error messages that start with "cannot".
     pub(crate) action: &'static str,
     pub(crate) timeout: Duration,
-    pub(crate) writes: Writes,
+    pub(crate) writes: CallWriteScope,
     /// Whether an attempt with an unknown outcome may be retried.
     pub(crate) repeatable: bool,
 }
 
 /// The part of the cluster that a call changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Writes {
+pub(crate) enum CallWriteScope {
     Nothing,
     Log,
     Membership,
@@ -889,7 +904,7 @@ pub(crate) enum Writes {
     Erasure,
 }
 
-impl Writes {
+impl CallWriteScope {
     /// Ends the message of an error that changed nothing.
     fn unchanged(self) -> &'static str {
         match self {
@@ -901,10 +916,15 @@ impl Writes {
     }
 }
 
-impl Call {
+impl ClientCallSpec {
     /// The error of a call that ended with `verdict` after the failed attempt `last`.
-    pub(crate) fn error_for(&self, verdict: Verdict, target: &Endpoint, last: FailedAttempt) -> Error {
-        let FailedAttempt {
+    pub(crate) fn error_for(
+        &self,
+        verdict: FailedCallOutcome,
+        target: &Endpoint,
+        last: FailedCallAttempt,
+    ) -> Error {
+        let FailedCallAttempt {
             cause,
             reason,
             message,
@@ -915,26 +935,28 @@ impl Call {
         let unchanged = self.writes.unchanged();
         let separator = if unchanged.is_empty() { ";" } else { "," };
         match verdict {
-            Verdict::Invalid => Error::Invalid(format!("cannot {action}: {target}: {message}{unchanged}")),
-            Verdict::Refused if EXPLAINED_REASONS.contains(&reason.as_str()) => Error::Refused {
+            FailedCallOutcome::Invalid => {
+                Error::Invalid(format!("cannot {action}: {target}: {message}{unchanged}"))
+            }
+            FailedCallOutcome::Refused if EXPLAINED_REASONS.contains(&reason.as_str()) => Error::Refused {
                 message: format!("cannot {action}: {target}: {message}{unchanged}"),
                 reason,
             },
-            Verdict::Refused => Error::Refused {
+            FailedCallOutcome::Refused => Error::Refused {
                 message: format!(
                     "cannot {action}: {target}: {message}{unchanged}{separator} {}",
                     remedy(&reason)
                 ),
                 reason,
             },
-            Verdict::TimedOut if reason == reason::BACKPRESSURE => Error::Refused {
+            FailedCallOutcome::TimedOut if reason == reason::BACKPRESSURE => Error::Refused {
                 message: format!(
                     "cannot {action}: still refused after {seconds} s; last {target}: {message}{unchanged}{separator} {}",
                     remedy(&reason)
                 ),
                 reason,
             },
-            Verdict::TimedOut
+            FailedCallOutcome::TimedOut
                 if [reason::NOT_EXECUTED, reason::NO_REPLICATOR, reason::NO_SNAPSHOT]
                     .contains(&reason.as_str()) =>
             {
@@ -942,32 +964,32 @@ impl Call {
                     "cannot {action}: no answer within {seconds} s; last {target}: {message}; see `raftctl status`"
                 ))
             }
-            Verdict::TimedOut if reason.is_empty() && self.writes == Writes::Nothing => {
+            FailedCallOutcome::TimedOut if reason.is_empty() && self.writes == CallWriteScope::Nothing => {
                 Error::NoLeader(format!(
                     "cannot {action}: no node answered within {seconds} s; last {target}: {message}; see `raftctl status`"
                 ))
             }
-            Verdict::TimedOut => Error::NoLeader(format!(
+            FailedCallOutcome::TimedOut => Error::NoLeader(format!(
                 "cannot {action}: no leader was reachable within {seconds} s; last {target}: {message}{unchanged}{separator} \
                  see `raftctl status`"
             )),
-            Verdict::NoNode => {
+            FailedCallOutcome::NoNode => {
                 let is = if cause == Cause::NotANode { " is" } else { ":" };
                 Error::NoLeader(format!("cannot {action}: {target}{is} {message}{unchanged}"))
             }
-            Verdict::Unknown => self.unknown(target, &message, reason),
+            FailedCallOutcome::Unknown => self.unknown(target, &message, reason),
         }
     }
 
     fn unknown(&self, target: &Endpoint, message: &str, reason: String) -> Error {
         let action = self.action;
         let advice = match self.writes {
-            Writes::Nothing => {
+            CallWriteScope::Nothing => {
                 return Error::Failed(format!(
                     "cannot {action}: {target}: {message}; see `raftctl status`"
                 ));
             }
-            Writes::Log if reason == reason::NOT_EXECUTED => {
+            CallWriteScope::Log if reason == reason::NOT_EXECUTED => {
                 return Error::Unknown {
                     message: format!(
                         "no result of the operation: {target}: {message}; do not submit it again"
@@ -975,13 +997,15 @@ impl Call {
                     reason,
                 };
             }
-            Writes::Log => "; it may have been appended, check the log before you submit it again",
-            Writes::Membership => "; it may have been changed, see `raftctl member list`",
-            Writes::Erasure => "; see `raftctl erase status`, or repeat the command, which is safe",
-            Writes::Consumer => "; it may have taken effect, see `raftctl consumer list`",
+            CallWriteScope::Log => "; it may have been appended, check the log before you submit it again",
+            CallWriteScope::Membership => "; it may have been changed, see `raftctl member list`",
+            CallWriteScope::Erasure => "; see `raftctl erase status`, or repeat the command, which is safe",
+            CallWriteScope::Consumer => "; it may have taken effect, see `raftctl consumer list`",
             // The node has given the same advice.
-            Writes::Execution if message.contains("raftctl parked list") => "",
-            Writes::Execution => "; it may have taken effect, see `raftctl parked list` and `raftctl status`",
+            CallWriteScope::Execution if message.contains("raftctl parked list") => "",
+            CallWriteScope::Execution => {
+                "; it may have taken effect, see `raftctl parked list` and `raftctl status`"
+            }
         };
         Error::Unknown {
             message: format!("cannot {action}: outcome unknown; last {target}: {message}{advice}"),
@@ -1011,11 +1035,11 @@ fn remedy(reason: &str) -> &'static str {
 }
 
 /// The call that sends this submission. It may be repeated only if the submission belongs to a session.
-fn submit_call(timeout: Duration, submission: &Submission) -> Call {
-    Call {
+fn submit_call(timeout: Duration, submission: &Submission) -> ClientCallSpec {
+    ClientCallSpec {
         action: "submit the operation",
         timeout,
-        writes: Writes::Log,
+        writes: CallWriteScope::Log,
         repeatable: !submission.client_id.is_empty(),
     }
 }
@@ -1050,7 +1074,7 @@ pub(crate) fn wire_wait_for(wait_for: WaitFor) -> v1::WaitFor {
 }
 
 /// The cluster that a node belongs to.
-fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
+fn cluster_of(channel: GrpcConnection) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
     Box::pin(async {
         let status = status_through(channel).await.ok()?;
         Some(status.cluster_id).filter(|&cluster| cluster != 0)
@@ -1063,10 +1087,10 @@ mod tests {
 
     #[test]
     fn advice_of_the_node_is_not_repeated() {
-        let call = Call {
+        let call = ClientCallSpec {
             action: "skip the operation",
             timeout: Duration::from_secs(1),
-            writes: Writes::Execution,
+            writes: CallWriteScope::Execution,
             repeatable: false,
         };
         let node = Endpoint::parse("node:5001").unwrap();

@@ -1,4 +1,4 @@
-//! The calls of the gRPC service `Consumers`. Each is safe to repeat, so each is retried at other nodes until an answer or the timeout.
+//! The calls of the gRPC service `Consumers`. Each is safe to repeat, so each is retried at other nodes until a response or the timeout.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,13 @@ use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
 use tonic::{Code, Request, Response, Status};
 
 use super::milliseconds;
-use crate::client::{Call, Client, FailedAttempt, ProxyDenials, QUERY_ATTEMPT_MIN, QUERY_ATTEMPTS, Writes};
-use crate::connection::{Connection, status_through};
+use crate::client::{
+    CallWriteScope, Client, ClientCallSpec, FailedCallAttempt, ProxyDenialPolicy, QUERY_ATTEMPT_MIN,
+    QUERY_ATTEMPTS,
+};
+use crate::connection::{GrpcConnection, status_through};
 use crate::error::{Class, Error, describe, is_denied, reason_of};
-use crate::retry::{Attempts, CallKind, Failure, Step, Verdict};
+use crate::retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState, FailedCallOutcome};
 
 /// The time for which a pull waits by default, and the longest time.
 const WAIT_DEFAULT: Duration = Duration::from_secs(20);
@@ -20,34 +23,34 @@ const PROMPT_DELAY: Duration = Duration::from_millis(50);
 const PROMPT_RETRIES_MAX: u32 = 60;
 /// A group of calls that only nodes with a certain feature level know.
 #[derive(Clone, Copy)]
-pub(super) struct Feature {
+pub(super) struct RequiredFeature {
     level: u32,
     /// The name of the feature in an error.
     name: &'static str,
 }
 
-pub(super) const CONSUMERS: Feature = Feature {
+pub(super) const CONSUMERS: RequiredFeature = RequiredFeature {
     level: 4,
     name: "consumers",
 };
 /// The calls that pause, resume and redeliver.
-const STEERING: Feature = Feature {
+const CONSUMER_CONTROL: RequiredFeature = RequiredFeature {
     level: 5,
     name: "this call",
 };
 
-/// The end of a call without success.
+/// A call of the service `Consumers` that has failed.
 #[derive(Debug)]
-pub(super) struct Failed {
+pub(super) struct ConsumerCallError {
     pub(super) error: Error,
-    /// The cluster has refused the last attempt, so a repeated call would fail too.
+    /// The cluster has rejected the last attempt, so a repeated call would fail too.
     pub(super) is_refused: bool,
     /// No endpoint is a node, or none is trusted.
     pub(super) has_no_node: bool,
 }
 
-impl Failed {
-    /// For a pull, operations that are gone are no refusal: they may appear again, or the consumer may be reset.
+impl ConsumerCallError {
+    /// For a pull, operations that are gone are no rejection: they may appear again, or the consumer may be reset.
     pub(super) fn of_pull(mut self) -> Self {
         if matches!(&self.error, Error::Refused { reason, .. } if reason == reason::OUT_OF_RANGE) {
             self.is_refused = false;
@@ -63,11 +66,11 @@ impl Client {
     #[must_use]
     pub fn outlasting_proxy_denials(&self) -> Self {
         let mut client = self.clone();
-        client.proxy_denials = ProxyDenials::Outage;
+        client.proxy_denials = ProxyDenialPolicy::Outage;
         client
     }
 
-    /// Creates a consumer, or changes its settings. It is refused with `CONSUMER_DIFFERS` if the consumer has another order or filter,
+    /// Creates a consumer, or changes its settings. It is rejected with `CONSUMER_DIFFERS` if the consumer has another order or filter,
     /// and with `FEATURE_UNAVAILABLE` if the cluster has not taken its delay or its attempt timeout.
     pub async fn declare_consumer(
         &self,
@@ -79,8 +82,8 @@ impl Client {
     pub(super) async fn try_declare(
         &self,
         request: v1::DeclareConsumerRequest,
-    ) -> Result<v1::DeclareConsumerResponse, Failed> {
-        let call = self.consumers_call("declare the consumer", Writes::Consumer);
+    ) -> Result<v1::DeclareConsumerResponse, ConsumerCallError> {
+        let call = self.consumers_call("declare the consumer", CallWriteScope::Consumer);
         let declared = request.settings.clone().unwrap_or_default();
         let answer = self.attempt_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.declare_consumer(request).await
@@ -90,16 +93,16 @@ impl Client {
             return Ok(answer);
         };
         let problem = format!("the cluster has not taken {setting}: upgrade all members, or leave it out");
-        Err(Failed {
+        Err(ConsumerCallError {
             error: feature_unavailable(call.action, &problem),
             is_refused: true,
             has_no_node: false,
         })
     }
 
-    /// The settings and the status of a consumer, from the leader. It is refused with `NO_SUCH_CONSUMER` if there is none.
+    /// The settings and the status of a consumer, from the leader. It is rejected with `NO_SUCH_CONSUMER` if there is none.
     pub async fn get_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
-        let call = self.consumers_call("get the consumer", Writes::Nothing);
+        let call = self.consumers_call("get the consumer", CallWriteScope::Nothing);
         let request = v1::GetConsumerRequest { name: name.into() };
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.get_consumer(request).await
@@ -112,7 +115,7 @@ impl Client {
         self.send_list(v1::ListConsumersRequest::default()).await
     }
 
-    /// The consumers whose filter has this subject. The `queue` of each says how far it is with the subject. The call is refused with
+    /// The consumers whose filter has this subject. The `queue` of each says how far it is with the subject. The call is rejected with
     /// `FEATURE_UNAVAILABLE` if a member of version 0.3.0 has ignored the subject.
     pub async fn consumers_of_subject(&self, subject: impl Into<String>) -> Result<Vec<v1::Consumer>, Error> {
         let subject = Some(subject.into());
@@ -125,7 +128,7 @@ impl Client {
     }
 
     async fn send_list(&self, request: v1::ListConsumersRequest) -> Result<Vec<v1::Consumer>, Error> {
-        let call = self.consumers_call("list the consumers", Writes::Nothing);
+        let call = self.consumers_call("list the consumers", CallWriteScope::Nothing);
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.list_consumers(request).await
         });
@@ -134,30 +137,30 @@ impl Client {
 
     /// Deletes a consumer, which ends its workers.
     pub async fn delete_consumer(&self, name: impl Into<String>) -> Result<(), Error> {
-        let call = self.consumers_call("delete the consumer", Writes::Consumer);
+        let call = self.consumers_call("delete the consumer", CallWriteScope::Consumer);
         let request = v1::DeleteConsumerRequest { name: name.into() };
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.delete_consumer(request).await
         });
         match answer.await {
-            // An earlier attempt, whose answer was lost, has deleted the consumer.
+            // An earlier attempt, whose response was lost, has deleted the consumer.
             Err(Error::Unknown { reason, .. }) if reason == reason::NO_SUCH_CONSUMER => Ok(()),
             answer => answer.map(drop),
         }
     }
 
     /// Leases operations; [`Client::consume`] does this for you. The wait of the request adds to the timeout of the client. Leases expire
-    /// if their answer is lost.
+    /// if their response is lost.
     pub async fn pull(&self, request: v1::PullRequest) -> Result<v1::PullResponse, Error> {
         let wait = request
             .wait_milliseconds
             .map_or(WAIT_DEFAULT, Duration::from_millis);
-        let mut call = self.consumers_call("pull", Writes::Nothing);
+        let mut call = self.consumers_call("pull", CallWriteScope::Nothing);
         call.timeout = call.timeout.saturating_add(wait.min(WAIT_MAX));
         let began = Instant::now();
         self.call_consumers(CONSUMERS, call, request, |mut service, mut request| async move {
             let elapsed = began.elapsed();
-            // The cluster refuses a longer wait.
+            // The cluster rejects a longer wait.
             if wait <= WAIT_MAX {
                 request.get_mut().wait_milliseconds = Some(milliseconds(wait.saturating_sub(elapsed)));
             }
@@ -175,8 +178,8 @@ impl Client {
     pub(super) async fn try_acknowledge(
         &self,
         request: v1::AcknowledgeRequest,
-    ) -> Result<Vec<String>, Failed> {
-        let call = self.consumers_call("acknowledge", Writes::Nothing);
+    ) -> Result<Vec<String>, ConsumerCallError> {
+        let call = self.consumers_call("acknowledge", CallWriteScope::Nothing);
         let answer = self.attempt_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.acknowledge(request).await
         });
@@ -185,16 +188,16 @@ impl Client {
 
     /// A page of the open queues of a consumer, by their next index.
     pub async fn list_queues(&self, request: v1::ListQueuesRequest) -> Result<v1::ListQueuesResponse, Error> {
-        let call = self.consumers_call("list the queues", Writes::Nothing);
+        let call = self.consumers_call("list the queues", CallWriteScope::Nothing);
         self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.list_queues(request).await
         })
         .await
     }
 
-    /// Resumes parked queues, and ends the backoff of others. Returns their number, without those of an attempt whose answer was lost.
+    /// Resumes parked queues, and ends the backoff of others. Returns their number, without those of an attempt whose response was lost.
     pub async fn retry_queues(&self, request: v1::RetryQueuesRequest) -> Result<u32, Error> {
-        let call = self.consumers_call("retry the queues", Writes::Consumer);
+        let call = self.consumers_call("retry the queues", CallWriteScope::Consumer);
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.retry_queues(request).await
         });
@@ -202,7 +205,7 @@ impl Client {
     }
 
     /// Counts these operations as done, if each is the next of a queue that has failed. Returns their number, without those of an
-    /// attempt whose answer was lost.
+    /// attempt whose response was lost.
     pub async fn drop_operations(&self, name: impl Into<String>, indexes: Vec<u64>) -> Result<u32, Error> {
         let request = v1::DropOperationsRequest {
             name: name.into(),
@@ -227,7 +230,7 @@ impl Client {
     }
 
     async fn send_drop(&self, request: v1::DropOperationsRequest) -> Result<u32, Error> {
-        let call = self.consumers_call("drop the operations", Writes::Consumer);
+        let call = self.consumers_call("drop the operations", CallWriteScope::Consumer);
         let answer = self.call_consumers(CONSUMERS, call, request, |mut service, request| async move {
             service.drop_operations(request).await
         });
@@ -240,7 +243,7 @@ impl Client {
         name: impl Into<String>,
         start: impl Into<v1::ConsumerStart>,
     ) -> Result<v1::Consumer, Error> {
-        let call = self.consumers_call("reset the consumer", Writes::Consumer);
+        let call = self.consumers_call("reset the consumer", CallWriteScope::Consumer);
         let request = v1::ResetConsumerRequest {
             name: name.into(),
             start: Some(start.into()),
@@ -253,21 +256,27 @@ impl Client {
 
     /// Gives no new leases until [`Client::resume_consumer`]. Running leases finish. It needs feature level 5.
     pub async fn pause_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
-        let call = self.consumers_call("pause the consumer", Writes::Consumer);
+        let call = self.consumers_call("pause the consumer", CallWriteScope::Consumer);
         let request = v1::PauseConsumerRequest { name: name.into() };
-        let answer = self.call_consumers(STEERING, call, request, |mut service, request| async move {
-            service.pause_consumer(request).await
-        });
+        let answer = self.call_consumers(
+            CONSUMER_CONTROL,
+            call,
+            request,
+            |mut service, request| async move { service.pause_consumer(request).await },
+        );
         present(answer.await?.consumer)
     }
 
     /// Ends the pause of a consumer. A declaration does not end it.
     pub async fn resume_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
-        let call = self.consumers_call("resume the consumer", Writes::Consumer);
+        let call = self.consumers_call("resume the consumer", CallWriteScope::Consumer);
         let request = v1::ResumeConsumerRequest { name: name.into() };
-        let answer = self.call_consumers(STEERING, call, request, |mut service, request| async move {
-            service.resume_consumer(request).await
-        });
+        let answer = self.call_consumers(
+            CONSUMER_CONTROL,
+            call,
+            request,
+            |mut service, request| async move { service.resume_consumer(request).await },
+        );
         present(answer.await?.consumer)
     }
 
@@ -279,20 +288,23 @@ impl Client {
         subject: impl Into<String>,
         from_index: u64,
     ) -> Result<u32, Error> {
-        let call = self.consumers_call("redeliver", Writes::Consumer);
+        let call = self.consumers_call("redeliver", CallWriteScope::Consumer);
         let request = v1::RedeliverRequest {
             name: name.into(),
             subject: subject.into(),
             from_index,
         };
-        let answer = self.call_consumers(STEERING, call, request, |mut service, request| async move {
-            service.redeliver(request).await
-        });
+        let answer = self.call_consumers(
+            CONSUMER_CONTROL,
+            call,
+            request,
+            |mut service, request| async move { service.redeliver(request).await },
+        );
         Ok(answer.await?.queues)
     }
 
-    pub(super) fn consumers_call(&self, action: &'static str, writes: Writes) -> Call {
-        Call {
+    pub(super) fn consumers_call(&self, action: &'static str, writes: CallWriteScope) -> ClientCallSpec {
+        ClientCallSpec {
             action,
             timeout: self.options().timeout,
             writes,
@@ -302,10 +314,10 @@ impl Client {
 
     async fn call_consumers<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
-        feature: Feature,
-        call: Call,
+        feature: RequiredFeature,
+        call: ClientCallSpec,
         message: M,
-        method: impl Fn(ConsumersClient<Connection>, Request<M>) -> F,
+        method: impl Fn(ConsumersClient<GrpcConnection>, Request<M>) -> F,
     ) -> Result<T, Error> {
         let answer = self.attempt_consumers(feature, call, message, method).await;
         answer.map_err(|failed| failed.error)
@@ -314,20 +326,20 @@ impl Client {
     /// Each attempt gets only a part of the time, as a node may wait for a leader that is stuck.
     pub(super) async fn attempt_consumers<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
-        feature: Feature,
-        call: Call,
+        feature: RequiredFeature,
+        call: ClientCallSpec,
         message: M,
-        method: impl Fn(ConsumersClient<Connection>, Request<M>) -> F,
-    ) -> Result<T, Failed> {
+        method: impl Fn(ConsumersClient<GrpcConnection>, Request<M>) -> F,
+    ) -> Result<T, ConsumerCallError> {
         let began = Instant::now();
         let remaining = || call.timeout.saturating_sub(began.elapsed());
         let backoff = self.options().backoff;
         let endpoints = self.targets().count();
         let kind = CallKind {
-            appends: call.writes != Writes::Nothing,
+            appends: call.writes != CallWriteScope::Nothing,
             repeatable: true,
         };
-        let mut attempts = Attempts::new(backoff, endpoints, kind);
+        let mut attempts = CallRetryState::new(backoff, endpoints, kind);
         let mut prompt_retries = PROMPT_RETRIES_MAX;
         loop {
             let target = self.target();
@@ -349,17 +361,20 @@ impl Client {
                     match tokio::time::timeout(remaining(), Box::pin(attempt)).await {
                         Ok(Ok(response)) => return Ok(response.into_inner()),
                         Ok(Err(status)) => self.attempt_failed_as(channel.identity(), &target, &status),
-                        Err(_) => FailedAttempt::timed_out(),
+                        Err(_) => FailedCallAttempt::timed_out(),
                     }
                 }
             };
             let failure = match failed.reason.as_str() {
-                reason::INVALID_REQUEST => Failure::Answered(Class::Invalid),
-                reason::OUT_OF_RANGE => Failure::Answered(Class::Refused),
-                reason::NO_REPLICATOR | reason::UNFORMED => Failure::Answered(Class::Retry),
+                reason::INVALID_REQUEST => CallAttemptFailure::Errored(Class::Invalid),
+                reason::OUT_OF_RANGE => CallAttemptFailure::Errored(Class::Refused),
+                reason::NO_REPLICATOR | reason::UNFORMED => CallAttemptFailure::Errored(Class::Retry),
                 _ => failed.failure,
             };
-            let is_refused = matches!(failure, Failure::Answered(Class::Invalid | Class::Refused));
+            let is_refused = matches!(
+                failure,
+                CallAttemptFailure::Errored(Class::Invalid | Class::Refused)
+            );
             if !is_refused {
                 self.targets().failed(&target);
             }
@@ -371,12 +386,12 @@ impl Client {
                 continue;
             }
             match attempts.failed(failure, remaining(), rand::random()) {
-                Step::Retry(delay) => tokio::time::sleep(delay).await,
-                Step::Stop(verdict) => {
-                    return Err(Failed {
+                CallRetryDecision::Retry(delay) => tokio::time::sleep(delay).await,
+                CallRetryDecision::Stop(verdict) => {
+                    return Err(ConsumerCallError {
                         error: call.error_for(verdict, &target, failed),
                         is_refused,
-                        has_no_node: verdict == Verdict::NoNode,
+                        has_no_node: verdict == FailedCallOutcome::NoNode,
                     });
                 }
             }
@@ -384,10 +399,12 @@ impl Client {
     }
 
     fn is_outage_of_proxy(&self, status: &Status) -> bool {
-        self.proxy_denials == ProxyDenials::Outage && is_denied(status.code()) && reason_of(status).is_empty()
+        self.proxy_denials == ProxyDenialPolicy::Outage
+            && is_denied(status.code())
+            && reason_of(status).is_empty()
     }
 
-    /// The answers about consumers do not name the leader. So this asks the current node, in the background.
+    /// The responses about consumers do not name the leader. So this queries the current node, in the background.
     pub(super) fn look_for_leader(&self) {
         let client = self.clone();
         let target = self.target();
@@ -406,8 +423,8 @@ fn as_outage(denial: &Status) -> Status {
     Status::unavailable(format!("a proxy denies the call: {}", describe(denial)))
 }
 
-/// A node that does not know the call keeps its cluster below the feature level. If it knows that level, a gateway has answered.
-async fn explain_old_node(channel: &Connection, feature: Feature, status: Status) -> Status {
+/// A node that does not know the call keeps its cluster below the feature level. If it knows that level, a gateway has responded.
+async fn explain_old_node(channel: &GrpcConnection, feature: RequiredFeature, status: Status) -> Status {
     if status.code() == Code::Unimplemented
         && reason_of(&status).is_empty()
         && let Ok(answer) = status_through(channel.clone()).await
@@ -423,7 +440,7 @@ async fn explain_old_node(channel: &Connection, feature: Feature, status: Status
     status
 }
 
-/// Version 0.3.0 drops these settings without a word. The answer has a longer delay while a shorter one waits for other workers.
+/// Version 0.3.0 ignores these settings without an error. The response has a longer delay while a shorter one waits for other workers.
 fn dropped_setting(
     declared: &v1::ConsumerSettings,
     answer: &v1::DeclareConsumerResponse,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::LoggedOperation;
 
-use super::pace::{LEASE_USE_MAX, Unit};
+use super::pull_sizing::{HandlerGranularity, LEASE_USE_MAX};
 use super::{Lease, Outcome, Worker, operation_id};
 use crate::{Client, Error};
 
@@ -61,7 +61,7 @@ impl Client {
     {
         let handler = Arc::new(handler);
         let handler = move |lease| one_by_one(lease, Arc::clone(&handler));
-        Box::pin(self.run_worker(worker, Unit::Operation, stop, handler)).await
+        Box::pin(self.run_worker(worker, HandlerGranularity::Operation, stop, handler)).await
     }
 }
 

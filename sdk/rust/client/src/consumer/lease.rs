@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::{Acknowledgement, LeaseAction, LoggedOperation};
 
+use super::dual_clock::DualClockInstant;
 use super::milliseconds;
-use super::moment::Moment;
-use super::pace::EXTENSIONS_PER_TIMEOUT;
+use super::pull_sizing::EXTENSIONS_PER_TIMEOUT;
 
-/// Longer delays are shortened to this, because the cluster would refuse the whole request for one of them.
+/// Longer delays are shortened to this, because the cluster would reject the whole request for one of them.
 const DELAY_MAX: Duration = Duration::from_hours(1);
 /// Errors are cut to this length, because the cluster keeps no more.
 const ERROR_BYTES_MAX: usize = 1_024;
@@ -26,16 +26,16 @@ pub fn operation_id(operation: &LoggedOperation) -> String {
 
 /// The state that a handler and its worker share.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct SharedLeaseState {
     pub(super) done_through: AtomicU64,
     pub(super) is_stopping: AtomicBool,
     timeout: Duration,
     /// The earliest time at which the timeout can last have begun: when the pull or the extension was sent.
-    renewed: Mutex<Moment>,
+    renewed: Mutex<DualClockInstant>,
 }
 
-impl Progress {
-    pub(super) fn new(timeout: Duration, renewed: Moment) -> Self {
+impl SharedLeaseState {
+    pub(super) fn new(timeout: Duration, renewed: DualClockInstant) -> Self {
         Self {
             done_through: AtomicU64::new(0),
             is_stopping: AtomicBool::new(false),
@@ -44,15 +44,15 @@ impl Progress {
         }
     }
 
-    fn renewed(&self) -> Moment {
+    fn renewed(&self) -> DualClockInstant {
         *self.renewed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn renew(&self, sent: Moment) {
+    pub(super) fn renew(&self, sent: DualClockInstant) {
         *self.renewed.lock().unwrap_or_else(PoisonError::into_inner) = sent;
     }
 
-    pub(super) fn needs_extension(&self, now: Moment) -> bool {
+    pub(super) fn needs_extension(&self, now: DualClockInstant) -> bool {
         now.since(self.renewed()) >= self.timeout / EXTENSIONS_PER_TIMEOUT
     }
 
@@ -63,7 +63,7 @@ impl Progress {
 
     /// Whether an operation may begin. The process may have been suspended, and the worker may not have looked at the time since.
     pub(super) fn may_begin(&self) -> bool {
-        !self.is_stopping.load(Relaxed) && Moment::now().since(self.renewed()) < self.age_max()
+        !self.is_stopping.load(Relaxed) && DualClockInstant::now().since(self.renewed()) < self.age_max()
     }
 
     fn age_max(&self) -> Duration {
@@ -80,7 +80,7 @@ pub struct Lease {
     pub attempt: u32,
     /// In the order of the log.
     pub operations: Vec<LoggedOperation>,
-    pub(super) progress: Arc<Progress>,
+    pub(super) progress: Arc<SharedLeaseState>,
 }
 
 impl Lease {
@@ -130,9 +130,9 @@ impl Outcome {
         Self::new(LeaseAction::Release, String::new())
     }
 
-    /// Like [`Outcome::release`]. `raftctl consumer queues` shows what holds the worker up, such as a service that is down.
-    pub fn release_because(obstacle: impl Display) -> Self {
-        Self::new(LeaseAction::Release, format!("{obstacle:#}"))
+    /// Like [`Outcome::release`]. `raftctl consumer queues` shows what blocks the worker, such as a service that is down.
+    pub fn release_because(blocker: impl Display) -> Self {
+        Self::new(LeaseAction::Release, format!("{blocker:#}"))
     }
 
     /// With [`Outcome::nack`]: the wait instead of the backoff. More than 1 hour means 1 hour.

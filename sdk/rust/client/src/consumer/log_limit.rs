@@ -6,13 +6,13 @@ const LINES_PER_PERIOD: u32 = 10;
 const PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(super) struct LogLimit {
+pub(super) struct WarningRateLimiter {
     period_ends: Option<Instant>,
     lines: u32,
     omitted: u64,
 }
 
-impl LogLimit {
+impl WarningRateLimiter {
     /// Returns `None` if a line is to be omitted. Otherwise returns its end, which says how many were omitted before it, if any.
     pub(super) fn admit(&mut self, now: Instant) -> Option<String> {
         if self.period_ends.is_none_or(|ends| now >= ends) {
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn lines_beyond_the_limit_are_counted() {
-        let mut limit = LogLimit::default();
+        let mut limit = WarningRateLimiter::default();
         let now = Instant::now();
         for line in 0..LINES_PER_PERIOD + 3 {
             assert_eq!(limit.admit(now).is_some(), line < LINES_PER_PERIOD);

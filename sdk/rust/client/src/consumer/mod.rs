@@ -18,11 +18,11 @@
 //! [`Client::get_consumer`](crate::Client::get_consumer), take and return the messages of the gRPC service `Consumers`.
 
 mod calls;
+mod dual_clock;
 mod handler;
 mod lease;
 mod log_limit;
-mod moment;
-mod pace;
+mod pull_sizing;
 mod pulls;
 mod run;
 mod slots;

@@ -1,7 +1,7 @@
 //! The name of a worker, and its pulls.
 //!
-//! Every attempt has a new number, and says which was last answered. So the cluster releases the leases of answers that never arrived,
-//! which would otherwise have to expire.
+//! Every attempt has a new number, and names the last one that got a response. So the cluster releases the leases of responses that never
+//! arrived, which would otherwise have to expire.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 use raftlog_proto::v1;
 use tonic::Response;
 
-use super::calls::{CONSUMERS, Failed};
+use super::calls::{CONSUMERS, ConsumerCallError};
+use super::dual_clock::DualClockInstant;
 use super::milliseconds;
-use super::moment::Moment;
-use super::pace::Transfer;
-use crate::client::{Client, Writes};
+use super::pull_sizing::PullResponseSizer;
+use crate::client::{CallWriteScope, Client};
 use crate::error::{Error, reason_of};
 
 /// Many gateways end a request after 15 seconds.
 const PULL_WAIT: Duration = Duration::from_secs(10);
 /// A stop waits no longer for the closing pull, as during an outage.
 const CLOSING_PULL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Towards the limit of an answer, the cluster counts at least this much more for each operation.
+/// Towards the limit of a response, the cluster counts at least this much more for each operation.
 const OPERATION_BYTES: usize = 256;
 /// This leaves room for the random part in the 64 bytes of a name.
 const HOST_BYTES_MAX: usize = 47;
@@ -38,33 +38,33 @@ fn worker_name(host: &str, random: u64) -> String {
     format!("{host}-{random:016x}")
 }
 
-/// The answer to a pull.
+/// The response to a pull.
 #[derive(Debug)]
-pub(super) struct Pulled {
+pub(super) struct TimedPullResponse {
     pub(super) response: v1::PullResponse,
     /// When its attempt was sent.
-    pub(super) sent: Moment,
+    pub(super) sent: DualClockInstant,
 }
 
 #[derive(Debug)]
-pub(super) struct Pulls {
-    /// What all requests have in common.
+pub(super) struct LeasePuller {
+    /// The fields common to all pull requests.
     template: v1::PullRequest,
-    state: Mutex<State>,
+    state: Mutex<LeasePullerState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LeasePullerState {
     number: u64,
     last_answered: u64,
     /// Set at the stop. Only the closing pull makes further attempts.
     is_closed: bool,
-    transfer: Transfer,
-    /// The beginning and the wait of the attempt about which the cluster has said nothing yet.
-    silent: Option<(Instant, Duration)>,
+    response_sizer: PullResponseSizer,
+    /// The beginning and the wait of the attempt that has no response yet.
+    outstanding: Option<(Instant, Duration)>,
 }
 
-impl State {
+impl LeasePullerState {
     fn assign_number(&mut self, request: &mut v1::PullRequest) {
         self.number += 1;
         request.number = self.number;
@@ -72,32 +72,32 @@ impl State {
     }
 
     /// Completes the request of an attempt, and returns the time. Returns `None` after the stop.
-    fn begin(&mut self, request: &mut v1::PullRequest, wait: Duration) -> Option<Moment> {
+    fn begin(&mut self, request: &mut v1::PullRequest, wait: Duration) -> Option<DualClockInstant> {
         if self.is_closed {
             return None;
         }
         self.assign_number(request);
         request.wait_milliseconds = Some(milliseconds(wait));
-        request.max_bytes = count(self.transfer.bytes);
-        let now = Moment::now();
-        self.silent = Some((now.monotonic, wait));
+        request.max_bytes = count(self.response_sizer.bytes);
+        let now = DualClockInstant::now();
+        self.outstanding = Some((now.monotonic, wait));
         Some(now)
     }
 
-    fn answered(&mut self, number: u64, pulled: &Pulled) {
+    fn on_response(&mut self, number: u64, pulled: &TimedPullResponse) {
         let operations = pulled.response.leases.iter().flat_map(|lease| &lease.operations);
         let bytes = operations.map(weight).sum();
         let lease_timeout = Duration::from_millis(pulled.response.lease_timeout_milliseconds);
         let took = pulled.sent.monotonic.elapsed();
-        self.transfer.answered(bytes, took, lease_timeout);
+        self.response_sizer.on_response(bytes, took, lease_timeout);
         self.last_answered = number;
-        self.silent = None;
+        self.outstanding = None;
     }
 
     /// The attempt has failed with this reason, which is empty if the cluster has given none.
     fn failed(&mut self, reason: &str) {
-        if let Some((began, wait)) = self.silent.take().filter(|_| reason.is_empty()) {
-            self.transfer.unanswered(began.elapsed(), wait);
+        if let Some((began, wait)) = self.outstanding.take().filter(|_| reason.is_empty()) {
+            self.response_sizer.on_no_response(began.elapsed(), wait);
         }
     }
 }
@@ -112,7 +112,7 @@ fn weight(operation: &v1::LoggedOperation) -> usize {
     OPERATION_BYTES + operation.data.len() + operation.subject.len() + operation.submitter.len() + headers
 }
 
-impl Pulls {
+impl LeasePuller {
     pub(super) fn new(declaration: &v1::DeclareConsumerRequest) -> Self {
         let settings = declaration.settings.as_ref();
         let template = v1::PullRequest {
@@ -128,20 +128,20 @@ impl Pulls {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LeasePullerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes attempts until an answer or the timeout. After [`Pulls::close`] it makes no further one, and returns no leases.
+    /// Makes attempts until a response or the timeout. After [`LeasePuller::close`] it makes no further one, and returns no leases.
     pub(super) async fn pull(
         &self,
         client: &Client,
         leases: usize,
         operations: usize,
-    ) -> Result<Pulled, Failed> {
-        let slack = self.state().transfer.slack;
+    ) -> Result<TimedPullResponse, ConsumerCallError> {
+        let slack = self.state().response_sizer.slack;
         let timeout = client.options().timeout.saturating_add(PULL_WAIT + slack);
-        let mut call = client.consumers_call("pull", Writes::Nothing);
+        let mut call = client.consumers_call("pull", CallWriteScope::Nothing);
         call.timeout = timeout;
         let request = v1::PullRequest {
             leases: count(leases),
@@ -158,9 +158,9 @@ impl Pulls {
                 let wait = PULL_WAIT.saturating_sub(began.elapsed());
                 let sent = self.state().begin(request.get_mut(), wait);
                 let Some(sent) = sent else {
-                    return Ok(Response::new(Pulled {
+                    return Ok(Response::new(TimedPullResponse {
                         response: v1::PullResponse::default(),
-                        sent: Moment::now(),
+                        sent: DualClockInstant::now(),
                     }));
                 };
                 let number = request.get_ref().number;
@@ -168,8 +168,8 @@ impl Pulls {
                 match service.pull(request).await {
                     Ok(response) => {
                         let response = response.into_inner();
-                        let pulled = Pulled { response, sent };
-                        self.state().answered(number, &pulled);
+                        let pulled = TimedPullResponse { response, sent };
+                        self.state().on_response(number, &pulled);
                         Ok(Response::new(pulled))
                     }
                     Err(status) => {
@@ -182,19 +182,19 @@ impl Pulls {
         let answer = attempts.await;
         // The timeout of the call drops an attempt, which then reports nothing.
         self.state().failed("");
-        answer.map_err(Failed::of_pull)
+        answer.map_err(ConsumerCallError::of_pull)
     }
 
-    /// Returns whether the closing pull is needed, because an attempt has no answer yet.
+    /// Returns whether the closing pull is needed, because an attempt has no response yet.
     pub(super) fn close(&self) -> bool {
         let mut state = self.state();
         state.is_closed = true;
         state.last_answered < state.number
     }
 
-    /// Ends the pull that waits, and releases the leases of an answer that is on its way. It may get one lease itself.
-    pub(super) async fn closing_pull(&self, client: &Client) -> Result<Pulled, Error> {
-        let mut call = client.consumers_call("pull", Writes::Nothing);
+    /// Ends the pull that waits, and releases the leases of a response that is on its way. It may get one lease itself.
+    pub(super) async fn closing_pull(&self, client: &Client) -> Result<TimedPullResponse, Error> {
+        let mut call = client.consumers_call("pull", CallWriteScope::Nothing);
         call.timeout = CLOSING_PULL_TIMEOUT;
         let request = v1::PullRequest {
             wait_milliseconds: Some(0),
@@ -211,8 +211,8 @@ impl Pulls {
             },
         );
         let response = attempts.await.map_err(|failed| failed.error)?;
-        let sent = Moment::now();
-        Ok(Pulled { response, sent })
+        let sent = DualClockInstant::now();
+        Ok(TimedPullResponse { response, sent })
     }
 }
 

@@ -7,26 +7,26 @@ use std::time::{Duration, Instant};
 use raftlog_proto::v1;
 use tokio::time::MissedTickBehavior;
 
-use super::calls::Failed;
-use super::log_limit::LogLimit;
-use super::moment::Moment;
-use super::pace::{Pace, Unit};
-use super::pulls::{Pulled, Pulls, new_worker_name};
-use super::slots::Slots;
+use super::calls::ConsumerCallError;
+use super::dual_clock::DualClockInstant;
+use super::log_limit::WarningRateLimiter;
+use super::pull_sizing::{HandlerGranularity, LeaseSizer};
+use super::pulls::{LeasePuller, TimedPullResponse, new_worker_name};
+use super::slots::WorkerLeaseSlots;
 use super::{Lease, Outcome, Worker};
 use crate::{Client, Error};
 
 /// The interval at which a worker checks its timeouts while it has leases, or stops.
 const TICK: Duration = Duration::from_millis(100);
-/// The interval at which a busy worker asks who leads. Otherwise a follower would forward its calls for ever.
+/// The interval at which a busy worker looks up the leader. Otherwise a follower would forward its calls for ever.
 const LEADER_INTERVAL: Duration = Duration::from_secs(5);
 /// Version 0.3.0 ignores the closing pull. So at a stop, the pull before it stays open this long after the last acknowledgement. Its
-/// answer may be on its way, even with the queues that were just released, and those leases would have to expire.
+/// response may be on its way, even with the queues that were just released, and those leases would have to expire.
 const LAST_PULL_WAIT: Duration = Duration::from_millis(250);
 /// At a stop, the time for the last acknowledgements.
 const LAST_ACKS_WAIT: Duration = Duration::from_secs(5);
 
-type InFlight<'a, T> = Option<Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>>;
+type InFlightCall<'a, T> = Option<Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>>;
 
 impl Client {
     /// Like [`Client::consume`], with a handler that gets a whole lease, and says how it ends. A panic is a failed attempt.
@@ -35,7 +35,7 @@ impl Client {
     /// lets the handlers finish within [`Worker::stop_timeout`], releases its leases, and returns `Ok`. If the call is dropped instead,
     /// its leases have to expire.
     ///
-    /// It fails if the cluster refuses it, as with `NO_SUCH_CONSUMER` after a deletion, `CONSUMER_DIFFERS` or `FORBIDDEN`.
+    /// It fails if the cluster rejects it, as with `NO_SUCH_CONSUMER` after a deletion, `CONSUMER_DIFFERS` or `FORBIDDEN`.
     pub async fn consume_leases<H, F>(
         &self,
         worker: Worker,
@@ -46,13 +46,13 @@ impl Client {
         H: Fn(Lease) -> F + Send + Sync + 'static,
         F: Future<Output = Outcome> + Send,
     {
-        Box::pin(self.run_worker(worker, Unit::Lease, stop, handler)).await
+        Box::pin(self.run_worker(worker, HandlerGranularity::Lease, stop, handler)).await
     }
 
     pub(super) async fn run_worker<H, F>(
         &self,
         mut worker: Worker,
-        unit: Unit,
+        unit: HandlerGranularity,
         stop: impl Future,
         handler: H,
     ) -> Result<(), Error>
@@ -65,16 +65,16 @@ impl Client {
         let declare = || async {
             let declared = self.try_declare(worker.declaration.clone()).await;
             // At the start, finding no node means a wrong address or CA. Later it may be a proxy during an outage.
-            declared.map_err(|failed| Failed {
+            declared.map_err(|failed| ConsumerCallError {
                 is_refused: failed.is_refused || failed.has_no_node,
                 ..failed
             })
         };
         tokio::select! {
-            declared = self.outlast_outages(&worker, declare) => drop(declared?),
+            declared = self.retry_through_outages(&worker, declare) => drop(declared?),
             () = &mut stop => return Ok(()),
         }
-        let pulls = Pulls::new(&worker.declaration);
+        let pulls = LeasePuller::new(&worker.declaration);
         // At the start, the denial of a proxy means wrong credentials.
         let client = self.outlasting_proxy_denials();
         client.work(&worker, unit, &pulls, stop, &Arc::new(handler)).await
@@ -83,8 +83,8 @@ impl Client {
     async fn work<H, F>(
         &self,
         worker: &Worker,
-        unit: Unit,
-        pulls: &Pulls,
+        unit: HandlerGranularity,
+        pulls: &LeasePuller,
         mut stop: Pin<&mut impl Future<Output = ()>>,
         handler: &Arc<H>,
     ) -> Result<(), Error>
@@ -94,25 +94,25 @@ impl Client {
     {
         let name = &worker.declaration.name;
         let mut concurrency = worker.concurrency.0.subscribe();
-        let mut slots = Slots::new(name, Pace::new(unit, worker.lease_operations));
-        let mut pull: InFlight<Pulled> = None;
-        let mut closing: InFlight<Pulled> = None;
-        let mut acknowledge: InFlight<Vec<String>> = None;
+        let mut slots = WorkerLeaseSlots::new(name, LeaseSizer::new(unit, worker.lease_operations));
+        let mut pull: InFlightCall<TimedPullResponse> = None;
+        let mut closing: InFlightCall<TimedPullResponse> = None;
+        let mut acknowledge: InFlightCall<Vec<String>> = None;
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // When the worker began to stop, because `stop` was ready or the cluster refused a call.
+        // When the worker began to stop, because `stop` was ready or the cluster rejected a call.
         let mut stopped = None;
         let mut failure = None;
-        // When the stop came, a handler ended, or an answer arrived, whichever was last.
+        // When the stop came, a handler ended, or a response arrived, whichever was last.
         let mut active = Instant::now();
         let mut next_look = active;
         loop {
-            let moment = Moment::now();
+            let moment = DualClockInstant::now();
             let now = moment.monotonic;
             if failure.is_some() {
                 stopped.get_or_insert(now);
                 pulls.close();
-                slots.give_up();
+                slots.abandon_all();
             }
             slots.start(worker.concurrency.get(), handler);
             if acknowledge.is_none() {
@@ -121,7 +121,7 @@ impl Client {
                 if !acks.is_empty() {
                     let request = v1::AcknowledgeRequest { name, acks };
                     let call = move || self.try_acknowledge(request.clone());
-                    acknowledge = Some(Box::pin(self.outlast_outages(worker, call)));
+                    acknowledge = Some(Box::pin(self.retry_through_outages(worker, call)));
                 }
             }
             let free = worker.concurrency.get().saturating_sub(slots.taken());
@@ -130,9 +130,9 @@ impl Client {
                     next_look = now + LEADER_INTERVAL;
                     self.look_for_leader();
                 }
-                let operations = slots.pace.operations;
+                let operations = slots.lease_sizer.operations;
                 let call = move || pulls.pull(self, free, operations);
-                pull = Some(Box::pin(self.outlast_outages(worker, call)));
+                pull = Some(Box::pin(self.retry_through_outages(worker, call)));
             }
             if stopped.is_some() && slots.running() == 0 && closing.is_none() {
                 let wait = match (&acknowledge, &pull) {
@@ -167,22 +167,22 @@ impl Client {
                         slots.cancel_all();
                     }
                 }
-                answer = answer_of(&mut acknowledge) => {
+                answer = response_of(&mut acknowledge) => {
                     active = Instant::now();
                     match answer {
-                        Ok(lost) => slots.answered(lost),
+                        Ok(lost) => slots.on_ack_response(lost),
                         Err(error) => failure = failure.or(Some(error)),
                     }
                 }
-                answer = answer_of(&mut pull) => {
+                answer = response_of(&mut pull) => {
                     active = Instant::now();
                     match answer {
                         Ok(pulled) => slots.admit(pulled),
                         Err(error) => failure = failure.or(Some(error)),
                     }
                 }
-                answer = answer_of(&mut closing) => {
-                    // Without an answer, the leases that may be on their way expire.
+                answer = response_of(&mut closing) => {
+                    // Without a response, the leases that may be on their way expire.
                     if let Ok(pulled) = answer {
                         active = Instant::now();
                         slots.admit(pulled);
@@ -194,17 +194,17 @@ impl Client {
         }
     }
 
-    /// Repeats a call until the cluster answers or refuses it.
-    async fn outlast_outages<T, F>(&self, worker: &Worker, call: impl Fn() -> F) -> Result<T, Error>
+    /// Repeats a call until the cluster responds or rejects it.
+    async fn retry_through_outages<T, F>(&self, worker: &Worker, call: impl Fn() -> F) -> Result<T, Error>
     where
-        F: Future<Output = Result<T, Failed>>,
+        F: Future<Output = Result<T, ConsumerCallError>>,
     {
-        let mut limit = LogLimit::default();
+        let mut limit = WarningRateLimiter::default();
         loop {
             match call().await {
                 Ok(answer) => return Ok(answer),
                 Err(failed) if failed.is_refused => return Err(failed.error),
-                Err(Failed { error, .. }) => {
+                Err(ConsumerCallError { error, .. }) => {
                     if let Some(omitted) = limit.admit(Instant::now()) {
                         // A plain log has only the message.
                         let consumer = &worker.declaration.name;
@@ -217,8 +217,8 @@ impl Client {
     }
 }
 
-/// Waits for the answer of the call in flight, or for ever if there is none. It is safe to cancel.
-async fn answer_of<T>(call: &mut InFlight<'_, T>) -> Result<T, Error> {
+/// Waits for the response of the call in flight, or for ever if there is none. It is safe to cancel.
+async fn response_of<T>(call: &mut InFlightCall<'_, T>) -> Result<T, Error> {
     let Some(in_flight) = call else {
         return std::future::pending().await;
     };
@@ -240,9 +240,9 @@ mod tests {
     use crate::{Endpoint, Options};
 
     /// Sends the message of each event, without its other fields.
-    struct Messages(mpsc::Sender<String>);
+    struct LogCaptureSubscriber(mpsc::Sender<String>);
 
-    impl Subscriber for Messages {
+    impl Subscriber for LogCaptureSubscriber {
         fn enabled(&self, _: &Metadata<'_>) -> bool {
             true
         }
@@ -268,7 +268,7 @@ mod tests {
     #[tokio::test]
     async fn failed_handlers_and_lost_leases_are_logged_in_one_line_each() {
         let (sender, messages) = mpsc::channel();
-        let _guard = tracing::subscriber::set_default(Messages(sender));
+        let _guard = tracing::subscriber::set_default(LogCaptureSubscriber(sender));
         let lease = v1::Lease {
             token: "t".to_owned(),
             subject: "b\nc".to_owned(),
@@ -278,14 +278,14 @@ mod tests {
             leases: vec![lease],
             lease_timeout_milliseconds: 3_600_000,
         };
-        let sent = Moment::now();
-        let mut slots = Slots::new("a", Pace::new(Unit::Operation, None));
-        slots.admit(Pulled { response, sent });
+        let sent = DualClockInstant::now();
+        let mut slots = WorkerLeaseSlots::new("a", LeaseSizer::new(HandlerGranularity::Operation, None));
+        slots.admit(TimedPullResponse { response, sent });
         let handler = Arc::new(|_: Lease| std::future::ready(Outcome::nack("no\nstamps")));
         slots.start(1, &handler);
         slots.collect().await;
         assert_eq!(slots.take_acks(sent).len(), 1);
-        slots.answered(vec!["t".to_owned()]);
+        slots.on_ack_response(vec!["t".to_owned()]);
         assert_eq!(
             messages.try_iter().collect::<Vec<_>>(),
             [
@@ -301,16 +301,16 @@ mod tests {
         let client = Client::new(nodes, Options::default()).unwrap();
         let worker = Worker::new("a", Start::New);
         let call = || {
-            std::future::ready(Err::<(), _>(Failed {
+            std::future::ready(Err::<(), _>(ConsumerCallError {
                 error: Error::Failed("cannot pull".to_owned()),
                 is_refused: false,
                 has_no_node: false,
             }))
         };
         let (sender, messages) = mpsc::channel();
-        let _guard = tracing::subscriber::set_default(Messages(sender));
+        let _guard = tracing::subscriber::set_default(LogCaptureSubscriber(sender));
         // The timeout polls the call before it looks at the time.
-        let ended = tokio::time::timeout(Duration::ZERO, client.outlast_outages(&worker, call)).await;
+        let ended = tokio::time::timeout(Duration::ZERO, client.retry_through_outages(&worker, call)).await;
         assert!(ended.is_err());
         assert_eq!(
             messages.try_recv().unwrap(),

@@ -12,15 +12,15 @@ use raftlog_proto::v1::{Acknowledgement, LeaseAction};
 use raftlog_text::one_line;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
-use super::lease::{Lease, Outcome, Progress};
-use super::log_limit::LogLimit;
-use super::moment::Moment;
-use super::pace::{Pace, Unit};
-use super::pulls::Pulled;
+use super::dual_clock::DualClockInstant;
+use super::lease::{Lease, Outcome, SharedLeaseState};
+use super::log_limit::WarningRateLimiter;
+use super::pull_sizing::{HandlerGranularity, LeaseSizer};
+use super::pulls::TimedPullResponse;
 use crate::error::MESSAGE_CHARS_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum LeaseValidity {
     /// The lease may have expired on its way. Its handler waits for an extension.
     Unconfirmed,
     Valid,
@@ -28,32 +28,32 @@ enum Standing {
     Lost,
 }
 
-/// What the worker knows about a lease.
+/// The worker's local state of a lease.
 #[derive(Debug)]
-struct Held {
+struct WorkerHeldLease {
     token: String,
     /// It names the queue. It is empty for operations without a subject, and if the whole log is one queue.
     subject: String,
-    /// Those of its operations.
+    /// The indexes of its operations.
     indexes: Vec<u64>,
-    progress: Arc<Progress>,
-    standing: Standing,
+    progress: Arc<SharedLeaseState>,
+    validity: LeaseValidity,
     /// When the request in flight was made, if that extends the lease.
-    extension_sent: Option<Moment>,
+    extension_sent: Option<DualClockInstant>,
     /// Its handler, and when that began.
     handler: Option<(AbortHandle, Instant)>,
 }
 
-impl Held {
+impl WorkerHeldLease {
     fn cancel(&self) {
         if let Some((handler, _)) = &self.handler {
             handler.abort();
         }
     }
 
-    fn lose(&mut self, log: &mut Log) {
-        if self.standing != Standing::Lost {
-            self.standing = Standing::Lost;
+    fn lose(&mut self, log: &mut WorkerWarningLog) {
+        if self.validity != LeaseValidity::Lost {
+            self.validity = LeaseValidity::Lost;
             self.cancel();
             log.lost(&self.subject);
         }
@@ -71,13 +71,13 @@ impl Held {
 
 /// The warnings about leases and handlers. A plain log has only their messages.
 #[derive(Debug, Default)]
-struct Log {
+struct WorkerWarningLog {
     consumer: String,
-    lost_leases: LogLimit,
-    failed_handlers: LogLimit,
+    lost_leases: WarningRateLimiter,
+    failed_handlers: WarningRateLimiter,
 }
 
-impl Log {
+impl WorkerWarningLog {
     fn lost(&mut self, subject: &str) {
         if let Some(omitted) = self.lost_leases.admit(Instant::now()) {
             let consumer = &self.consumer;
@@ -101,28 +101,28 @@ impl Log {
 }
 
 #[derive(Debug)]
-pub(super) struct Slots {
-    pub(super) pace: Pace,
+pub(super) struct WorkerLeaseSlots {
+    pub(super) lease_sizer: LeaseSizer,
     handlers: JoinSet<Outcome>,
-    running: HashMap<Id, Held>,
+    running: HashMap<Id, WorkerHeldLease>,
     /// The task of each subject whose handler runs.
     subjects: HashMap<String, Id>,
     /// The leases whose handlers have not begun. A cancelled handler runs on until its next `await`, and the next of its subject waits.
-    waiting: Vec<(Held, Lease)>,
+    waiting: Vec<(WorkerHeldLease, Lease)>,
     /// The acknowledgements of leases that have ended, until they are in a request. Each still takes a slot. A lost lease gets here only
-    /// when its handler has returned: until its token is answered, the cluster keeps the queue from this worker.
+    /// when its handler has returned: until the worker acknowledges its token, the cluster keeps the queue from this worker.
     ended: Vec<Acknowledgement>,
     /// The leases that have had a handler, among those of `ended`, and among those that the request in flight ends.
-    handled: Vec<Held>,
-    reported: Vec<Held>,
+    handled: Vec<WorkerHeldLease>,
+    reported: Vec<WorkerHeldLease>,
     is_stopping: bool,
-    log: Log,
+    log: WorkerWarningLog,
 }
 
-impl Slots {
-    pub(super) fn new(consumer: &str, pace: Pace) -> Self {
+impl WorkerLeaseSlots {
+    pub(super) fn new(consumer: &str, lease_sizer: LeaseSizer) -> Self {
         Self {
-            pace,
+            lease_sizer,
             handlers: JoinSet::new(),
             running: HashMap::new(),
             subjects: HashMap::new(),
@@ -131,9 +131,9 @@ impl Slots {
             handled: Vec::new(),
             reported: Vec::new(),
             is_stopping: false,
-            log: Log {
+            log: WorkerWarningLog {
                 consumer: consumer.to_owned(),
-                ..Log::default()
+                ..WorkerWarningLog::default()
             },
         }
     }
@@ -146,10 +146,10 @@ impl Slots {
         self.running.len() + self.waiting.len() + self.ended.len()
     }
 
-    /// Lets new leases wait for [`Slots::start`].
-    pub(super) fn admit(&mut self, pulled: Pulled) {
+    /// Lets new leases wait for [`WorkerLeaseSlots::start`].
+    pub(super) fn admit(&mut self, pulled: TimedPullResponse) {
         let timeout = Duration::from_millis(pulled.response.lease_timeout_milliseconds);
-        let now = Moment::now();
+        let now = DualClockInstant::now();
         let mut earlier = std::mem::take(&mut self.waiting);
         let mut new = Vec::new();
         for leased in pulled.response.leases {
@@ -162,19 +162,19 @@ impl Slots {
             for (replaced, _) in earlier.extract_if(.., |(held, _)| held.subject == subject) {
                 self.ended.push(replaced.complete(Outcome::release().0));
             }
-            let progress = Arc::new(Progress::new(timeout, pulled.sent));
-            // The pull may only have waited. But the link may also be slow, or the process was suspended with the answer in its socket.
-            let standing = if progress.needs_extension(now) {
-                Standing::Unconfirmed
+            let progress = Arc::new(SharedLeaseState::new(timeout, pulled.sent));
+            // The pull may only have waited. But the link may also be slow, or the process was suspended with the response in its socket.
+            let validity = if progress.needs_extension(now) {
+                LeaseValidity::Unconfirmed
             } else {
-                Standing::Valid
+                LeaseValidity::Valid
             };
-            let held = Held {
+            let held = WorkerHeldLease {
                 token: leased.token,
                 subject: subject.clone(),
                 indexes: leased.operations.iter().map(|it| it.index).collect(),
                 progress: Arc::clone(&progress),
-                standing,
+                validity,
                 extension_sent: None,
                 handler: None,
             };
@@ -197,12 +197,13 @@ impl Slots {
         F: Future<Output = Outcome> + Send,
     {
         for (mut held, lease) in std::mem::take(&mut self.waiting) {
-            let waits = held.standing == Standing::Unconfirmed || self.subjects.contains_key(&held.subject);
+            let waits =
+                held.validity == LeaseValidity::Unconfirmed || self.subjects.contains_key(&held.subject);
             if waits && !self.is_stopping {
                 self.waiting.push((held, lease));
                 continue;
             }
-            if self.is_stopping || held.standing == Standing::Lost || self.running.len() >= limit {
+            if self.is_stopping || held.validity == LeaseValidity::Lost || self.running.len() >= limit {
                 self.ended.push(held.complete(Outcome::release().0));
                 continue;
             }
@@ -226,7 +227,8 @@ impl Slots {
         let mut next = self.handlers.join_next_with_id().await;
         while let Some(joined) = next {
             // A handler of whole leases chooses its outcome, and logs what it likes.
-            let logs_failure = joined.is_err() || self.pace.unit == Unit::Operation;
+            let logs_failure =
+                joined.is_err() || self.lease_sizer.granularity == HandlerGranularity::Operation;
             let (id, outcome) = joined.unwrap_or_else(|error| (error.id(), outcome_of(&error)));
             let held = self.running.remove(&id).expect("each handler has a lease");
             self.subjects.remove(&held.subject);
@@ -243,22 +245,23 @@ impl Slots {
         }
     }
 
-    fn measure(&mut self, held: &Held, done_through: u64) {
+    fn measure(&mut self, held: &WorkerHeldLease, done_through: u64) {
         if let Some((_, began)) = &held.handler {
             let done = held.indexes.partition_point(|index| *index <= done_through);
-            self.pace.ended(done, held.indexes.len() - done, began.elapsed());
+            self.lease_sizer
+                .on_lease_end(done, held.indexes.len() - done, began.elapsed());
         }
     }
 
-    /// The entries for the next request. If there are any, and the request succeeds, call [`Slots::answered`].
-    pub(super) fn take_acks(&mut self, now: Moment) -> Vec<Acknowledgement> {
+    /// The entries for the next request. If there are any, and the request succeeds, call [`WorkerLeaseSlots::on_ack_response`].
+    pub(super) fn take_acks(&mut self, now: DualClockInstant) -> Vec<Acknowledgement> {
         let mut acks = std::mem::take(&mut self.ended);
         self.reported = std::mem::take(&mut self.handled);
         for held in all(&mut self.running, &mut self.waiting) {
-            let is_due = match held.standing {
-                Standing::Unconfirmed => true,
-                Standing::Valid => held.progress.needs_extension(now),
-                Standing::Lost => false,
+            let is_due = match held.validity {
+                LeaseValidity::Unconfirmed => true,
+                LeaseValidity::Valid => held.progress.needs_extension(now),
+                LeaseValidity::Lost => false,
             };
             held.extension_sent = is_due.then_some(now);
             if is_due {
@@ -271,15 +274,15 @@ impl Slots {
         acks
     }
 
-    /// Takes the tokens that the answer reports as `lost`. Of the leases that the request has extended, the lost ones are cancelled. The
+    /// Takes the tokens that the response reports as `lost`. Of the leases that the request has extended, the lost ones are cancelled. The
     /// timeout of the others counts from when the request was made, because the cluster cannot have extended them earlier.
-    pub(super) fn answered(&mut self, lost: Vec<String>) {
+    pub(super) fn on_ack_response(&mut self, lost: Vec<String>) {
         let lost: HashSet<String> = lost.into_iter().collect();
         for held in all(&mut self.running, &mut self.waiting).chain(&mut self.reported) {
             if let Some(sent) = held.extension_sent.take() {
                 held.progress.renew(sent);
-                if held.standing == Standing::Unconfirmed {
-                    held.standing = Standing::Valid;
+                if held.validity == LeaseValidity::Unconfirmed {
+                    held.validity = LeaseValidity::Valid;
                 }
             }
             if lost.contains(&held.token) {
@@ -291,7 +294,7 @@ impl Slots {
     /// Cancels the handlers whose leases are about to expire, since another worker may get their operations then.
     pub(super) fn expire(&mut self, now: Instant) {
         for held in all(&mut self.running, &mut self.waiting) {
-            if held.standing == Standing::Valid && held.progress.is_expiring(now) {
+            if held.validity == LeaseValidity::Valid && held.progress.is_expiring(now) {
                 held.lose(&mut self.log);
             }
         }
@@ -306,23 +309,23 @@ impl Slots {
 
     /// A lease is extended until its handler has returned.
     pub(super) fn cancel_all(&self) {
-        self.running.values().for_each(Held::cancel);
+        self.running.values().for_each(WorkerHeldLease::cancel);
     }
 
-    /// Stops and cancels all handlers, and extends no lease any more, because the cluster refuses the worker.
-    pub(super) fn give_up(&mut self) {
+    /// Stops and cancels all handlers, and extends no lease any more, because the cluster rejects the worker.
+    pub(super) fn abandon_all(&mut self) {
         self.announce_stop();
         self.cancel_all();
         for held in self.running.values_mut() {
-            held.standing = Standing::Lost;
+            held.validity = LeaseValidity::Lost;
         }
     }
 }
 
 fn all<'a>(
-    running: &'a mut HashMap<Id, Held>,
-    waiting: &'a mut [(Held, Lease)],
-) -> impl Iterator<Item = &'a mut Held> {
+    running: &'a mut HashMap<Id, WorkerHeldLease>,
+    waiting: &'a mut [(WorkerHeldLease, Lease)],
+) -> impl Iterator<Item = &'a mut WorkerHeldLease> {
     let waiting = waiting.iter_mut().map(|(held, _)| held);
     running.values_mut().chain(waiting)
 }

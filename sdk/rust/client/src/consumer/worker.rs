@@ -159,7 +159,7 @@ impl Worker {
     }
 
     /// Fails an attempt that makes no progress for this long, when its lease is next extended. Default: zero, which means no limit. A
-    /// cluster below feature level 5 refuses a limit with `FEATURE_UNAVAILABLE`.
+    /// cluster below feature level 5 rejects a limit with `FEATURE_UNAVAILABLE`.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         // A short limit must not become 0, which would remove it.
         let least = u64::from(!timeout.is_zero());
@@ -168,7 +168,7 @@ impl Worker {
     }
 
     /// Delivers no operation before its time plus this delay, of at most 400 days. A shorter delay than the consumer has, or zero for
-    /// none, needs [`Worker::update`]. A cluster below feature level 5 refuses a delay with `FEATURE_UNAVAILABLE`.
+    /// none, needs [`Worker::update`]. A cluster below feature level 5 rejects a delay with `FEATURE_UNAVAILABLE`.
     pub fn delay(mut self, delay: Duration) -> Self {
         // Rounding down would let operations come early.
         let rounded = delay.as_nanos().div_ceil(NANOS_PER_MILLISECOND);

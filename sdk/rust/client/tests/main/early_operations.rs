@@ -26,44 +26,46 @@ const LAST: u64 = 12;
 
 /// A replicator that holds the operations starting at an index. Each stream breaks after four operations.
 #[derive(Clone, Copy)]
-struct Replicator {
+struct MockTrimmedReplicator {
     first: u64,
-    tokens: Tokens,
+    tokens: ResumeTokenSupport,
 }
 
 /// How a replicator handles resume tokens. A token is the index of the last operation before it.
 #[derive(Clone, Copy)]
-enum Tokens {
+enum ResumeTokenSupport {
     Supported,
     Ignored,
-    /// Like [`Tokens::Ignored`] for the first request. The others get no answer.
+    /// Like [`ResumeTokenSupport::Ignored`] for the first request. The others get no response.
     IgnoredOnce(&'static AtomicBool),
     /// It returns tokens, but rejects them as tokens of a different history.
     Rejected,
 }
 
 #[tonic::async_trait]
-impl Service for Replicator {
+impl Service for MockTrimmedReplicator {
     type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
     type ReadStream = ReceiverStream<Result<ReadResponse, Status>>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let request = request.into_inner();
-        if let Tokens::IgnoredOnce(was_called) = self.tokens
+        if let ResumeTokenSupport::IgnoredOnce(was_called) = self.tokens
             && was_called.swap(true, Ordering::Relaxed)
         {
             std::future::pending::<()>().await;
         }
         let from = match (self.tokens, request.resume_token.as_str()) {
-            (_, "") | (Tokens::Ignored | Tokens::IgnoredOnce(_), _) => request.from_index.max(1),
-            (Tokens::Rejected, _) => {
+            (_, "") | (ResumeTokenSupport::Ignored | ResumeTokenSupport::IgnoredOnce(_), _) => {
+                request.from_index.max(1)
+            }
+            (ResumeTokenSupport::Rejected, _) => {
                 return Err(status(
                     Code::FailedPrecondition,
                     reason::OTHER_PAST,
                     "it has a different history",
                 ));
             }
-            (Tokens::Supported, token) => {
+            (ResumeTokenSupport::Supported, token) => {
                 assert_eq!(request.from_index, 0, "the request has both an index and a token");
                 token.parse::<u64>().unwrap() + 1
             }
@@ -84,8 +86,10 @@ impl Service for Replicator {
             operations: operations.collect(),
             commit_index: LAST,
             resume_token: match self.tokens {
-                Tokens::Ignored | Tokens::IgnoredOnce(_) => String::new(),
-                Tokens::Supported | Tokens::Rejected => LAST.min(from + 3).to_string(),
+                ResumeTokenSupport::Ignored | ResumeTokenSupport::IgnoredOnce(_) => String::new(),
+                ResumeTokenSupport::Supported | ResumeTokenSupport::Rejected => {
+                    LAST.min(from + 3).to_string()
+                }
             },
             ..Default::default()
         };
@@ -112,15 +116,15 @@ impl Service for Replicator {
 
 /// Starts a replicator for each of these first indexes, and adds an unreachable replicator.
 async fn replicators(first_indexes: &[u64]) -> OperationLog {
-    let replicators = first_indexes.iter().map(|&first| Replicator {
+    let replicators = first_indexes.iter().map(|&first| MockTrimmedReplicator {
         first,
-        tokens: Tokens::Ignored,
+        tokens: ResumeTokenSupport::Ignored,
     });
     start(&replicators.collect::<Vec<_>>(), Duration::from_secs(30)).await
 }
 
 /// Starts these replicators and adds an unreachable replicator.
-async fn start(replicators: &[Replicator], timeout: Duration) -> OperationLog {
+async fn start(replicators: &[MockTrimmedReplicator], timeout: Duration) -> OperationLog {
     let mut endpoints = vec![unreachable_endpoint()];
     for &replicator in replicators {
         endpoints.push(serve(replicator).await);
@@ -132,7 +136,7 @@ async fn start(replicators: &[Replicator], timeout: Duration) -> OperationLog {
     OperationLog::new(endpoints, options).unwrap()
 }
 
-async fn serve(replicator: Replicator) -> Endpoint {
+async fn serve(replicator: MockTrimmedReplicator) -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let service = OperationLogServer::new(replicator);
@@ -181,8 +185,8 @@ async fn operations_dropped_by_a_replicator_are_read_from_another() {
 async fn error_for_operations_dropped_by_all_contains_the_lowest_held_index() {
     let mut endpoints = Vec::new();
     for first in [9, 3, 5] {
-        let tokens = Tokens::Ignored;
-        endpoints.push(serve(Replicator { first, tokens }).await);
+        let tokens = ResumeTokenSupport::Ignored;
+        endpoints.push(serve(MockTrimmedReplicator { first, tokens }).await);
     }
     let log = OperationLog::new(endpoints, Options::default()).unwrap();
     for from in [0, 1, 2] {
@@ -204,10 +208,10 @@ async fn error_for_operations_dropped_by_all_contains_the_lowest_held_index() {
 
 #[tokio::test]
 async fn watch_continues_at_replicators_with_and_without_tokens() {
-    let new = Tokens::Supported;
-    let old = Tokens::Ignored;
+    let new = ResumeTokenSupport::Supported;
+    let old = ResumeTokenSupport::Ignored;
     for tokens in [[new, new], [new, old], [old, new], [old, old]] {
-        let replicators = tokens.map(|tokens| Replicator { first: 1, tokens });
+        let replicators = tokens.map(|tokens| MockTrimmedReplicator { first: 1, tokens });
         let log = start(&replicators, Duration::from_secs(30)).await;
         let (indexes, error) = watch(&log, 2).await;
         assert_eq!(error, None);
@@ -217,15 +221,15 @@ async fn watch_continues_at_replicators_with_and_without_tokens() {
 
 #[tokio::test]
 async fn resumed_watch_needs_a_replicator_that_supports_tokens() {
-    let new = Tokens::Supported;
-    let old = Tokens::Ignored;
+    let new = ResumeTokenSupport::Supported;
+    let old = ResumeTokenSupport::Ignored;
     for (tokens, expected) in [
         ([new, new], None),
         ([new, old], None),
         ([old, new], None),
         ([old, old], Some("does not support resume tokens")),
     ] {
-        let replicators = tokens.map(|tokens| Replicator { first: 1, tokens });
+        let replicators = tokens.map(|tokens| MockTrimmedReplicator { first: 1, tokens });
         let timeout = Duration::from_secs(if expected.is_some() { 1 } else { 30 });
         let log = start(&replicators, timeout).await;
         let (indexes, error) = read_all(log.resume("5".to_owned(), true, true)).await;
@@ -243,13 +247,13 @@ async fn resumed_watch_needs_a_replicator_that_supports_tokens() {
     }
 }
 
-/// The last attempts have no time for an answer.
+/// The last attempts have no time for a response.
 #[tokio::test]
 async fn explanation_of_a_replicator_outlasts_later_timeouts() {
     static WAS_CALLED: AtomicBool = AtomicBool::new(false);
-    let replicator = Replicator {
+    let replicator = MockTrimmedReplicator {
         first: 1,
-        tokens: Tokens::IgnoredOnce(&WAS_CALLED),
+        tokens: ResumeTokenSupport::IgnoredOnce(&WAS_CALLED),
     };
     let log = start(&[replicator], Duration::from_secs(1)).await;
     let (_, error) = read_all(log.resume("5".to_owned(), true, true)).await;
@@ -261,9 +265,9 @@ async fn explanation_of_a_replicator_outlasts_later_timeouts() {
 
 #[tokio::test]
 async fn watch_ends_if_the_history_differs() {
-    let different = Replicator {
+    let different = MockTrimmedReplicator {
         first: 1,
-        tokens: Tokens::Rejected,
+        tokens: ResumeTokenSupport::Rejected,
     };
     // The stream breaks after four operations, and the replicator then rejects its own token.
     let log = start(&[different], Duration::from_secs(30)).await;
@@ -273,9 +277,9 @@ async fn watch_ends_if_the_history_differs() {
         matches!(&error, Some(Error::OtherPast(why)) if why.contains("a different history")),
         "{error:?}"
     );
-    let compacted = Replicator {
+    let compacted = MockTrimmedReplicator {
         first: 9,
-        tokens: Tokens::Supported,
+        tokens: ResumeTokenSupport::Supported,
     };
     let (_, error) = read_all(start(&[compacted], Duration::from_secs(1)).await.resume(
         "5".to_owned(),
@@ -292,9 +296,9 @@ async fn watch_ends_if_the_history_differs() {
 
 #[tokio::test]
 async fn results_are_unknown_at_replicators_without_their_hashes() {
-    let old = Replicator {
+    let old = MockTrimmedReplicator {
         first: 1,
-        tokens: Tokens::Ignored,
+        tokens: ResumeTokenSupport::Ignored,
     };
     let endpoint = serve(old).await;
     let log = OperationLog::new(vec![endpoint.clone()], Options::default()).unwrap();

@@ -1,4 +1,4 @@
-//! Appends and filtered reads against servers that follow a script: they lose answers, break streams, or have version 0.1.0.
+//! Appends and filtered reads against servers that follow a script: they lose responses, break streams, or have version 0.1.0.
 
 use std::{
     collections::VecDeque,
@@ -22,8 +22,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, codegen::BoxStream, transport::Server};
 
 #[derive(Default)]
-struct Script {
-    /// The answers to the next appends. After them, every submission gets its data as its index.
+struct MockNodeScript {
+    /// The responses to the next appends. After them, every submission gets its data as its index.
     outcomes: VecDeque<Result<SubmissionOutcome, Status>>,
     appends: Vec<AppendRequest>,
     /// The messages of the next reads.
@@ -34,14 +34,14 @@ struct Script {
 }
 
 #[derive(Clone)]
-struct Node {
-    script: Arc<Mutex<Script>>,
-    /// Each append takes a permit before it is answered.
-    answers: Arc<Semaphore>,
+struct ScriptedMockNode {
+    script: Arc<Mutex<MockNodeScript>>,
+    /// Each append takes a permit before it gets its response.
+    response_permits: Arc<Semaphore>,
 }
 
 #[tonic::async_trait]
-impl Operations for Node {
+impl Operations for ScriptedMockNode {
     type SubmitStreamStream = BoxStream<v1::SubmitStreamResponse>;
 
     async fn submit_client_request(
@@ -75,7 +75,7 @@ impl Operations for Node {
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
         let request = request.into_inner();
         self.script.lock().unwrap().appends.push(request.clone());
-        self.answers.acquire().await.unwrap().forget();
+        self.response_permits.acquire().await.unwrap().forget();
         let scripted = self.script.lock().unwrap().outcomes.pop_front().transpose()?;
         let outcomes = request.submissions.iter().map(|submission| {
             scripted.clone().unwrap_or_else(|| SubmissionOutcome {
@@ -107,7 +107,7 @@ impl Operations for Node {
 }
 
 #[tonic::async_trait]
-impl OperationLog for Node {
+impl OperationLog for ScriptedMockNode {
     type WatchStream = BoxStream<v1::WatchResponse>;
     type ReadStream = BoxStream<ReadResponse>;
 
@@ -131,10 +131,10 @@ impl OperationLog for Node {
 }
 
 /// Starts a node and its replicator. As in version 0.1.0, only the replicator serves the log.
-async fn start(script: Script, answers: usize) -> (Client, Node) {
-    let node = Node {
+async fn start(script: MockNodeScript, responses: usize) -> (Client, ScriptedMockNode) {
+    let node = ScriptedMockNode {
         script: Arc::new(Mutex::new(script)),
-        answers: Arc::new(Semaphore::new(answers)),
+        response_permits: Arc::new(Semaphore::new(responses)),
     };
     let listen = async || {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -189,9 +189,9 @@ async fn append_with(
     outcomes: Vec<Result<SubmissionOutcome, Status>>,
 ) -> (Result<u64, AppendError>, Vec<(String, u64)>) {
     let (client, node) = start(
-        Script {
+        MockNodeScript {
             outcomes: outcomes.into(),
-            ..Script::default()
+            ..MockNodeScript::default()
         },
         9,
     )
@@ -211,22 +211,22 @@ async fn append_with(
 #[tokio::test]
 async fn errors_say_whether_anything_was_appended() {
     let lost = || Err(Status::unavailable("broken"));
-    let refused = |reason| Ok(refusal(reason));
+    let rejected = |reason| Ok(refusal(reason));
     let stamp = |session: &str| (session.to_owned(), 1);
 
-    let repeated = append_with(vec![lost(), refused(reason::NOT_APPENDED)]).await;
+    let repeated = append_with(vec![lost(), rejected(reason::NOT_APPENDED)]).await;
     assert_eq!(repeated, (Ok(3), vec![stamp("~1"); 3]));
-    let reopened = append_with(vec![refused(reason::SESSION_EXPIRED)]).await;
+    let reopened = append_with(vec![rejected(reason::SESSION_EXPIRED)]).await;
     assert_eq!(reopened, (Ok(3), vec![stamp("~1"), stamp("~2")]));
 
-    let failed = append_with(vec![lost(), refused(reason::CONDITION_FAILED)])
+    let failed = append_with(vec![lost(), rejected(reason::CONDITION_FAILED)])
         .await
         .0;
     assert!(
         matches!(&failed, Err(AppendError::ConditionFailed { subject, index: 7, .. }) if subject == "s"),
         "{failed:?}"
     );
-    let too_old = append_with(vec![refused(reason::CONDITION_TOO_OLD)]).await.0;
+    let too_old = append_with(vec![rejected(reason::CONDITION_TOO_OLD)]).await.0;
     assert!(
         matches!(too_old, Err(AppendError::ConditionTooOld { first_index: 5, .. })),
         "{too_old:?}"
@@ -243,7 +243,7 @@ async fn errors_say_whether_anything_was_appended() {
         reason::SESSION_EXPIRED,
         reason::DISK_FULL,
     ] {
-        let (unknown, stamps) = append_with(vec![lost(), refused(reason)]).await;
+        let (unknown, stamps) = append_with(vec![lost(), rejected(reason)]).await;
         assert_eq!(
             (unknown.unwrap_err().was_appended(), stamps.len()),
             (None, 2),
@@ -254,7 +254,7 @@ async fn errors_say_whether_anything_was_appended() {
         first_index: 4,
         ..refusal(reason::NOT_EXECUTED)
     };
-    let waited = append_with(vec![Ok(committed), refused(reason::SEQUENCE_FORGOTTEN)])
+    let waited = append_with(vec![Ok(committed), rejected(reason::SEQUENCE_FORGOTTEN)])
         .await
         .0;
     assert!(
@@ -266,7 +266,7 @@ async fn errors_say_whether_anything_was_appended() {
 #[tokio::test]
 async fn concurrent_appends_share_requests_without_those_that_were_given_up() {
     for has_keys in [false, true] {
-        let (client, node) = start(Script::default(), 0).await;
+        let (client, node) = start(MockNodeScript::default(), 0).await;
         let call = |number: u64| {
             let client = client.clone();
             let append = if has_keys {
@@ -292,7 +292,7 @@ async fn concurrent_appends_share_requests_without_those_that_were_given_up() {
         for number in 4..=100 {
             callers.spawn(call(number));
         }
-        node.answers.add_permits(100);
+        node.response_permits.add_permits(100);
         callers.join_all().await;
         let script = node.script.lock().unwrap();
         let mut sent: Vec<u64> = script
@@ -332,9 +332,9 @@ async fn read_with(
     streams: Vec<Vec<Result<ReadResponse, Status>>>,
 ) -> (Result<(Vec<u64>, u64), Error>, Vec<[u64; 3]>) {
     let (client, node) = start(
-        Script {
+        MockNodeScript {
             streams: streams.into(),
-            ..Script::default()
+            ..MockNodeScript::default()
         },
         0,
     )

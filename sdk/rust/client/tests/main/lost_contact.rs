@@ -25,18 +25,18 @@ use tonic::{Code, Request, Response, Status, transport::Server};
 /// Time limit of the client for retries without progress.
 const TIMEOUT: Duration = Duration::from_millis(200);
 /// Time after which a replicator ends a watch.
-const PATIENCE: Duration = Duration::from_millis(50);
+const WATCH_LIFETIME: Duration = Duration::from_millis(50);
 /// Number of watches that end before an operation is committed.
 const ENDED: u32 = 10;
 
 /// A replicator that has no contact with the cluster for a while. Clones count watches together.
 #[derive(Clone, Default)]
-struct Replicator {
+struct MockIsolatedReplicator {
     watches: Arc<AtomicU32>,
 }
 
 #[tonic::async_trait]
-impl Service for Replicator {
+impl Service for MockIsolatedReplicator {
     type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
     type ReadStream = ReceiverStream<Result<ReadResponse, Status>>;
 
@@ -45,7 +45,7 @@ impl Service for Replicator {
         let earlier = self.watches.fetch_add(1, Ordering::Relaxed);
         let (messages, queue) = mpsc::channel(1);
         tokio::spawn(async move {
-            sleep(PATIENCE).await;
+            sleep(WATCH_LIFETIME).await;
             let message = if earlier < ENDED {
                 Err(status(Code::Unavailable, reason::NO_LEADER, "no contact"))
             } else {
@@ -77,7 +77,7 @@ impl Service for Replicator {
 
 #[tokio::test]
 async fn watch_survives_an_outage_of_all_nodes_that_is_longer_than_its_timeout() {
-    let replicator = Replicator::default();
+    let replicator = MockIsolatedReplicator::default();
     let mut endpoints = Vec::new();
     for _ in 0..2 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

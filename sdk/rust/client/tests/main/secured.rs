@@ -28,12 +28,12 @@ use tonic::{Code, Request, Response, Status, Streaming, transport::Server};
 
 /// A node that knows its clients by a token and by their certificates.
 #[derive(Clone, Default)]
-struct Node {
-    state: Arc<Mutex<State>>,
+struct MockTlsNode {
+    state: Arc<Mutex<MockTlsNodeState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct MockTlsNodeState {
     /// The only token that is accepted now.
     token: String,
     /// The common name in the certificate of each call, in their order.
@@ -43,7 +43,7 @@ struct State {
     is_leader: bool,
 }
 
-impl Node {
+impl MockTlsNode {
     fn accept<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let mut state = self.state.lock().unwrap();
         let ConnectionSecurity::Tls(presented) =
@@ -79,7 +79,7 @@ impl Node {
 }
 
 #[tonic::async_trait]
-impl Operations for Node {
+impl Operations for MockTlsNode {
     type SubmitStreamStream = Pin<Box<dyn Stream<Item = Result<SubmitStreamResponse, Status>> + Send>>;
 
     async fn submit_client_request(
@@ -101,7 +101,7 @@ impl Operations for Node {
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
         self.accept(&request)?;
         let token = self.state.lock().unwrap().token.clone();
-        let (answers, stream) = mpsc::channel(1);
+        let (responses, stream) = mpsc::channel(1);
         let node = self.clone();
         let mut messages = request.into_inner();
         tokio::spawn(async move {
@@ -111,13 +111,13 @@ impl Operations for Node {
                     first_index: 1,
                     count: message.operations.len().try_into().unwrap(),
                 };
-                let answer = SubmitStreamResponse {
+                let response = SubmitStreamResponse {
                     runs: vec![run],
                     ..SubmitStreamResponse::default()
                 };
                 let expired = Status::unauthenticated("the token has expired");
-                if answers
-                    .send(if is_valid { Ok(answer) } else { Err(expired) })
+                if responses
+                    .send(if is_valid { Ok(response) } else { Err(expired) })
                     .await
                     .is_err()
                 {
@@ -158,13 +158,13 @@ impl Operations for Node {
 }
 
 /// A directory with the files of servers and clients.
-struct Pki {
+struct ClientPkiFixture {
     directory: TempDir,
     servers: CertificateAuthority,
     clients: CertificateAuthority,
 }
 
-impl Pki {
+impl ClientPkiFixture {
     fn new() -> Self {
         let now = SystemTime::now();
         let pki = Self {
@@ -215,7 +215,7 @@ impl Pki {
     }
 
     /// Starts a node that requires TLS, and returns its port.
-    async fn serve(&self, node: Node) -> u16 {
+    async fn serve(&self, node: MockTlsNode) -> u16 {
         node.expect("first");
         let files = TlsFiles {
             serving_cert: vec![self.path("server.crt")],
@@ -250,8 +250,8 @@ async fn submit(client: &Client) -> Result<(), Error> {
 
 #[tokio::test]
 async fn token_is_replaced_without_a_failed_call() {
-    let pki = Pki::new();
-    let node = Node::default();
+    let pki = ClientPkiFixture::new();
+    let node = MockTlsNode::default();
     let port = pki.serve(node.clone()).await;
     let client = client("localhost", port, pki.credentials()).unwrap();
     submit(&client).await.unwrap();
@@ -283,20 +283,20 @@ async fn token_is_replaced_without_a_failed_call() {
 
 #[tokio::test]
 async fn stream_continues_with_a_new_token() {
-    let pki = Pki::new();
-    let node = Node::default();
+    let pki = ClientPkiFixture::new();
+    let node = MockTlsNode::default();
     let port = pki.serve(node.clone()).await;
     let client = client("localhost", port, pki.credentials()).unwrap();
-    let (operations, mut answers) = client.session("a", 1).unwrap().into_stream();
+    let (operations, mut responses) = client.session("a", 1).unwrap().into_stream();
     for token in ["first", "second"] {
         node.expect(token);
         pki.write("token", token);
         assert!(operations.send("x").await.unwrap());
-        assert_eq!(answers.next().await.unwrap().unwrap().count, 1, "{token}");
+        assert_eq!(responses.next().await.unwrap().unwrap().count, 1, "{token}");
     }
     node.expect("third");
     operations.send("x").await.unwrap();
-    let error = answers.next().await.unwrap().unwrap_err();
+    let error = responses.next().await.unwrap().unwrap_err();
     assert!(
         matches!(error, Error::Refused { .. } | Error::Unknown { .. }),
         "{error:?}"
@@ -305,8 +305,8 @@ async fn stream_continues_with_a_new_token() {
 
 #[tokio::test]
 async fn certificate_is_replaced_without_a_failed_call() {
-    let pki = Pki::new();
-    let node = Node::default();
+    let pki = ClientPkiFixture::new();
+    let node = MockTlsNode::default();
     let port = pki.serve(node.clone()).await;
     let client = client("localhost", port, pki.credentials()).unwrap();
     submit(&client).await.unwrap();
@@ -324,9 +324,9 @@ async fn certificate_is_replaced_without_a_failed_call() {
 
 #[tokio::test]
 async fn leader_is_followed_with_tls() {
-    let pki = Pki::new();
-    let follower = Node::default();
-    let leader = Node::default();
+    let pki = ClientPkiFixture::new();
+    let follower = MockTlsNode::default();
+    let leader = MockTlsNode::default();
     let port = pki.serve(follower.clone()).await;
     let address = format!("localhost:{}", pki.serve(leader.clone()).await);
     address.clone_into(&mut follower.state.lock().unwrap().leader);
@@ -347,8 +347,8 @@ async fn leader_is_followed_with_tls() {
 
 #[tokio::test]
 async fn errors_say_which_credentials_are_missing() {
-    let pki = Pki::new();
-    let node = Node::default();
+    let pki = ClientPkiFixture::new();
+    let node = MockTlsNode::default();
     let port = pki.serve(node.clone()).await;
     let trusting = |authority: &str| Credentials::default().with_authorities(pki.path(authority));
     for (host, credentials, part) in [
@@ -359,8 +359,8 @@ async fn errors_say_which_credentials_are_missing() {
     ] {
         let client = client(host, port, credentials).unwrap();
         // Waiting would not help.
-        let answer = tokio::time::timeout(Duration::from_secs(10), submit(&client)).await;
-        let error = answer.unwrap().unwrap_err().to_string();
+        let response = tokio::time::timeout(Duration::from_secs(10), submit(&client)).await;
+        let error = response.unwrap().unwrap_err().to_string();
         assert!(
             error.contains(part) && error.contains("nothing was appended"),
             "{part}: {error}"
@@ -374,8 +374,8 @@ async fn errors_say_which_credentials_are_missing() {
 
 #[tokio::test]
 async fn token_is_never_sent_without_tls() {
-    let pki = Pki::new();
-    let node = Node::default();
+    let pki = ClientPkiFixture::new();
+    let node = MockTlsNode::default();
     let port = pki.serve(node.clone()).await;
     let token = || Credentials::default().with_token_file(pki.path("token"));
     let error = client("127.0.0.1", port, token()).unwrap_err().to_string();

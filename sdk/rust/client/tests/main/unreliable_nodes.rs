@@ -1,5 +1,5 @@
-//! Submissions through nodes that refuse requests, break connections, and lose answers after an append. Each operation must be in the
-//! log once, in the order of its stream, and each answer must contain the right index.
+//! Submissions through nodes that reject requests, break connections, and lose responses after an append. Each operation must be in the log
+//! once, in the order of its stream, and each response must contain the right index.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,7 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status, Streaming, transport::Server};
 
 /// The state that all nodes share.
-struct Cluster {
+struct MockClusterState {
     log: Vec<Bytes>,
     indexes: BTreeMap<(String, u64), u64>,
     sessions: u64,
@@ -37,7 +37,7 @@ struct Cluster {
     random: ChaCha8Rng,
 }
 
-impl Cluster {
+impl MockClusterState {
     fn new(seed: u64) -> Self {
         let random = ChaCha8Rng::seed_from_u64(seed);
         Self {
@@ -72,10 +72,10 @@ impl Cluster {
 }
 
 #[derive(Clone)]
-struct Node(Arc<Mutex<Cluster>>);
+struct MockUnreliableNode(Arc<Mutex<MockClusterState>>);
 
 #[tonic::async_trait]
-impl Operations for Node {
+impl Operations for MockUnreliableNode {
     type SubmitStreamStream = Pin<Box<dyn Stream<Item = Result<SubmitStreamResponse, Status>> + Send>>;
 
     async fn submit_client_request(
@@ -113,11 +113,11 @@ impl Operations for Node {
         &self,
         request: Request<Streaming<SubmitStreamRequest>>,
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
-        let (answers, stream) = mpsc::channel(16);
+        let (responses, stream) = mpsc::channel(16);
         let node = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = node.answer(request.into_inner(), &answers).await {
-                let _ = answers.send(Err(status)).await;
+            if let Err(status) = node.serve_stream(request.into_inner(), &responses).await {
+                let _ = responses.send(Err(status)).await;
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
@@ -137,7 +137,7 @@ impl Operations for Node {
         }))
     }
 
-    /// Supports the query `last`, which fails with all transient errors; `hang`, which the first node never answers; and `stuck`, which
+    /// Supports the query `last`, which fails with all transient errors; `hang`, to which the first node never responds; and `stuck`, which
     /// no node can execute.
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<QueryResponse>, Status> {
         let query = request.into_inner().query;
@@ -179,8 +179,8 @@ impl Operations for Node {
     }
 }
 
-impl Node {
-    /// Appends an operation that is never executed. Only the first call is answered.
+impl MockUnreliableNode {
+    /// Appends an operation that is never executed. Only the first call gets a response.
     async fn append_only(&self, request: SubmitClientRequestRequest) -> Status {
         let (index, hangs) = {
             let mut cluster = self.0.lock().unwrap();
@@ -194,11 +194,11 @@ impl Node {
         committed_not_executed(Code::DeadlineExceeded, index, message)
     }
 
-    /// Appends the operations of a stream in order. Ends the stream at random, with or without the last answers.
-    async fn answer(
+    /// Appends the operations of a stream in order. Ends the stream at random, with or without the last responses.
+    async fn serve_stream(
         &self,
         mut messages: Streaming<SubmitStreamRequest>,
-        answers: &mpsc::Sender<Result<SubmitStreamResponse, Status>>,
+        responses: &mpsc::Sender<Result<SubmitStreamResponse, Status>>,
     ) -> Result<(), Status> {
         let mut client_id = String::new();
         let mut sequence = 0;
@@ -211,7 +211,7 @@ impl Node {
             let mut failure = None;
             {
                 let mut cluster = self.0.lock().unwrap();
-                let loses_answers = cluster.occurs_once_in(4);
+                let loses_responses = cluster.occurs_once_in(4);
                 for operation in message.operations {
                     if cluster.occurs_once_in(150) {
                         failure = Some(status(
@@ -228,7 +228,7 @@ impl Node {
                         count: 1,
                     });
                 }
-                if loses_answers {
+                if loses_responses {
                     runs.clear();
                     failure = Some(status(
                         Code::Aborted,
@@ -243,7 +243,7 @@ impl Node {
                 leader_node: 1,
                 ..Default::default()
             };
-            let _ = answers.send(Ok(response)).await;
+            let _ = responses.send(Ok(response)).await;
             if let Some(status) = failure {
                 return Err(status);
             }
@@ -252,16 +252,16 @@ impl Node {
     }
 }
 
-async fn start(seed: u64, nodes: usize) -> (Client, Arc<Mutex<Cluster>>) {
+async fn start(seed: u64, nodes: usize) -> (Client, Arc<Mutex<MockClusterState>>) {
     println!(
         "seed {seed}; replay with SEED={seed} cargo test -p raftlog-client --test main unreliable_nodes"
     );
-    let cluster = Arc::new(Mutex::new(Cluster::new(seed)));
+    let cluster = Arc::new(Mutex::new(MockClusterState::new(seed)));
     let mut endpoints = Vec::new();
     for _ in 0..nodes {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         endpoints.push(Endpoint::parse(&listener.local_addr().unwrap().to_string()).unwrap());
-        let service = OperationsServer::new(Node(Arc::clone(&cluster)));
+        let service = OperationsServer::new(MockUnreliableNode(Arc::clone(&cluster)));
         tokio::spawn(
             Server::builder()
                 .add_service(service)
@@ -442,7 +442,7 @@ async fn nothing_was_appended_if_the_endpoint_is_not_a_node() {
     assert!(matches!(error, Error::NoLeader(_)), "{error:?}");
     let expected = format!("{address} is not a node's client port; check --endpoints");
     assert!(error.to_string().contains(&expected), "{error}");
-    // Web servers answer like this to calls without TLS.
+    // Web servers respond like this to calls without TLS.
     assert!(error.to_string().contains("--cacert"), "{error}");
 }
 
@@ -475,7 +475,7 @@ async fn query_ends_with_the_error_of_the_node() {
         assert_eq!(is_invalid, query == "first", "{error:?}");
         assert!(error.to_string().contains(expected), "{error}");
     }
-    // Long enough for an answer on a busy host.
+    // Long enough for a response on a busy host.
     let client = with_timeout(&client, Duration::from_secs(2));
     let error = client.query("stuck", false).await.unwrap_err();
     assert!(
@@ -486,7 +486,7 @@ async fn query_ends_with_the_error_of_the_node() {
     assert!(matches!(too_long, Error::Invalid(_)), "{too_long:?}");
 }
 
-/// A later attempt without an answer does not change that the operation is committed.
+/// A later attempt without a response does not change that the operation is committed.
 #[tokio::test]
 async fn committed_operation_that_is_not_executed_has_no_unknown_outcome() {
     for client_id in ["", "shop"] {

@@ -3,11 +3,11 @@
 use raftlog_proto::v1::{AppendRequest, AppendResponse, AppendSubmission};
 use tonic::{Request, Response, Status};
 
-use super::{Content, Shareable};
+use super::{BatchableSubmission, Content};
 use crate::{
     append::{AppendError, Appended, operation_bytes, outcome},
     client::{WaitFor, wire_wait_for},
-    connection::Connection,
+    connection::GrpcConnection,
 };
 
 /// Added for each header, so that a message is full before it has [`raftlog_proto::APPEND_HEADERS_MAX`] of them.
@@ -27,7 +27,7 @@ impl Content for AppendSubmission {
     }
 }
 
-impl Shareable for AppendSubmission {
+impl BatchableSubmission for AppendSubmission {
     type Request = AppendRequest;
     type Response = AppendResponse;
     type Final = Result<Appended, AppendError>;
@@ -52,7 +52,7 @@ impl Shareable for AppendSubmission {
     }
 
     async fn send(
-        channel: Connection,
+        channel: GrpcConnection,
         request: Request<AppendRequest>,
     ) -> Result<Response<AppendResponse>, Status> {
         outcome::request(channel, request).await

@@ -2,10 +2,10 @@
 //!
 //! A submission is sent at once, by itself, while no other is in progress. Submissions that arrive meanwhile are sent together: a message
 //! takes all that wait, and a few messages are in progress at a time. They belong to a session of the client's own. So a submission
-//! whose answer is lost is submitted again by itself, in that session, and is appended once.
+//! whose response is lost is submitted again by itself, in that session, and is appended once.
 //!
 //! The caller of a submission decides how long it waits. An operation is sent once at most by a message, and after that only by its caller:
-//! so it is never sent after the caller has an answer or has given up.
+//! so it is never sent after the caller has a response or has stopped waiting.
 
 mod appends;
 mod plain;
@@ -25,19 +25,19 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     client::{Client, WaitFor},
-    connection::Connection,
+    connection::GrpcConnection,
     error::Error,
-    retry::Verdict,
-    sequences::{Sequences, Stamp},
+    retry::FailedCallOutcome,
+    sequences::{AttemptSessionFields, Sequences},
 };
 pub use queue::{Content, Queue, Taken, Ticket};
-use sender::Sender;
+use sender::BatchSendTask;
 
 /// Longer submissions gain nothing from a shared message.
 pub(crate) const SUBMISSION_BYTES_MAX: usize = 64 << 10;
 
 /// A kind of submission, and the call that carries several of them.
-pub(crate) trait Shareable: Content + Clone + Send + 'static {
+pub(crate) trait BatchableSubmission: Content + Clone + Send + 'static {
     type Request: Send;
     type Response: Send;
     /// The outcome that ends the call of a caller.
@@ -52,62 +52,62 @@ pub(crate) trait Shareable: Content + Clone + Send + 'static {
     ) -> Self::Request;
 
     fn send(
-        channel: Connection,
+        channel: GrpcConnection,
         request: Request<Self::Request>,
     ) -> impl Future<Output = Result<Response<Self::Response>, Status>> + Send;
 
     fn leader_address(response: &Self::Response) -> &str;
 
-    /// Returns a function to call with each sequence of the message, in their order. Its error is the refusal, or `None` if the response
+    /// Returns a function to call with each sequence of the message, in their order. Its error is the rejection, or `None` if the response
     /// does not mention the submission.
     fn outcomes(response: Self::Response) -> impl FnMut(u64) -> Result<Self::Final, Option<Status>>;
 }
 
 /// The submissions of one kind that are in progress.
-pub(crate) struct Batches<T: Shareable> {
-    state: Mutex<State<T>>,
+pub(crate) struct SubmissionBatcher<T: BatchableSubmission> {
+    state: Mutex<SubmissionBatcherState<T>>,
     in_progress: AtomicUsize,
     /// Held while the session is opened.
     opening: tokio::sync::Mutex<()>,
-    deduplication: Deduplication,
+    deduplication: DeduplicationMode,
     wait_for: WaitFor,
 }
 
 /// The mechanism that makes it safe to repeat a submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Deduplication {
+pub(crate) enum DeduplicationMode {
     Session,
     /// Each has an idempotency key. The cluster knows no session, and sequences only bound the number of submissions in progress.
     Keys,
 }
 
-struct State<T: Shareable> {
+struct SubmissionBatcherState<T: BatchableSubmission> {
     /// Number of tasks that send a message each.
     senders: usize,
     /// The latest of these tasks has not taken its submissions yet.
-    is_gathering: bool,
-    queue: Queue<Caller<T>, T>,
+    is_accumulating: bool,
+    queue: Queue<BatchOutcomeSender<T>, T>,
     session: Option<Arc<SharedSession>>,
     /// Until then, submissions are sent by themselves.
-    alone_until: Option<Instant>,
-    /// The time that the last answered message took.
+    unbatched_until: Option<Instant>,
+    /// The round-trip time of the last message that got a response.
     round_trip: Duration,
 }
 
-impl<T: Shareable> Default for State<T> {
+impl<T: BatchableSubmission> Default for SubmissionBatcherState<T> {
     fn default() -> Self {
         Self {
             senders: 0,
-            is_gathering: false,
+            is_accumulating: false,
             queue: Queue::default(),
             session: None,
-            alone_until: None,
+            unbatched_until: None,
             round_trip: Duration::ZERO,
         }
     }
 }
 
-type Caller<T> = oneshot::Sender<SharedOutcome<T>>;
+type BatchOutcomeSender<T> = oneshot::Sender<BatchedOutcome<T>>;
 
 #[derive(Debug)]
 struct SharedSession {
@@ -117,26 +117,26 @@ struct SharedSession {
 
 /// A sequence of the shared session, which ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct PendingSequence {
+pub(crate) struct SharedSequenceGuard {
     session: Arc<SharedSession>,
     sequence: u64,
 }
 
 /// The outcome of a submission in a shared message.
-pub(crate) enum SharedOutcome<T: Shareable> {
+pub(crate) enum BatchedOutcome<T: BatchableSubmission> {
     Final(T::Final),
     /// It was not sent: the caller submits it by itself.
     Unsent,
-    /// It was refused, or its answer was lost: the caller submits it again under the same sequence.
+    /// It was rejected, or its response was lost: the caller submits it again under the same sequence.
     Repeat {
-        sequence: PendingSequence,
-        earlier: Earlier,
+        sequence: SharedSequenceGuard,
+        earlier: PriorAttemptsOutcome,
     },
 }
 
 /// The effect that the attempts of a submission have had so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Earlier {
+pub(crate) enum PriorAttemptsOutcome {
     NotAppended,
     MaybeAppended,
     /// It is committed from this index on, and its results are missing.
@@ -145,37 +145,37 @@ pub(crate) enum Earlier {
 
 /// Counts a submission as in progress, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct InProgress<'a>(&'a AtomicUsize);
+pub(crate) struct ActiveSubmissionGuard<'a>(&'a AtomicUsize);
 
-impl Drop for InProgress<'_> {
+impl Drop for ActiveSubmissionGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// A submission that waits for its answer.
-pub(crate) struct Shared<'a, T: Shareable> {
-    batches: &'a Batches<T>,
+/// A submission that waits for its response.
+pub(crate) struct QueuedSubmissionHandle<'a, T: BatchableSubmission> {
+    batches: &'a SubmissionBatcher<T>,
     ticket: Ticket,
-    answer: oneshot::Receiver<SharedOutcome<T>>,
+    response: oneshot::Receiver<BatchedOutcome<T>>,
 }
 
-impl<T: Shareable> Shared<'_, T> {
-    /// Waits for the outcome until the deadline. Without an outcome, the verdict says whether the operation may have been appended.
-    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<SharedOutcome<T>, Verdict> {
-        match tokio::time::timeout_at(deadline.into(), &mut self.answer).await {
+impl<T: BatchableSubmission> QueuedSubmissionHandle<'_, T> {
+    /// Waits for the outcome until the deadline. Without an outcome, the error says whether the operation may have been appended.
+    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<BatchedOutcome<T>, FailedCallOutcome> {
+        match tokio::time::timeout_at(deadline.into(), &mut self.response).await {
             Ok(Ok(answer)) => Ok(answer),
             // The task that sends messages has ended with its runtime.
-            Ok(Err(_)) if self.is_sent() => Err(Verdict::Unknown),
-            Ok(Err(_)) => Ok(SharedOutcome::Unsent),
+            Ok(Err(_)) if self.is_sent() => Err(FailedCallOutcome::Unknown),
+            Ok(Err(_)) => Ok(BatchedOutcome::Unsent),
             Err(_) => {
                 // From now on, no message takes the operation.
-                self.answer.close();
-                self.answer.try_recv().map_err(|_| {
+                self.response.close();
+                self.response.try_recv().map_err(|_| {
                     if self.is_sent() {
-                        Verdict::Unknown
+                        FailedCallOutcome::Unknown
                     } else {
-                        Verdict::TimedOut
+                        FailedCallOutcome::TimedOut
                     }
                 })
             }
@@ -187,10 +187,10 @@ impl<T: Shareable> Shared<'_, T> {
     }
 }
 
-impl PendingSequence {
-    /// The stamp of an attempt under this sequence.
-    pub(crate) fn stamp(&self) -> Stamp {
-        Stamp {
+impl SharedSequenceGuard {
+    /// The session fields of an attempt under this sequence.
+    pub(crate) fn stamp(&self) -> AttemptSessionFields {
+        AttemptSessionFields {
             client_id: self.session.client_id.clone(),
             sequence: self.sequence,
             acknowledged_through: self.session.sequences().acknowledged_through(),
@@ -198,7 +198,7 @@ impl PendingSequence {
     }
 }
 
-impl Drop for PendingSequence {
+impl Drop for SharedSequenceGuard {
     fn drop(&mut self) {
         self.session.sequences().end(self.sequence);
     }
@@ -210,14 +210,14 @@ impl SharedSession {
     }
 }
 
-impl<T: Shareable> std::fmt::Debug for Batches<T> {
+impl<T: BatchableSubmission> std::fmt::Debug for SubmissionBatcher<T> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Batches").finish_non_exhaustive()
     }
 }
 
-impl<T: Shareable> Batches<T> {
-    pub(crate) fn new(deduplication: Deduplication, wait_for: WaitFor) -> Arc<Self> {
+impl<T: BatchableSubmission> SubmissionBatcher<T> {
+    pub(crate) fn new(deduplication: DeduplicationMode, wait_for: WaitFor) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::default(),
             in_progress: AtomicUsize::new(0),
@@ -227,58 +227,59 @@ impl<T: Shareable> Batches<T> {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
+    fn lock(&self) -> MutexGuard<'_, SubmissionBatcherState<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a submission of `client`, to which these batches belong. Without a [`Shared`], the caller sends it at once, by itself.
+    /// Begins a submission of `client`, to which this batcher belongs. Without a [`QueuedSubmissionHandle`], the caller sends it at once,
+    /// by itself.
     pub(crate) fn begin<'a>(
         self: &'a Arc<Self>,
         client: &Client,
         operation: &T,
-    ) -> (InProgress<'a>, Option<Shared<'a, T>>) {
+    ) -> (ActiveSubmissionGuard<'a>, Option<QueuedSubmissionHandle<'a, T>>) {
         let is_first = self.in_progress.fetch_add(1, Ordering::Relaxed) == 0;
-        let in_progress = InProgress(&self.in_progress);
+        let in_progress = ActiveSubmissionGuard(&self.in_progress);
         if is_first || crate::traced::is_sampled() {
             return (in_progress, None);
         }
         let (caller, answer) = oneshot::channel();
         let operation = operation.clone();
         let mut state = self.lock();
-        if state.alone_until.is_some_and(|until| Instant::now() < until) {
+        if state.unbatched_until.is_some_and(|until| Instant::now() < until) {
             return (in_progress, None);
         }
-        let ticket = state.queue.push(operation, caller, Caller::is_closed);
-        let sender = Sender::if_needed(client, self, &mut state);
+        let ticket = state.queue.push(operation, caller, BatchOutcomeSender::is_closed);
+        let sender = BatchSendTask::if_needed(client, self, &mut state);
         drop(state);
         if let Some(sender) = sender {
             sender.start();
         }
         (
             in_progress,
-            Some(Shared {
+            Some(QueuedSubmissionHandle {
                 batches: self,
                 ticket,
-                answer,
+                response: answer,
             }),
         )
     }
 
     /// A sequence of the shared session, if it is open.
-    pub(crate) fn sequence(&self) -> Option<PendingSequence> {
+    pub(crate) fn sequence(&self) -> Option<SharedSequenceGuard> {
         let session = self.lock().session.clone()?;
         let sequence = session.sequences().begin()?;
-        Some(PendingSequence { session, sequence })
+        Some(SharedSequenceGuard { session, sequence })
     }
 
     /// A sequence of the shared session, which is opened if necessary.
-    pub(crate) async fn open_sequence(&self, client: &Client) -> Result<PendingSequence, Error> {
+    pub(crate) async fn open_sequence(&self, client: &Client) -> Result<SharedSequenceGuard, Error> {
         loop {
             let session = self.session(client).await?;
             let begun = session.sequences().begin();
             match begun {
-                Some(sequence) => return Ok(PendingSequence { session, sequence }),
-                // The session has no sequence left, because an old submission has no answer yet. The next turn opens another session.
+                Some(sequence) => return Ok(SharedSequenceGuard { session, sequence }),
+                // The session has no sequence left, because an old submission has no response yet. The next turn opens another session.
                 None => drop(self.lock().session.take_if(|open| Arc::ptr_eq(open, &session))),
             }
         }
@@ -295,8 +296,8 @@ impl<T: Shareable> Batches<T> {
             return Ok(session);
         }
         let client_id = match self.deduplication {
-            Deduplication::Session => Box::pin(client.open_session()).await?.client_id().to_owned(),
-            Deduplication::Keys => String::new(),
+            DeduplicationMode::Session => Box::pin(client.open_session()).await?.client_id().to_owned(),
+            DeduplicationMode::Keys => String::new(),
         };
         let sequences = Mutex::new(Sequences::new(1));
         let session = Arc::new(SharedSession { client_id, sequences });

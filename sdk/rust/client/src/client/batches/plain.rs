@@ -4,14 +4,14 @@ use bytes::Bytes;
 use raftlog_proto::v1::{SubmitManyRequest, SubmitManyResponse};
 use tonic::{Code, Request, Response, Status};
 
-use super::Shareable;
+use super::BatchableSubmission;
 use crate::{
     client::{Committed, WaitFor},
-    connection::Connection,
+    connection::GrpcConnection,
     connection::operations,
 };
 
-impl Shareable for Bytes {
+impl BatchableSubmission for Bytes {
     type Request = SubmitManyRequest;
     type Response = SubmitManyResponse;
     type Final = Committed;
@@ -33,7 +33,7 @@ impl Shareable for Bytes {
     }
 
     async fn send(
-        channel: Connection,
+        channel: GrpcConnection,
         request: Request<SubmitManyRequest>,
     ) -> Result<Response<SubmitManyResponse>, Status> {
         operations(channel).submit_many(request).await
@@ -50,13 +50,13 @@ impl Shareable for Bytes {
         move |sequence| {
             let found = indexes.binary_search_by_key(&sequence, |&(sequence, _)| sequence);
             let Some(&(_, index)) = found.ok().and_then(|at| indexes.get(at)) else {
-                let refused = response
+                let rejected = response
                     .refused
                     .iter()
-                    .find(|refused| refused.sequence == sequence);
-                return Err(refused.map(|refused| {
-                    let code = Code::from_i32(refused.code);
-                    Status::with_details(code, refused.message.clone(), refused.details.clone())
+                    .find(|rejected| rejected.sequence == sequence);
+                return Err(rejected.map(|rejected| {
+                    let code = Code::from_i32(rejected.code);
+                    Status::with_details(code, rejected.message.clone(), rejected.details.clone())
                 }));
             };
             Ok(Committed {

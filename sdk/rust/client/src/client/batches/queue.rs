@@ -10,7 +10,7 @@ use crate::sequences::Sequences;
 const OPERATIONS_MAX: usize = 256;
 /// Maximum bytes of operations in a message, not counting its last operation.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// Submissions whose callers have given up are removed when this many wait, and whenever the number has doubled.
+/// Submissions whose callers have stopped waiting are removed when this many wait, and whenever the number has doubled.
 const WAITING_MIN: usize = 1_024;
 
 /// The slot of a submission in a [`Queue`].
@@ -36,7 +36,7 @@ pub struct Taken<C, T = Bytes> {
     pub sequence: u64,
     /// Its data.
     pub operation: T,
-    /// The receiver of its answer.
+    /// The receiver of its response.
     pub caller: C,
 }
 
@@ -120,7 +120,7 @@ impl<C, T: Content> Queue<C, T> {
             .map(|(_, _, caller)| caller)
     }
 
-    /// Whether a message may have taken the submission. If not, and its caller has given up, it is never sent.
+    /// Whether a message may have taken the submission. If not, and its caller has stopped waiting, it is never sent.
     pub fn may_be_sent(&self, ticket: Ticket) -> bool {
         Some(ticket) <= self.last_taken
     }

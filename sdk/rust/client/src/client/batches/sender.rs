@@ -1,4 +1,4 @@
-//! The tasks that send shared messages and distribute their answers.
+//! The tasks that send shared messages and distribute their responses.
 
 use std::{
     pin::pin,
@@ -9,14 +9,17 @@ use std::{
 use raftlog_proto::{error, reason};
 use tonic::{Code, Request, Status};
 
-use super::{Batches, Caller, Earlier, PendingSequence, Shareable, SharedOutcome, SharedSession, State};
+use super::{
+    BatchOutcomeSender, BatchableSubmission, BatchedOutcome, PriorAttemptsOutcome, SharedSequenceGuard,
+    SharedSession, SubmissionBatcher, SubmissionBatcherState,
+};
 use crate::{
     client::{Client, WaitFor},
-    connection::Connection,
+    connection::GrpcConnection,
     endpoint::Endpoint,
     error::Class,
     liveness::transfer_time,
-    retry::Failure,
+    retry::CallAttemptFailure,
 };
 
 /// Maximum number of messages in progress.
@@ -26,50 +29,54 @@ const PARTIAL_MESSAGES_MAX: usize = 2;
 /// [`PARTIAL_MESSAGES_MAX`] no longer applies from this round trip on, as between regions. Waiting for an earlier message would cost far
 /// more than an fsync then.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(25);
-/// After its transfer, a message waits this long for executions, so that a slow operation does not hold up the others. Its caller then waits by itself.
-const EXECUTION_MAX: Duration = Duration::from_secs(1);
+/// After its transfer, a message waits this long for executions, so that a slow operation does not block the others. Its caller then waits
+/// by itself.
+const EXECUTION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A message yields to the runtime's other tasks at most this often.
-const GATHERING_YIELDS_MAX: usize = 16;
+const ACCUMULATE_YIELDS_MAX: usize = 16;
 /// Time limit for opening the session.
-const OPEN_MAX: Duration = Duration::from_secs(1);
+const OPEN_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
 /// If the session cannot be opened, submissions are sent by themselves for this time.
 const UNOPENED_FOR: Duration = Duration::from_secs(2);
-/// A server that does not support shared messages is asked again after this time: it may have been upgraded.
+/// A server that does not support shared messages is tried again after this time: it may have been upgraded.
 const UNSUPPORTED_FOR: Duration = Duration::from_mins(1);
 
 /// The task of a message. If its runtime ends, submissions do not wait for it.
-pub(super) struct Sender<T: Shareable> {
+pub(super) struct BatchSendTask<T: BatchableSubmission> {
     client: Client,
-    batches: Arc<Batches<T>>,
-    is_gathering: bool,
+    batches: Arc<SubmissionBatcher<T>>,
+    is_accumulating: bool,
     is_counted: bool,
 }
 
-struct Message<T: Shareable> {
+struct BatchedRequest<T: BatchableSubmission> {
     request: T::Request,
     /// The size of its submissions.
     bytes: usize,
 }
 
 /// The sequences in a message, and their callers.
-type Batch<T> = Vec<(PendingSequence, Caller<T>)>;
+type BatchCallers<T> = Vec<(SharedSequenceGuard, BatchOutcomeSender<T>)>;
 
-impl<T: Shareable> Sender<T> {
+impl<T: BatchableSubmission> BatchSendTask<T> {
     /// The task for another message, if that is needed and allowed. Start it after releasing the state.
     pub(super) fn if_needed(
         client: &Client,
-        batches: &Arc<Batches<T>>,
-        state: &mut State<T>,
+        batches: &Arc<SubmissionBatcher<T>>,
+        state: &mut SubmissionBatcherState<T>,
     ) -> Option<Self> {
-        if state.is_gathering || state.senders >= messages_max(state) || state.queue.next_message_len() == 0 {
+        if state.is_accumulating
+            || state.senders >= messages_max(state)
+            || state.queue.next_message_len() == 0
+        {
             return None;
         }
-        state.is_gathering = true;
+        state.is_accumulating = true;
         state.senders += 1;
         Some(Self {
             client: client.clone(),
             batches: Arc::clone(batches),
-            is_gathering: true,
+            is_accumulating: true,
             is_counted: true,
         })
     }
@@ -79,19 +86,19 @@ impl<T: Shareable> Sender<T> {
     }
 
     async fn run(mut self) {
-        self.gather().await;
+        self.accumulate().await;
         if let Some(session) = self.session().await {
             let target = self.client.target();
             if let Ok(channel) = self.client.connect(&target, self.client.options().timeout).await {
                 let (message, batch) = self.take(&session);
-                self.hand_over(Self::stop_gathering);
+                self.release_slot(Self::stop_accumulating);
                 let client = self.client.clone();
                 let batches = Arc::clone(&self.batches);
                 let mut sending = pin!(batches.send(&client, message, batch, &target, channel));
                 if batches.wait_for == WaitFor::Executed {
                     if tokio::time::timeout(LONG_ROUND_TRIP, &mut sending).await.is_err() {
                         // Later submissions do not wait for a slow execution.
-                        self.hand_over(Self::leave);
+                        self.release_slot(Self::leave);
                         sending.await;
                     }
                 } else {
@@ -99,16 +106,16 @@ impl<T: Shareable> Sender<T> {
                 }
             } else {
                 self.client.targets().failed(&target);
-                self.give_back();
+                self.return_unsent();
             }
         } else {
-            self.give_back();
+            self.return_unsent();
         }
-        self.hand_over(Self::leave);
+        self.release_slot(Self::leave);
     }
 
     /// Frees a slot for another task, and starts it if submissions wait.
-    fn hand_over(&mut self, free_slot: fn(&mut Self, &mut State<T>)) {
+    fn release_slot(&mut self, free_slot: fn(&mut Self, &mut SubmissionBatcherState<T>)) {
         let batches = Arc::clone(&self.batches);
         let mut state = batches.lock();
         free_slot(self, &mut state);
@@ -119,19 +126,19 @@ impl<T: Shareable> Sender<T> {
         }
     }
 
-    fn stop_gathering(&mut self, state: &mut State<T>) {
-        state.is_gathering &= !std::mem::take(&mut self.is_gathering);
+    fn stop_accumulating(&mut self, state: &mut SubmissionBatcherState<T>) {
+        state.is_accumulating &= !std::mem::take(&mut self.is_accumulating);
     }
 
-    fn leave(&mut self, state: &mut State<T>) {
-        self.stop_gathering(state);
+    fn leave(&mut self, state: &mut SubmissionBatcherState<T>) {
+        self.stop_accumulating(state);
         state.senders -= usize::from(std::mem::take(&mut self.is_counted));
     }
 
-    /// Lets other tasks run for as long as they add submissions: the callers that an answer has woken share the next message.
-    async fn gather(&self) {
+    /// Lets other tasks run for as long as they add submissions: the callers that a response has woken share the next message.
+    async fn accumulate(&self) {
         let waiting = || self.batches.lock().queue.next_message_len();
-        for _ in 0..GATHERING_YIELDS_MAX {
+        for _ in 0..ACCUMULATE_YIELDS_MAX {
             let before = waiting();
             tokio::task::yield_now().await;
             if waiting() == before {
@@ -140,43 +147,43 @@ impl<T: Shareable> Sender<T> {
         }
     }
 
-    /// The callers that wait submit their operations by themselves.
-    fn give_back(&self) {
+    /// Returns the queued submissions to their callers, who then send them individually.
+    fn return_unsent(&self) {
         let callers = self.batches.lock().queue.give_back();
         for caller in callers {
-            // The caller may have given up.
-            let _ = caller.send(SharedOutcome::Unsent);
+            // The caller may have stopped waiting.
+            let _ = caller.send(BatchedOutcome::Unsent);
         }
     }
 
     /// The shared session, which is opened for the first message.
     async fn session(&self) -> Option<Arc<SharedSession>> {
-        let opened = tokio::time::timeout(OPEN_MAX, self.batches.session(&self.client)).await;
+        let opened = tokio::time::timeout(OPEN_SESSION_TIMEOUT, self.batches.session(&self.client)).await;
         let Ok(Ok(session)) = opened else {
-            self.batches.lock().alone_until = Some(Instant::now() + UNOPENED_FOR);
+            self.batches.lock().unbatched_until = Some(Instant::now() + UNOPENED_FOR);
             return None;
         };
         Some(session)
     }
 
     /// Takes the submissions for a message.
-    fn take(&self, session: &Arc<SharedSession>) -> (Message<T>, Batch<T>) {
+    fn take(&self, session: &Arc<SharedSession>) -> (BatchedRequest<T>, BatchCallers<T>) {
         let (taken, acknowledged_through) = {
             let mut state = self.batches.lock();
             let mut sequences = session.sequences();
             if sequences.capacity() == 0 {
-                // A submission without an answer holds up all later sequences.
+                // A submission without a response blocks all later sequences.
                 state.session = None;
             }
             (
-                state.queue.take(&mut sequences, Caller::is_closed),
+                state.queue.take(&mut sequences, BatchOutcomeSender::is_closed),
                 sequences.acknowledged_through(),
             )
         };
         let bytes = taken.iter().map(|taken| taken.operation.bytes()).sum();
         let mut batch = Vec::with_capacity(taken.len());
         let submissions = taken.into_iter().map(|taken| {
-            let sequence = PendingSequence {
+            let sequence = SharedSequenceGuard {
                 session: Arc::clone(session),
                 sequence: taken.sequence,
             };
@@ -189,18 +196,18 @@ impl<T: Shareable> Sender<T> {
             self.batches.wait_for,
             submissions,
         );
-        (Message { request, bytes }, batch)
+        (BatchedRequest { request, bytes }, batch)
     }
 }
 
-impl<T: Shareable> Batches<T> {
+impl<T: BatchableSubmission> SubmissionBatcher<T> {
     async fn send(
         &self,
         client: &Client,
-        message: Message<T>,
-        batch: Batch<T>,
+        message: BatchedRequest<T>,
+        batch: BatchCallers<T>,
         target: &Endpoint,
-        channel: Connection,
+        channel: GrpcConnection,
     ) {
         if batch.is_empty() {
             return;
@@ -209,8 +216,8 @@ impl<T: Shareable> Batches<T> {
             Ok(response) => self.distribute(batch, response),
             Err(earlier) => {
                 for (sequence, caller) in batch {
-                    // The caller may have given up.
-                    let _ = caller.send(SharedOutcome::Repeat { sequence, earlier });
+                    // The caller may have stopped waiting.
+                    let _ = caller.send(BatchedOutcome::Repeat { sequence, earlier });
                 }
             }
         }
@@ -221,15 +228,15 @@ impl<T: Shareable> Batches<T> {
         &self,
         client: &Client,
         target: &Endpoint,
-        channel: Connection,
-        message: Message<T>,
-    ) -> Result<T::Response, Earlier> {
+        channel: GrpcConnection,
+        message: BatchedRequest<T>,
+    ) -> Result<T::Response, PriorAttemptsOutcome> {
         let timeout = match self.wait_for {
             WaitFor::Committed => client.options().timeout,
             WaitFor::Executed => client
                 .options()
                 .timeout
-                .min(EXECUTION_MAX + transfer_time(message.bytes)),
+                .min(EXECUTION_WAIT_MAX + transfer_time(message.bytes)),
         };
         let _upload = channel.upload(message.bytes);
         let mut request = Request::new(message.request);
@@ -245,66 +252,68 @@ impl<T: Shareable> Batches<T> {
                 return Ok(response);
             }
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                self.lock().alone_until = Some(Instant::now() + UNSUPPORTED_FOR);
-                return Err(Earlier::NotAppended);
+                self.lock().unbatched_until = Some(Instant::now() + UNSUPPORTED_FOR);
+                return Err(PriorAttemptsOutcome::NotAppended);
             }
             Ok(Err(status)) => status,
             Err(_) => {
                 client.targets().failed(target);
-                return Err(Earlier::MaybeAppended);
+                return Err(PriorAttemptsOutcome::MaybeAppended);
             }
         };
         let failed = client.attempt_failed_as(&identity, target, &status);
         client.targets().failed(target);
         Err(match failed.failure {
-            Failure::Unanswered | Failure::Answered(Class::Unknown { .. }) => Earlier::MaybeAppended,
-            _ => Earlier::NotAppended,
+            CallAttemptFailure::TimedOut | CallAttemptFailure::Errored(Class::Unknown { .. }) => {
+                PriorAttemptsOutcome::MaybeAppended
+            }
+            _ => PriorAttemptsOutcome::NotAppended,
         })
     }
 
-    /// Gives each caller its answer.
-    fn distribute(&self, batch: Batch<T>, response: T::Response) {
+    /// Gives each caller its response.
+    fn distribute(&self, batch: BatchCallers<T>, response: T::Response) {
         let mut outcome_of = T::outcomes(response);
         for (sequence, caller) in batch {
             let answer = match outcome_of(sequence.sequence) {
-                Ok(outcome) => SharedOutcome::Final(outcome),
+                Ok(outcome) => BatchedOutcome::Final(outcome),
                 Err(status) => self.refused(sequence, status),
             };
-            // The caller may have given up.
+            // The caller may have stopped waiting.
             let _ = caller.send(answer);
         }
     }
 
-    /// The caller submits a refused operation again, with the usual retries and errors.
-    fn refused(&self, sequence: PendingSequence, status: Option<Status>) -> SharedOutcome<T> {
+    /// The caller submits a rejected operation again, with the usual retries and errors.
+    fn refused(&self, sequence: SharedSequenceGuard, status: Option<Status>) -> BatchedOutcome<T> {
         if status.as_ref().and_then(error::reason_of).as_deref() == Some(reason::SESSION_EXPIRED) {
             // The cluster has evicted the session. This was the first attempt in it.
             self.forget_session();
-            return SharedOutcome::Unsent;
+            return BatchedOutcome::Unsent;
         }
         let earlier = match status {
-            Some(status) if error::nothing_appended(&status) => Earlier::NotAppended,
-            status => status
-                .as_ref()
-                .and_then(error::committed_index_of)
-                .map_or(Earlier::MaybeAppended, Earlier::Committed),
+            Some(status) if error::nothing_appended(&status) => PriorAttemptsOutcome::NotAppended,
+            status => status.as_ref().and_then(error::committed_index_of).map_or(
+                PriorAttemptsOutcome::MaybeAppended,
+                PriorAttemptsOutcome::Committed,
+            ),
         };
-        SharedOutcome::Repeat { sequence, earlier }
+        BatchedOutcome::Repeat { sequence, earlier }
     }
 }
 
-impl<T: Shareable> Drop for Sender<T> {
+impl<T: BatchableSubmission> Drop for BatchSendTask<T> {
     fn drop(&mut self) {
         if self.is_counted {
             let batches = Arc::clone(&self.batches);
             self.leave(&mut batches.lock());
-            self.give_back();
+            self.return_unsent();
         }
     }
 }
 
 /// The number of messages that may be in progress, including the next message.
-fn messages_max<T: Shareable>(state: &State<T>) -> usize {
+fn messages_max<T: BatchableSubmission>(state: &SubmissionBatcherState<T>) -> usize {
     if state.queue.fills_message() || state.round_trip >= LONG_ROUND_TRIP {
         MESSAGES_MAX
     } else {
@@ -319,9 +328,9 @@ mod tests {
     #[test]
     fn partial_messages_wait_only_for_short_round_trips() {
         for (milliseconds, expected) in [(0, 2), (4, 2), (87, 4)] {
-            let state = State::<bytes::Bytes> {
+            let state = SubmissionBatcherState::<bytes::Bytes> {
                 round_trip: Duration::from_millis(milliseconds),
-                ..State::default()
+                ..SubmissionBatcherState::default()
             };
             assert_eq!(messages_max(&state), expected, "{milliseconds} ms");
         }

@@ -1,14 +1,14 @@
-//! A time on both clocks. Only the wall clock goes on while the machine is suspended.
+//! A time on both the monotonic clock and the wall clock. Only the wall clock goes on while the machine is suspended.
 
 use std::time::{Duration, Instant, SystemTime};
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Moment {
+pub(super) struct DualClockInstant {
     pub(super) monotonic: Instant,
     wall: SystemTime,
 }
 
-impl Moment {
+impl DualClockInstant {
     pub(super) fn now() -> Self {
         Self {
             monotonic: Instant::now(),
@@ -30,8 +30,8 @@ mod tests {
     #[test]
     fn a_suspended_machine_counts_and_a_clock_that_was_set_back_does_not() {
         let hour = Duration::from_hours(1);
-        let before = Moment::now();
-        let after = Moment {
+        let before = DualClockInstant::now();
+        let after = DualClockInstant {
             wall: before.wall + hour,
             ..before
         };

@@ -12,23 +12,23 @@ const OPERATIONS_AT_FIRST: usize = 2;
 const OPERATIONS_GROWTH: usize = 8;
 /// A handler of whole leases may take as long for one operation as for many, so its leases grow by at least this factor.
 const WHOLE_LEASE_GROWTH: usize = 2;
-const ANSWER_BYTES_MIN: usize = 8 << 10;
-const ANSWER_BYTES_AT_FIRST: usize = 256 << 10;
-const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// The limit of an answer grows by at most this factor at a time, and shrinks by it after an answer that has not arrived.
-const ANSWER_BYTES_STEP: usize = 4;
-/// An answer should arrive within this time, and before its leases need an extension.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
-/// If a pull fails this long after its wait, its answer was probably on its way.
-const ANSWER_OVERDUE: Duration = Duration::from_millis(250);
-/// After a slow answer, the next gets this many times as long.
+const RESPONSE_BYTES_MIN: usize = 8 << 10;
+const RESPONSE_BYTES_AT_FIRST: usize = 256 << 10;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// The limit of a response grows by at most this factor at a time, and shrinks by it after a response that has not arrived.
+const RESPONSE_BYTES_STEP: usize = 4;
+/// A response should arrive within this time, and before its leases need an extension.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(2);
+/// If a pull fails this long after its wait, its response was probably on its way.
+const RESPONSE_OVERDUE: Duration = Duration::from_millis(250);
+/// After a slow response, the next gets this many times as long.
 const SLACK_FACTOR: u32 = 2;
-/// Enough for the largest answer on a slow link.
+/// Enough for the largest response on a slow link.
 const SLACK_MAX: Duration = Duration::from_mins(2);
 
-/// What the application's handler gets in one call.
+/// The unit of work that the application's handler gets in one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unit {
+pub(super) enum HandlerGranularity {
     Operation,
     Lease,
 }
@@ -39,36 +39,36 @@ fn fitting(count: usize, took: Duration, time: Duration) -> usize {
     usize::try_from(fitting).unwrap_or(usize::MAX)
 }
 
-/// The size of a lease with which handlers neither wait for operations nor leave many unused.
+/// Adapts the size of leases, so that handlers neither wait for operations nor leave many unused.
 #[derive(Debug)]
-pub(super) struct Pace {
-    pub(super) unit: Unit,
+pub(super) struct LeaseSizer {
+    pub(super) granularity: HandlerGranularity,
     pub(super) operations: usize,
     operations_max: usize,
 }
 
-impl Pace {
+impl LeaseSizer {
     /// `chosen` is the maximum that the application has set. For a handler of whole leases, that is the size of its batches.
     /// The caller ensures that it is at least 1.
-    pub(super) fn new(unit: Unit, chosen: Option<usize>) -> Self {
+    pub(super) fn new(granularity: HandlerGranularity, chosen: Option<usize>) -> Self {
         let operations_max = chosen.unwrap_or(OPERATIONS_DEFAULT);
-        let batch = chosen.filter(|_| unit == Unit::Lease);
+        let batch = chosen.filter(|_| granularity == HandlerGranularity::Lease);
         Self {
-            unit,
+            granularity,
             operations: batch.unwrap_or(OPERATIONS_AT_FIRST).min(operations_max),
             operations_max,
         }
     }
 
     /// Takes the numbers of operations of a lease that has not failed.
-    pub(super) fn ended(&mut self, done: usize, left: usize, took: Duration) {
+    pub(super) fn on_lease_end(&mut self, done: usize, left: usize, took: Duration) {
         let is_cut_short = done > 0 && left > 0 && took >= LEASE_USE_MAX;
         if !is_cut_short && done < self.operations {
             // A lease that was not full says nothing about the subjects that have a backlog.
             return;
         }
         let mut wanted = fitting(done, took, LEASE_USE_MAX).saturating_add(1);
-        if self.unit == Unit::Lease && !is_cut_short {
+        if self.granularity == HandlerGranularity::Lease && !is_cut_short {
             wanted = wanted.max(self.operations * WHOLE_LEASE_GROWTH);
         }
         let most = self.operations_max.min(self.operations * OPERATIONS_GROWTH);
@@ -77,43 +77,43 @@ impl Pace {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Transfer {
-    /// The limit of an answer.
+pub(super) struct PullResponseSizer {
+    /// The limit of a response.
     pub(super) bytes: usize,
     /// Adds to the time limit of a pull, because a single operation cannot be made smaller.
     pub(super) slack: Duration,
 }
 
-impl Default for Transfer {
+impl Default for PullResponseSizer {
     fn default() -> Self {
         Self {
-            bytes: ANSWER_BYTES_AT_FIRST,
+            bytes: RESPONSE_BYTES_AT_FIRST,
             slack: Duration::ZERO,
         }
     }
 }
 
-impl Transfer {
-    /// Takes the size of an answer, and the time since its pull was sent. If the pull has waited, the limit shrinks for no reason, and
-    /// the next answers restore it.
-    pub(super) fn answered(&mut self, bytes: usize, took: Duration, lease_timeout: Duration) {
-        let time = ANSWER_TIME_MAX.min(lease_timeout / EXTENSIONS_PER_TIMEOUT);
+impl PullResponseSizer {
+    /// Takes the size of a response, and the time since its pull was sent. If the pull has waited, the limit shrinks for no reason, and the
+    /// next responses restore it.
+    pub(super) fn on_response(&mut self, bytes: usize, took: Duration, lease_timeout: Duration) {
+        let time = RESPONSE_TIME_MAX.min(lease_timeout / EXTENSIONS_PER_TIMEOUT);
         let wanted = fitting(bytes, took, time);
-        // No limit would make a small answer smaller, and its pull has probably spent the time waiting for operations.
-        if took > time && bytes > ANSWER_BYTES_MIN {
-            self.bytes = wanted.clamp(ANSWER_BYTES_MIN, ANSWER_BYTES_MAX);
+        // No limit would make a small response smaller, and its pull has probably spent the time waiting for operations.
+        if took > time && bytes > RESPONSE_BYTES_MIN {
+            self.bytes = wanted.clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX);
             self.slack = SLACK_MAX.min(took * SLACK_FACTOR);
         } else {
-            let most = ANSWER_BYTES_MAX.min(self.bytes * ANSWER_BYTES_STEP);
+            let most = RESPONSE_BYTES_MAX.min(self.bytes * RESPONSE_BYTES_STEP);
             self.bytes = wanted.clamp(self.bytes, most);
             self.slack = Duration::ZERO;
         }
     }
 
-    /// Takes a pull that has ended without a word from the cluster.
-    pub(super) fn unanswered(&mut self, took: Duration, wait: Duration) {
-        if took >= wait + ANSWER_OVERDUE {
-            self.bytes = ANSWER_BYTES_MIN.max(self.bytes / ANSWER_BYTES_STEP);
+    /// Records a pull that has ended without any response from the cluster.
+    pub(super) fn on_no_response(&mut self, took: Duration, wait: Duration) {
+        if took >= wait + RESPONSE_OVERDUE {
+            self.bytes = RESPONSE_BYTES_MIN.max(self.bytes / RESPONSE_BYTES_STEP);
             self.slack = SLACK_MAX.min(took * SLACK_FACTOR);
         }
     }
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn leases_fit_the_speed_of_handlers() {
-        let mut pace = Pace::new(Unit::Operation, None);
+        let mut pace = LeaseSizer::new(HandlerGranularity::Operation, None);
         for (done, left, milliseconds, operations) in [
             (1, 0, 1, 2),
             (2, 0, 1, 16),
@@ -136,7 +136,7 @@ mod tests {
             (1, 0, 1_050, 1),
             (1, 0, 0, 8),
         ] {
-            pace.ended(done, left, Duration::from_millis(milliseconds));
+            pace.on_lease_end(done, left, Duration::from_millis(milliseconds));
             assert_eq!(pace.operations, operations);
         }
     }
@@ -144,10 +144,10 @@ mod tests {
     #[test]
     fn whole_leases_shrink_only_if_operations_are_left() {
         let slow = Duration::from_secs(5);
-        let mut pace = Pace::new(Unit::Lease, Some(100));
+        let mut pace = LeaseSizer::new(HandlerGranularity::Lease, Some(100));
         assert_eq!(pace.operations, 100);
         for (done, left, operations) in [(100, 0, 100), (1, 99, 1), (1, 0, 2), (2, 0, 4)] {
-            pace.ended(done, left, slow);
+            pace.on_lease_end(done, left, slow);
             assert_eq!(pace.operations, operations);
         }
     }
@@ -155,17 +155,17 @@ mod tests {
     #[test]
     fn answers_fit_the_speed_of_the_link() {
         let seconds = Duration::from_secs;
-        let mut link = Transfer::default();
-        link.answered(100, seconds(10), seconds(60));
-        link.unanswered(seconds(5), seconds(10));
-        assert_eq!(link, Transfer::default());
+        let mut link = PullResponseSizer::default();
+        link.on_response(100, seconds(10), seconds(60));
+        link.on_no_response(seconds(5), seconds(10));
+        assert_eq!(link, PullResponseSizer::default());
         for _ in 0..3 {
-            link.answered(link.bytes, Duration::from_millis(1), seconds(60));
+            link.on_response(link.bytes, Duration::from_millis(1), seconds(60));
         }
-        assert_eq!(link.bytes, ANSWER_BYTES_MAX);
-        link.unanswered(seconds(15), seconds(10));
+        assert_eq!(link.bytes, RESPONSE_BYTES_MAX);
+        link.on_no_response(seconds(15), seconds(10));
         assert_eq!((link.bytes, link.slack), (1 << 20, seconds(30)));
-        link.answered(1 << 20, seconds(16), seconds(60));
+        link.on_response(1 << 20, seconds(16), seconds(60));
         assert_eq!((link.bytes, link.slack), (128 << 10, seconds(32)));
     }
 }
