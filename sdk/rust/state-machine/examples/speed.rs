@@ -22,14 +22,14 @@ type AnyError = Box<dyn std::error::Error + Send + Sync>;
 const RUN: Duration = Duration::from_secs(3);
 /// Operations per message, about as many as a replicator sends under load.
 const OPERATIONS: u64 = 512;
-/// Unanswered operations, about as many as a replicator allows.
-const UNANSWERED_MAX: u64 = 8_192;
+/// Outstanding operations, about as many as a replicator allows.
+const OUTSTANDING_MAX: u64 = 8_192;
 
 /// Keeps only its position.
 #[derive(Default)]
-struct Nothing(Position);
+struct NoopStateMachine(Position);
 
-impl StateMachine for Nothing {
+impl StateMachine for NoopStateMachine {
     fn position(&mut self) -> Result<Position, Failed> {
         Ok(self.0)
     }
@@ -53,7 +53,7 @@ impl StateMachine for Nothing {
     }
 }
 
-struct Stream {
+struct BenchApplyStream {
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
     data: Bytes,
@@ -61,7 +61,7 @@ struct Stream {
     applied: u64,
 }
 
-impl Stream {
+impl BenchApplyStream {
     async fn send(&mut self, count: u64) -> Result<(), AnyError> {
         let operations = (self.sent + 1..=self.sent + count).map(|index| AppliedOperation {
             index,
@@ -90,7 +90,7 @@ impl Stream {
     }
 }
 
-async fn open(url: String) -> Result<Stream, AnyError> {
+async fn open(url: String) -> Result<BenchApplyStream, AnyError> {
     let mut client = StateMachineClient::connect(url).await?;
     let (requests, queue) = mpsc::channel(2);
     let hello = apply_request::Message::Hello(ApplyHello {
@@ -100,7 +100,7 @@ async fn open(url: String) -> Result<Stream, AnyError> {
     });
     requests.send(ApplyRequest { message: Some(hello) }).await?;
     let responses = client.apply(ReceiverStream::new(queue)).await?.into_inner();
-    Ok(Stream {
+    Ok(BenchApplyStream {
         requests,
         responses,
         data: vec![7; 256].into(),
@@ -114,7 +114,9 @@ async fn main() -> Result<(), AnyError> {
     let socket = std::env::temp_dir().join(format!("state-machine-speed-{}.sock", std::process::id()));
     let listen = Listen::Unix(socket.clone());
     let url = listen.to_string();
-    tokio::spawn(async move { serve_until(&listen, Nothing::default(), std::future::pending()).await });
+    tokio::spawn(
+        async move { serve_until(&listen, NoopStateMachine::default(), std::future::pending()).await },
+    );
     while !socket.exists() {
         tokio::task::yield_now().await;
     }
@@ -123,7 +125,7 @@ async fn main() -> Result<(), AnyError> {
 
     let began = Instant::now();
     while began.elapsed() < RUN {
-        while stream.sent - stream.applied + OPERATIONS <= UNANSWERED_MAX {
+        while stream.sent - stream.applied + OPERATIONS <= OUTSTANDING_MAX {
             stream.send(OPERATIONS).await?;
         }
         stream.receive().await?;

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use crate::failure::{invalid, stopping};
-use crate::worker::{Applied, Begun, Call, Worker};
+use crate::worker::{ApplyBatchOutcome, ApplyStreamStart, StateMachineCall, StateMachineHandle};
 use crate::{AppliedOperation, Batch, Position};
 
 /// The lowest version of the service `StateMachine`.
@@ -25,13 +25,20 @@ const RESULTS_BYTES: usize = 1 << 20;
 /// Approximate size of a result without its bytes.
 const RESULT_FIXED_BYTES: usize = 8;
 
-pub(crate) type Responses = mpsc::Sender<Result<ApplyResponse, Status>>;
+pub(crate) type ApplyResponseSender = mpsc::Sender<Result<ApplyResponse, Status>>;
 
 /// Serves a stream until either side ends it.
-pub(crate) async fn run(worker: Worker, mut requests: Streaming<ApplyRequest>, responses: Responses) {
+pub(crate) async fn run(
+    worker: StateMachineHandle,
+    mut requests: Streaming<ApplyRequest>,
+    responses: ApplyResponseSender,
+) {
     let ended = async {
         let hello = hello(&mut requests).await?;
-        let begun = worker.call(Call::Begin).await.map_err(|_| stopping())?;
+        let begun = worker
+            .call(StateMachineCall::Begin)
+            .await
+            .map_err(|_| stopping())?;
         let begun = begun.map_err(|failed| failed.status())?;
         // A state machine that does not know outputs would take them for commands.
         let supported = if begun.last_output.is_some() {
@@ -41,12 +48,12 @@ pub(crate) async fn run(worker: Worker, mut requests: Streaming<ApplyRequest>, r
         };
         let version = hello.protocol_version.min(supported);
         send(&responses, position_message(version, &begun)).await?;
-        let Begun { stream, position, .. } = begun;
+        let ApplyStreamStart { stream, position, .. } = begun;
         let position = Position {
             cluster_id: hello.cluster_id,
             ..position
         };
-        let session = Session {
+        let session = ApplyStreamHandler {
             worker,
             stream,
             version,
@@ -89,7 +96,7 @@ fn output_number(version: u32, last_output: Option<u64>) -> u64 {
     last_output.filter(|_| version >= OUTPUTS_VERSION).unwrap_or(0)
 }
 
-fn position_message(version: u32, begun: &Begun) -> apply_response::Message {
+fn position_message(version: u32, begun: &ApplyStreamStart) -> apply_response::Message {
     apply_response::Message::Position(ApplyPosition {
         protocol_version: version,
         applied_index: begun.position.applied_index,
@@ -124,7 +131,7 @@ fn receive(mut requests: Streaming<ApplyRequest>) -> mpsc::Receiver<Result<Apply
     received
 }
 
-async fn send(responses: &Responses, message: apply_response::Message) -> Result<(), Status> {
+async fn send(responses: &ApplyResponseSender, message: apply_response::Message) -> Result<(), Status> {
     let response = ApplyResponse {
         message: Some(message),
     };
@@ -132,16 +139,16 @@ async fn send(responses: &Responses, message: apply_response::Message) -> Result
     responses.send(Ok(response)).await.map_err(disconnected)
 }
 
-struct Session {
-    worker: Worker,
+struct ApplyStreamHandler {
+    worker: StateMachineHandle,
     stream: u64,
     version: u32,
     /// The position of the state, in the cluster that the hello named.
     position: Position,
-    responses: Responses,
+    responses: ApplyResponseSender,
 }
 
-impl Session {
+impl ApplyStreamHandler {
     async fn run(
         mut self,
         mut received: mpsc::Receiver<Result<ApplyOperations, Status>>,
@@ -153,10 +160,10 @@ impl Session {
                 push_all(&mut batch, more?)?;
             }
             let stream = self.stream;
-            let applied = self.worker.call(|answer| Call::Apply {
+            let applied = self.worker.call(|answer| StateMachineCall::Apply {
                 stream,
                 batch,
-                answer,
+                response: answer,
             });
             let applied = applied.await.map_err(|_| stopping())?;
             if !self.send_results(applied).await? {
@@ -167,8 +174,8 @@ impl Session {
     }
 
     /// Sends the results of a batch; returns whether the stream can continue.
-    async fn send_results(&mut self, applied: Applied) -> Result<bool, Status> {
-        let Applied {
+    async fn send_results(&mut self, applied: ApplyBatchOutcome) -> Result<bool, Status> {
+        let ApplyBatchOutcome {
             last,
             results,
             wake_at_micros,

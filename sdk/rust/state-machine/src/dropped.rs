@@ -38,7 +38,7 @@ fn name_of(field: &str) -> String {
 pub(crate) fn fields(stored: &RawValue, restored: &RawValue) -> Vec<String> {
     let mut moved: HashMap<String, usize> = HashMap::new();
     each_difference(restored, Some(stored), "state", &mut |field, part| {
-        let Content { values, keys } = Content::of(field, part);
+        let FlattenedJson { values, keys } = FlattenedJson::of(field, part);
         for text in values.into_iter().chain(keys) {
             *moved.entry(text).or_default() += 1;
         }
@@ -48,7 +48,7 @@ pub(crate) fn fields(stored: &RawValue, restored: &RawValue) -> Vec<String> {
         if is_empty(part) {
             return;
         }
-        let Content { values, keys } = Content::of(field, part);
+        let FlattenedJson { values, keys } = FlattenedJson::of(field, part);
         for text in if values.is_empty() { keys } else { values } {
             match moved.get_mut(&text) {
                 Some(count) if *count > 0 => *count -= 1,
@@ -93,13 +93,13 @@ fn both<'a, T: Deserialize<'a>>(own: &'a RawValue, other: Option<&'a RawValue>) 
 
 /// The information in a part of a state, without its structure.
 #[derive(Default)]
-struct Content {
+struct FlattenedJson {
     values: Vec<String>,
     /// The keys of empty values. In a set, they are all the information.
     keys: Vec<String>,
 }
 
-impl Content {
+impl FlattenedJson {
     fn of(key: &str, value: &Value) -> Self {
         let mut content = Self::default();
         content.add(key, value);

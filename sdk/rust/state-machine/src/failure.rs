@@ -71,7 +71,7 @@ pub enum QueryError {
     OutOfRange(String),
     /// The state machine is busy: the client may try again later.
     Busy(String),
-    /// The state machine failed to answer.
+    /// The state machine failed to respond.
     Failed(Failed),
 }
 

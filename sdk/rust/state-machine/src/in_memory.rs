@@ -8,8 +8,8 @@ use serde_json::value::{RawValue, to_raw_value};
 use tracing::warn;
 
 use crate::dropped;
-use crate::outputs::Outputs;
-use crate::timers::Saved;
+use crate::outputs::PendingOutputQueue;
+use crate::timers::SavedTimer;
 use crate::{AppliedOperation, Batch, Failed, Output, Position, QueryError, Snapshot, StateMachine, Timers};
 
 /// A state that fits into memory. [`InMemory`] makes a [`StateMachine`] of it.
@@ -21,7 +21,7 @@ use crate::{AppliedOperation, Batch, Failed, Output, Position, QueryError, Snaps
 /// Effects and results must depend on the state and the operations alone: not on clocks, random numbers or the order
 /// of a hash map. A panic ends the process.
 pub trait State: Default + Serialize + DeserializeOwned + Send + 'static {
-    /// The names in JSON, at any depth, of fields of earlier versions that this version has given up on purpose; `*` accepts all. Other
+    /// The names in JSON, at any depth, of fields of earlier versions that this version has removed on purpose; `*` accepts all. Other
     /// stored values that a restore drops are reported, and the operator then pauses the rollout.
     const ACCEPT_DROPPED: &'static [&'static str] = &[];
 
@@ -30,7 +30,7 @@ pub trait State: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The timers that the operation's time has reached have fired before. Ticks and outputs never come here.
     fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8>;
 
-    /// Reads the state. The answer may have up to 64 KiB.
+    /// Reads the state. The response may have up to 64 KiB.
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError>;
 
     /// The timer with this key has fired, and is removed.
@@ -52,9 +52,9 @@ pub struct InMemory<S> {
 
 /// A snapshot. The SDKs for Go and Python write the same JSON.
 #[derive(Serialize, Deserialize)]
-struct Contents<S, K, O> {
+struct InMemorySnapshot<S, K, O> {
     state: S,
-    timers: Vec<Saved<K>>,
+    timers: Vec<SavedTimer<K>>,
     /// Absent until the first output.
     #[serde(skip_serializing_if = "Option::is_none")]
     outputs: Option<O>,
@@ -65,7 +65,7 @@ struct Contents<S, K, O> {
 
 /// The state in a snapshot, as it was written.
 #[derive(Deserialize)]
-struct Stored<'a> {
+struct RawSnapshotState<'a> {
     #[serde(borrow)]
     state: &'a RawValue,
 }
@@ -109,7 +109,7 @@ impl<S: State> StateMachine for InMemory<S> {
     }
 
     fn snapshot(&mut self) -> Result<Snapshot, Failed> {
-        let contents = Contents {
+        let contents = InMemorySnapshot {
             state: &self.state,
             timers: self.timers.save(),
             outputs: Some(self.timers.outputs.saved()).filter(|outputs| outputs.last() > 0),
@@ -120,7 +120,7 @@ impl<S: State> StateMachine for InMemory<S> {
         Ok(Box::new(move |out| {
             // serde_json can write values that it cannot read. So the snapshot is read once as a check, before the log behind it is
             // dropped.
-            serde_json::from_slice::<Contents<S, String, Outputs>>(&json).map_err(|error| {
+            serde_json::from_slice::<InMemorySnapshot<S, String, PendingOutputQueue>>(&json).map_err(|error| {
                 Failed::new(format!(
                     "the state cannot be restored from its JSON: {error}; keep floats finite, and nest less deeply"
                 ))
@@ -132,19 +132,20 @@ impl<S: State> StateMachine for InMemory<S> {
     fn restore(&mut self, position: Position, snapshot: &mut dyn Read) -> Result<(), Failed> {
         let mut json = Vec::new();
         snapshot.read_to_end(&mut json)?;
-        let Contents {
+        let InMemorySnapshot {
             state,
             timers,
             outputs,
             dropped: mut lost,
-        }: Contents<S, String, Outputs> = serde_json::from_slice(&json).map_err(|error| {
-            Failed::new(format!(
-                "the snapshot cannot be read as the JSON of this state: {error}"
-            ))
-        })?;
+        }: InMemorySnapshot<S, String, PendingOutputQueue> =
+            serde_json::from_slice(&json).map_err(|error| {
+                Failed::new(format!(
+                    "the snapshot cannot be read as the JSON of this state: {error}"
+                ))
+            })?;
         // If the state cannot be written, the next snapshot reports that.
         if let Ok(restored) = to_raw_value(&state)
-            && let Ok(stored) = serde_json::from_slice::<Stored<'_>>(&json)
+            && let Ok(stored) = serde_json::from_slice::<RawSnapshotState<'_>>(&json)
         {
             lost.extend(dropped::fields(stored.state, &restored));
         }
@@ -193,9 +194,9 @@ mod tests {
 
     /// Records what happens. `KEY=MICROS` sets a timer, and `KEY=` cancels it.
     #[derive(Default, Serialize, Deserialize)]
-    struct Diary(Vec<String>);
+    struct RecordingTestState(Vec<String>);
 
-    impl State for Diary {
+    impl State for RecordingTestState {
         fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
             let text = str::from_utf8(&operation.data).unwrap();
             match text.split_once('=') {
@@ -221,7 +222,7 @@ mod tests {
         }
     }
 
-    fn apply(machine: &mut InMemory<Diary>, operations: &[(&'static str, u64)]) -> Vec<Vec<u8>> {
+    fn apply(machine: &mut InMemory<RecordingTestState>, operations: &[(&'static str, u64)]) -> Vec<Vec<u8>> {
         let operations = operations.iter().map(|&(data, time)| match data {
             "" => AppliedOperation::tick(time),
             "output" => AppliedOperation {
@@ -233,7 +234,7 @@ mod tests {
         machine.apply(&Batch::of(machine.position, operations)).unwrap()
     }
 
-    fn snapshot(machine: &mut InMemory<Diary>) -> String {
+    fn snapshot(machine: &mut InMemory<RecordingTestState>) -> String {
         let mut json = Vec::new();
         machine.snapshot().unwrap()(&mut json).unwrap();
         String::from_utf8(json).unwrap()
@@ -241,8 +242,8 @@ mod tests {
 
     #[test]
     fn timers_fire_once_and_in_order_before_the_operation_that_reaches_them() {
-        type Case<'a> = (&'a [(&'static str, u64)], &'a str, Option<u64>);
-        let cases: [Case<'_>; 8] = [
+        type TimerTestCase<'a> = (&'a [(&'static str, u64)], &'a str, Option<u64>);
+        let cases: [TimerTestCase<'_>; 8] = [
             (&[("a=5", 10), ("x", 14)], "x", Some(15)),
             (&[("a=5", 10), ("x", 15), ("y", 16)], "a@15 x y", None),
             (
@@ -279,7 +280,7 @@ mod tests {
     #[test]
     fn output_stays_in_state_and_snapshots_until_the_log_has_it() {
         let mut first = InMemory::default();
-        let mut second = InMemory::<Diary>::default();
+        let mut second = InMemory::<RecordingTestState>::default();
         apply(&mut first, &[("emits=1", 1), ("", 2), ("emits=1", 2)]);
         assert_eq!(apply(&mut first, &[("output", 3)]), [b""]);
         let json = snapshot(&mut first);
@@ -303,9 +304,9 @@ mod tests {
     }
 
     #[derive(Default, Serialize, Deserialize)]
-    struct Measured(f64, serde_json::Value);
+    struct FloatTestState(f64, serde_json::Value);
 
-    impl State for Measured {
+    impl State for FloatTestState {
         fn apply(&mut self, _: &AppliedOperation, _: &mut Timers) -> Vec<u8> {
             Vec::new()
         }
@@ -321,7 +322,7 @@ mod tests {
         for (float, depth, is_fit) in [(0.5, 125, true), (f64::NAN, 0, false), (0.5, 126, false)] {
             let nested = (0..depth).fold(serde_json::Value::Null, |inner, _| vec![inner].into());
             let mut machine = InMemory {
-                state: Measured(float, nested),
+                state: FloatTestState(float, nested),
                 ..InMemory::default()
             };
             let mut json = Vec::new();

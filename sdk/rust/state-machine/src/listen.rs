@@ -41,18 +41,18 @@ impl fmt::Display for Listen {
 }
 
 /// An open socket.
-pub(crate) enum Listener {
+pub(crate) enum StateMachineListener {
     Unix(UnixListener),
     Tcp(TcpListener),
 }
 
 impl Listen {
-    pub(crate) async fn bind(&self) -> io::Result<Listener> {
+    pub(crate) async fn bind(&self) -> io::Result<StateMachineListener> {
         match self {
-            Self::Tcp(address) => bind_tcp(*address).await.map(Listener::Tcp),
+            Self::Tcp(address) => bind_tcp(*address).await.map(StateMachineListener::Tcp),
             Self::Unix(path) => {
                 remove_socket(path)?;
-                UnixListener::bind(path).map(Listener::Unix)
+                UnixListener::bind(path).map(StateMachineListener::Unix)
             }
         }
     }

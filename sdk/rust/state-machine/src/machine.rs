@@ -38,7 +38,7 @@ pub trait StateMachine: Send + 'static {
     /// restart it continues from the stored state.
     fn apply(&mut self, batch: &Batch) -> Result<Vec<Vec<u8>>, Failed>;
 
-    /// Reads the state. The answer may have up to 64 KiB.
+    /// Reads the state. The response may have up to 64 KiB.
     fn query(&mut self, query: &[u8]) -> Result<Vec<u8>, QueryError>;
 
     /// Takes a copy of the state, and returns a function that writes it out.

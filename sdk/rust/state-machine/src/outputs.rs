@@ -95,7 +95,7 @@ impl Output {
     }
 
     /// Converts the output for the replicator. An output that is too long becomes empty, which is just as invalid. If it were sent as it
-    /// is, it could exceed the size of a message and hold up all later outputs.
+    /// is, it could exceed the size of a message and block all later outputs.
     pub(crate) fn into_message(self) -> v1::StateMachineOutput {
         if self.bytes() > OPERATION_BYTES_MAX {
             return v1::StateMachineOutput::default();
@@ -110,7 +110,7 @@ impl Output {
 
 /// The outputs that the state has not seen in the log yet. The SDKs for Go and Python write the same JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Outputs {
+pub(crate) struct PendingOutputQueue {
     /// The number of outputs that have left the queue. Its head has the next number.
     appended: u64,
     queue: VecDeque<Output>,
@@ -125,7 +125,7 @@ pub(crate) struct Outputs {
     differing_index: Option<u64>,
 }
 
-impl Outputs {
+impl PendingOutputQueue {
     /// The number of the newest output.
     pub(crate) fn last(&self) -> u64 {
         self.appended.saturating_add(self.queue.len() as u64)
@@ -273,7 +273,7 @@ mod tests {
                     .map(|(subject, data)| Output::new(subject, data.to_owned()))
                     .collect()
             };
-            let mut outputs = Outputs::default();
+            let mut outputs = PendingOutputQueue::default();
             for output in listed("emitted") {
                 outputs.push(output).unwrap();
             }
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn passed_outputs_survive_a_snapshot() {
-        let mut outputs = Outputs::default();
+        let mut outputs = PendingOutputQueue::default();
         let mut saved = String::new();
         for index in (1..).take(SEARCHED_MAX + 1) {
             outputs.push(Output::new("added", "x")).unwrap();
@@ -301,11 +301,18 @@ mod tests {
                 ..AppliedOperation::new("old", 0)
             });
             saved = serde_json::to_string(&outputs.saved()).unwrap();
-            outputs = serde_json::from_str::<Outputs>(&saved).unwrap().restored();
+            outputs = serde_json::from_str::<PendingOutputQueue>(&saved)
+                .unwrap()
+                .restored();
         }
         assert!(outputs.queue.iter().all(|output| output.subject == "added"));
         assert!(saved.ends_with(r#""passed":257,"differing_index":1}"#));
-        assert_eq!(Outputs { passed: 0, ..outputs }.restored().differing_index, None);
+        assert_eq!(
+            PendingOutputQueue { passed: 0, ..outputs }
+                .restored()
+                .differing_index,
+            None
+        );
     }
 
     #[test]
@@ -316,12 +323,12 @@ mod tests {
 
     #[test]
     fn full_queue_refuses_outputs_also_after_a_restore() {
-        let mut outputs = Outputs::default();
+        let mut outputs = PendingOutputQueue::default();
         let large = Output::new("", vec![0_u8; 1 << 20]);
         for _ in 0..64 {
             outputs.push(large.clone()).unwrap();
         }
-        let mut outputs = Outputs { bytes: 0, ..outputs }.restored();
+        let mut outputs = PendingOutputQueue { bytes: 0, ..outputs }.restored();
         assert_eq!(outputs.push(Output::new("", "x")), Err(EmitError::QueueFull));
         outputs.remove(&AppliedOperation::default());
         assert_eq!((outputs.push(large), outputs.last()), (Ok(()), 65));

@@ -14,13 +14,13 @@ use crate::failure::invalid;
 const PIECES_MAX: usize = 2;
 
 /// Reads the pieces in order. The end is reached only if all of them have arrived; otherwise reading fails.
-pub(crate) struct Pieces {
+pub(crate) struct SnapshotPieceReader {
     queue: mpsc::Receiver<Bytes>,
     piece: Bytes,
     missing: u64,
 }
 
-impl Pieces {
+impl SnapshotPieceReader {
     /// A reader for a snapshot of `size` bytes, and the sender of its pieces.
     pub(crate) fn new(size: u64) -> (Self, mpsc::Sender<Bytes>) {
         let (sender, queue) = mpsc::channel(PIECES_MAX);
@@ -39,7 +39,7 @@ impl Pieces {
     }
 }
 
-impl Read for Pieces {
+impl Read for SnapshotPieceReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() && self.missing > 0 {
             let broken = || {
@@ -89,7 +89,7 @@ pub(crate) async fn header(requests: &mut Streaming<RestoreRequest>) -> Result<(
 
 /// Passes pieces on until the stream ends or the reader is dropped. If the stream breaks, the reader notices
 /// the missing bytes.
-pub(crate) async fn pass_on(mut requests: Streaming<RestoreRequest>, pieces: mpsc::Sender<Bytes>) {
+pub(crate) async fn forward_pieces(mut requests: Streaming<RestoreRequest>, pieces: mpsc::Sender<Bytes>) {
     while let Ok(Some(RestoreRequest {
         message: Some(restore_request::Message::Data(data)),
     })) = requests.message().await
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     fn read(size: u64, sent: &'static [&[u8]]) -> io::Result<Vec<u8>> {
-        let (mut pieces, sender) = Pieces::new(size);
+        let (mut pieces, sender) = SnapshotPieceReader::new(size);
         let sending = std::thread::spawn(move || {
             for piece in sent {
                 // Fails where the reader has failed.
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn an_incomplete_snapshot_is_found_if_reading_stops_early() {
-        let (mut pieces, sender) = Pieces::new(4);
+        let (mut pieces, sender) = SnapshotPieceReader::new(4);
         sender.blocking_send(Bytes::from_static(b"ab")).unwrap();
         drop(sender);
         assert_eq!(pieces.read(&mut [0; 2]).unwrap(), 2);

@@ -14,15 +14,15 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::server::TcpIncoming;
 
-use crate::listen::{Listen, Listener};
-use crate::service::Service;
-use crate::worker::Worker;
+use crate::listen::{Listen, StateMachineListener};
+use crate::service::StateMachineGrpcService;
+use crate::worker::StateMachineHandle;
 use crate::{Failed, StateMachine};
 
 const LISTEN_VARIABLE: &str = "STATE_MACHINE_LISTEN";
 const DEFAULT_LISTEN: &str = "127.0.0.1:7001";
 /// The time that open calls get to end after a signal.
-const END_MAX: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// Why a state machine could not be served.
 #[derive(Debug, Error)]
@@ -83,7 +83,7 @@ pub fn serve(listen: &Listen, machine: impl StateMachine) -> Result<(), ServeErr
         };
         serve_until(listen, machine, signals).await
     });
-    runtime.shutdown_timeout(END_MAX);
+    runtime.shutdown_timeout(SHUTDOWN_GRACE);
     served
 }
 
@@ -93,7 +93,7 @@ pub async fn serve_until(
     machine: impl StateMachine,
     end: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
-    let worker = Worker::start(machine).map_err(ServeError::Machine)?;
+    let worker = StateMachineHandle::start(machine).map_err(ServeError::Machine)?;
     let listen_error = |error| ServeError::Listen {
         at: listen.clone(),
         error,
@@ -108,7 +108,8 @@ pub async fn serve_until(
         .with_service_name(SERVICE_NAME)
         .build_v1()
         .expect("the embedded descriptors are valid");
-    let service = StateMachineServer::new(Service(worker)).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let service =
+        StateMachineServer::new(StateMachineGrpcService(worker)).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let server = raftlog_proto::http2::server()
         .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
         .initial_stream_window_size(4 << 20)
@@ -120,12 +121,12 @@ pub async fn serve_until(
     // A graceful shutdown would wait for ever, as the replicator keeps its Apply stream open.
     let serving = async {
         match listener {
-            Listener::Tcp(listener) => {
+            StateMachineListener::Tcp(listener) => {
                 // Otherwise a result may wait for the acknowledgement of the previous message.
                 let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
                 server.serve_with_incoming(incoming).await
             }
-            Listener::Unix(listener) => {
+            StateMachineListener::Unix(listener) => {
                 server
                     .serve_with_incoming(UnixListenerStream::new(listener))
                     .await

@@ -14,20 +14,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::failure::stopping;
-use crate::restore::{self, Pieces};
-use crate::worker::{Call, Worker};
+use crate::restore::{self, SnapshotPieceReader};
+use crate::worker::{StateMachineCall, StateMachineHandle};
 use crate::{Output, apply, snapshot};
 
 /// Responses that wait for flow control.
 const RESPONSES_MAX: usize = 4;
 
-/// Passes calls on to the worker.
-pub(crate) struct Service(pub(crate) Worker);
+/// Forwards gRPC calls to the thread of the state machine.
+pub(crate) struct StateMachineGrpcService(pub(crate) StateMachineHandle);
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl StateMachine for Service {
+impl StateMachine for StateMachineGrpcService {
     type ApplyStream = ResponseStream<ApplyResponse>;
     type SnapshotStream = ResponseStream<StateMachineSnapshotResponse>;
 
@@ -44,7 +44,11 @@ impl StateMachine for Service {
         &self,
         _: Request<StateMachineSnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let taken = self.0.call(Call::Snapshot).await.map_err(|_| stopping())?;
+        let taken = self
+            .0
+            .call(StateMachineCall::Snapshot)
+            .await
+            .map_err(|_| stopping())?;
         let (position, snapshot) = taken.map_err(|failed| failed.status())?;
         let pieces = snapshot::write(position, snapshot)?;
         Ok(Response::new(Box::pin(ReceiverStream::new(pieces))))
@@ -56,12 +60,12 @@ impl StateMachine for Service {
     ) -> Result<Response<RestoreResponse>, Status> {
         let mut requests = request.into_inner();
         let (position, size) = restore::header(&mut requests).await?;
-        let (pieces, sender) = Pieces::new(size);
-        tokio::spawn(restore::pass_on(requests, sender));
-        let restored = self.0.call(|answer| Call::Restore {
+        let (pieces, sender) = SnapshotPieceReader::new(size);
+        tokio::spawn(restore::forward_pieces(requests, sender));
+        let restored = self.0.call(|answer| StateMachineCall::Restore {
             position,
             pieces,
-            answer,
+            response: answer,
         });
         let restored = restored.await.map_err(|_| stopping())?;
         restored.map_err(|failed| failed.status())?;
@@ -73,7 +77,7 @@ impl StateMachine for Service {
         request: Request<StateMachineOutputsRequest>,
     ) -> Result<Response<StateMachineOutputsResponse>, Status> {
         let after = request.into_inner().after;
-        let response = self.0.call(|answer| Call::Outputs(after, answer));
+        let response = self.0.call(|answer| StateMachineCall::Outputs(after, answer));
         let outputs = response.await.map_err(|_| stopping())?;
         let outputs = outputs.map_err(|failed| failed.status())?;
         Ok(Response::new(StateMachineOutputsResponse {
@@ -86,7 +90,7 @@ impl StateMachine for Service {
         request: Request<StateMachineQueryRequest>,
     ) -> Result<Response<StateMachineQueryResponse>, Status> {
         let query = request.into_inner().query;
-        let response = self.0.call(|answer| Call::Query(query, answer));
+        let response = self.0.call(|answer| StateMachineCall::Query(query, answer));
         let (position, result) = response.await.map_err(|_| stopping())?;
         let result = result.map_err(|error| error.status())?.into();
         Ok(Response::new(StateMachineQueryResponse {

@@ -15,15 +15,15 @@ const PIECE_BYTES: usize = 512 << 10;
 /// Pieces that wait for the replicator.
 const PIECES_MAX: usize = 2;
 
-type Pieces = mpsc::Sender<Result<StateMachineSnapshotResponse, Status>>;
+type SnapshotPieceSender = mpsc::Sender<Result<StateMachineSnapshotResponse, Status>>;
 
 /// Collects written bytes into pieces.
-struct Writer {
-    pieces: Pieces,
+struct SnapshotPieceWriter {
+    pieces: SnapshotPieceSender,
     piece: BytesMut,
 }
 
-impl Writer {
+impl SnapshotPieceWriter {
     fn send(&mut self) -> io::Result<()> {
         let data = self.piece.split().freeze();
         let disconnected = |_| {
@@ -38,7 +38,7 @@ impl Writer {
     }
 }
 
-impl Write for Writer {
+impl Write for SnapshotPieceWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let space = PIECE_BYTES.saturating_sub(self.piece.len());
         let taken = bytes.get(..space).unwrap_or(bytes);
@@ -72,7 +72,7 @@ pub(crate) fn write(
     thread.spawn(move || {
         // This fails if the replicator has disconnected, and then every write fails too.
         let _ = pieces.blocking_send(Ok(response(position.applied_index, Bytes::new())));
-        let mut writer = Writer {
+        let mut writer = SnapshotPieceWriter {
             pieces: pieces.clone(),
             piece: BytesMut::new(),
         };

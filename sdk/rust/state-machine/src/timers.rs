@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::outputs::{EmitError, Output, Outputs};
+use crate::outputs::{EmitError, Output, PendingOutputQueue};
 
 /// The latest deadline, as in the SDKs for Go and Python, which read the same snapshots.
 const DEADLINE_MAX: u64 = i64::MAX.unsigned_abs();
@@ -21,12 +21,12 @@ pub struct Timers {
     /// Has the same timers as `deadlines`.
     queue: BTreeSet<(u64, String)>,
     deadlines: BTreeMap<String, u64>,
-    pub(crate) outputs: Outputs,
+    pub(crate) outputs: PendingOutputQueue,
 }
 
 /// A timer in a snapshot.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Saved<K> {
+pub(crate) struct SavedTimer<K> {
     key: K,
     at_micros: u64,
 }
@@ -47,8 +47,7 @@ impl Timers {
 
     /// Sets a timer that fires at this Unix time in microseconds. It replaces a timer with the same key.
     ///
-    /// A deadline that is not in the future becomes the next microsecond, so a timer that sets itself again does not
-    /// hold up the operation.
+    /// A deadline that is not in the future becomes the next microsecond, so a timer that sets itself again does not block the operation.
     pub fn set_at(&mut self, key: impl Into<String>, at_micros: u64) {
         let earliest = self.now_micros.saturating_add(1);
         self.insert(key.into(), at_micros.min(DEADLINE_MAX).max(earliest));
@@ -105,20 +104,20 @@ impl Timers {
     }
 
     /// All timers, in the order in which they fire.
-    pub(crate) fn save(&self) -> Vec<Saved<&str>> {
-        let saved = self.queue.iter().map(|(at, key)| Saved {
+    pub(crate) fn save(&self) -> Vec<SavedTimer<&str>> {
+        let saved = self.queue.iter().map(|(at, key)| SavedTimer {
             key: key.as_str(),
             at_micros: *at,
         });
         saved.collect()
     }
 
-    pub(crate) fn load(saved: Vec<Saved<String>>, outputs: Outputs) -> Self {
+    pub(crate) fn load(saved: Vec<SavedTimer<String>>, outputs: PendingOutputQueue) -> Self {
         let mut timers = Self {
             outputs: outputs.restored(),
             ..Self::default()
         };
-        for Saved { key, at_micros } in saved {
+        for SavedTimer { key, at_micros } in saved {
             timers.insert(key, at_micros);
         }
         timers

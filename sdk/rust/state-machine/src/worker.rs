@@ -6,23 +6,23 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tracing::error;
 
-use crate::restore::Pieces;
+use crate::restore::SnapshotPieceReader;
 use crate::{Batch, Failed, Output, Position, QueryError, Snapshot, StateMachine};
 
 /// Calls that wait for the thread; each connection has a few at most.
 const CALLS_MAX: usize = 64;
-/// An answer with outputs ends at this number, or once it has this size.
+/// A response with outputs ends at this number, or once it has this size.
 const OUTPUTS_MAX: u64 = 1_024;
 const OUTPUTS_BYTES: usize = 1 << 20;
 
 /// A call of a method of the state machine.
-pub(crate) enum Call {
-    /// An Apply stream begins: batches of earlier streams are refused from now on.
-    Begin(oneshot::Sender<Result<Begun, Failed>>),
+pub(crate) enum StateMachineCall {
+    /// An Apply stream begins: batches of earlier streams are rejected from now on.
+    Begin(oneshot::Sender<Result<ApplyStreamStart, Failed>>),
     Apply {
         stream: u64,
         batch: Batch,
-        answer: oneshot::Sender<Applied>,
+        response: oneshot::Sender<ApplyBatchOutcome>,
     },
     Query(Bytes, oneshot::Sender<(Position, Result<Vec<u8>, QueryError>)>),
     Snapshot(oneshot::Sender<Result<(Position, Snapshot), Failed>>),
@@ -30,14 +30,14 @@ pub(crate) enum Call {
     Outputs(u64, oneshot::Sender<Result<Vec<Output>, Failed>>),
     Restore {
         position: Position,
-        pieces: Pieces,
-        answer: oneshot::Sender<Result<(), Failed>>,
+        pieces: SnapshotPieceReader,
+        response: oneshot::Sender<Result<(), Failed>>,
     },
 }
 
 /// A new Apply stream.
-pub(crate) struct Begun {
-    /// Identifies the stream in [`Call::Apply`].
+pub(crate) struct ApplyStreamStart {
+    /// Identifies the stream in [`StateMachineCall::Apply`].
     pub(crate) stream: u64,
     pub(crate) position: Position,
     pub(crate) results_may_differ: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Begun {
 
 /// The outcome of a batch.
 #[derive(Default)]
-pub(crate) struct Applied {
+pub(crate) struct ApplyBatchOutcome {
     /// The last operation that was applied; absent if none was.
     pub(crate) last: Option<u64>,
     /// A result for each applied operation, or no results.
@@ -64,7 +64,7 @@ pub(crate) struct Applied {
     pub(crate) failed: Option<Failed>,
 }
 
-impl Applied {
+impl ApplyBatchOutcome {
     fn failed(failed: Failed) -> Self {
         let failed = Some(failed);
         Self {
@@ -76,12 +76,12 @@ impl Applied {
 
 /// Sends calls to the thread, which ends when all clones of this are dropped.
 #[derive(Clone)]
-pub(crate) struct Worker(mpsc::Sender<Call>);
+pub(crate) struct StateMachineHandle(mpsc::Sender<StateMachineCall>);
 
 /// The thread has ended.
-pub(crate) struct WorkerEnded;
+pub(crate) struct StateMachineStopped;
 
-impl Worker {
+impl StateMachineHandle {
     /// Starts the thread.
     ///
     /// # Errors
@@ -89,7 +89,7 @@ impl Worker {
     pub(crate) fn start(mut machine: impl StateMachine) -> Result<Self, Failed> {
         let position = machine.position()?;
         let (calls, queue) = mpsc::channel(CALLS_MAX);
-        let worker = WorkerThread {
+        let worker = StateMachineThread {
             machine,
             position,
             stream: 0,
@@ -105,11 +105,11 @@ impl Worker {
     /// Sends a call, and waits for its response.
     pub(crate) async fn call<T>(
         &self,
-        call: impl FnOnce(oneshot::Sender<T>) -> Call,
-    ) -> Result<T, WorkerEnded> {
+        call: impl FnOnce(oneshot::Sender<T>) -> StateMachineCall,
+    ) -> Result<T, StateMachineStopped> {
         let (answer, response) = oneshot::channel();
-        self.0.send(call(answer)).await.map_err(|_| WorkerEnded)?;
-        response.await.map_err(|_| WorkerEnded)
+        self.0.send(call(answer)).await.map_err(|_| StateMachineStopped)?;
+        response.await.map_err(|_| StateMachineStopped)
     }
 }
 
@@ -126,46 +126,46 @@ impl Drop for ExitOnPanic {
     }
 }
 
-struct WorkerThread<M> {
+struct StateMachineThread<M> {
     machine: M,
     position: Position,
     stream: u64,
 }
 
-impl<M: StateMachine> WorkerThread<M> {
-    fn run(mut self, mut calls: mpsc::Receiver<Call>) {
+impl<M: StateMachine> StateMachineThread<M> {
+    fn run(mut self, mut calls: mpsc::Receiver<StateMachineCall>) {
         // Errors of sending a response are ignored: they mean that the caller has disconnected.
         while let Some(call) = calls.blocking_recv() {
             match call {
-                Call::Begin(answer) => drop(answer.send(self.begin())),
-                Call::Apply {
+                StateMachineCall::Begin(answer) => drop(answer.send(self.begin())),
+                StateMachineCall::Apply {
                     stream,
                     batch,
-                    answer,
+                    response: answer,
                 } => drop(answer.send(self.apply(stream, batch))),
-                Call::Query(query, answer) => {
+                StateMachineCall::Query(query, answer) => {
                     let result = self.machine.query(&query);
                     drop(answer.send((self.position, result)));
                 }
-                Call::Outputs(after, answer) => drop(answer.send(self.outputs(after))),
-                Call::Snapshot(answer) => {
+                StateMachineCall::Outputs(after, answer) => drop(answer.send(self.outputs(after))),
+                StateMachineCall::Snapshot(answer) => {
                     let position = self.position;
                     let snapshot = self.machine.snapshot();
                     drop(answer.send(snapshot.map(|snapshot| (position, snapshot))));
                 }
-                Call::Restore {
+                StateMachineCall::Restore {
                     position,
                     pieces,
-                    answer,
+                    response: answer,
                 } => drop(answer.send(self.restore(position, pieces))),
             }
         }
     }
 
-    fn begin(&mut self) -> Result<Begun, Failed> {
+    fn begin(&mut self) -> Result<ApplyStreamStart, Failed> {
         self.position = self.machine.position()?;
         self.stream += 1;
-        Ok(Begun {
+        Ok(ApplyStreamStart {
             stream: self.stream,
             position: self.position,
             results_may_differ: self.machine.results_may_differ(),
@@ -176,14 +176,14 @@ impl<M: StateMachine> WorkerThread<M> {
         })
     }
 
-    fn apply(&mut self, stream: u64, batch: Batch) -> Applied {
+    fn apply(&mut self, stream: u64, batch: Batch) -> ApplyBatchOutcome {
         if stream != self.stream {
-            return Applied::failed(Failed::new(
+            return ApplyBatchOutcome::failed(Failed::new(
                 "a newer Apply stream or a restore has replaced this stream",
             ));
         }
         if batch.operations().is_empty() {
-            return Applied::default();
+            return ApplyBatchOutcome::default();
         }
         match self.machine.apply(&batch) {
             Ok(mut results) => {
@@ -196,7 +196,7 @@ impl<M: StateMachine> WorkerThread<M> {
                     );
                     results.clear();
                 }
-                Applied {
+                ApplyBatchOutcome {
                     last: Some(self.position.applied_index),
                     results,
                     wake_at_micros: self.machine.wake_at_micros(),
@@ -210,15 +210,15 @@ impl<M: StateMachine> WorkerThread<M> {
     }
 
     /// Applies the operations before the failed operation, so that they are not delayed by it.
-    fn apply_before(&mut self, stream: u64, mut batch: Batch, failed: Failed) -> Applied {
+    fn apply_before(&mut self, stream: u64, mut batch: Batch, failed: Failed) -> ApplyBatchOutcome {
         let first = self.position.applied_index.saturating_add(1);
         let index = failed.operation().filter(|index| *index > first);
         let Some(index) = index.filter(|index| *index <= batch.position().applied_index) else {
-            return Applied::failed(failed);
+            return ApplyBatchOutcome::failed(failed);
         };
         batch.truncate_from(index);
         let before = self.apply(stream, batch);
-        Applied {
+        ApplyBatchOutcome {
             failed: before.failed.or(Some(failed)),
             ..before
         }
@@ -240,7 +240,7 @@ impl<M: StateMachine> WorkerThread<M> {
         Ok(outputs)
     }
 
-    fn restore(&mut self, position: Position, mut pieces: Pieces) -> Result<(), Failed> {
+    fn restore(&mut self, position: Position, mut pieces: SnapshotPieceReader) -> Result<(), Failed> {
         // Batches that are still on their way belong to the state before the restore.
         self.stream += 1;
         let restored = self.machine.restore(position, &mut pieces);

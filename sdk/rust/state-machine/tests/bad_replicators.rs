@@ -1,4 +1,4 @@
-//! Invalid messages of a replicator: each is refused with a status that explains it, and the state stays as
+//! Invalid messages of a replicator: each is rejected with a status that explains it, and the state stays as
 //! it was.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
@@ -27,9 +27,9 @@ const LONG: Duration = Duration::from_secs(30);
 
 /// Concatenates all operations, and keeps the position as it would be stored.
 #[derive(Clone, Default)]
-struct Text(Arc<Mutex<(Position, Vec<u8>)>>);
+struct ConcatStateMachine(Arc<Mutex<(Position, Vec<u8>)>>);
 
-impl StateMachine for Text {
+impl StateMachine for ConcatStateMachine {
     fn position(&mut self) -> Result<Position, Failed> {
         Ok(self.0.lock().unwrap().0)
     }
@@ -75,18 +75,18 @@ impl StateMachine for Text {
     }
 }
 
-struct Served {
-    text: Text,
+struct StateMachineServerFixture {
+    text: ConcatStateMachine,
     client: StateMachineClient<Channel>,
     _directory: TempDir,
 }
 
-impl Served {
+impl StateMachineServerFixture {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let listen = Listen::Unix(directory.path().join("socket"));
         let url = listen.to_string();
-        let text = Text::default();
+        let text = ConcatStateMachine::default();
         let machine = text.clone();
         let serving =
             tokio::spawn(async move { serve_until(&listen, machine, std::future::pending()).await });
@@ -103,15 +103,15 @@ impl Served {
         }
     }
 
-    async fn apply(&mut self) -> Stream {
+    async fn apply(&mut self) -> TestApplyStream {
         let (requests, queue) = mpsc::channel(16);
         let responses = self.client.apply(ReceiverStream::new(queue)).await.unwrap();
         let responses = responses.into_inner();
-        Stream { requests, responses }
+        TestApplyStream { requests, responses }
     }
 
     /// A stream after its hello.
-    async fn greeted(&mut self) -> Stream {
+    async fn stream_after_hello(&mut self) -> TestApplyStream {
         let mut stream = self.apply().await;
         stream.hello(1, 9).await;
         let first = stream.next().await.unwrap();
@@ -125,12 +125,12 @@ impl Served {
     }
 }
 
-struct Stream {
+struct TestApplyStream {
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
 }
 
-impl Stream {
+impl TestApplyStream {
     async fn send(&self, message: apply_request::Message) {
         let request = ApplyRequest {
             message: Some(message),
@@ -176,7 +176,7 @@ impl Stream {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn protocol_violations_end_the_stream_and_change_nothing() {
-    let mut served = Served::start().await;
+    let mut served = StateMachineServerFixture::start().await;
     for (version, cluster) in [(0, 9), (1, 0)] {
         let mut stream = served.apply().await;
         stream.hello(version, cluster).await;
@@ -186,7 +186,7 @@ async fn protocol_violations_end_the_stream_and_change_nothing() {
     stream.operations(1, &["a"]).await;
     assert_eq!(stream.next().await.unwrap_err().code(), Code::InvalidArgument);
     for from in [0, 2] {
-        let mut stream = served.greeted().await;
+        let mut stream = served.stream_after_hello().await;
         stream.operations(from, &["a"]).await;
         let status = stream.next().await.unwrap_err();
         assert!(
@@ -195,7 +195,7 @@ async fn protocol_violations_end_the_stream_and_change_nothing() {
         );
     }
     assert_eq!(served.state(), (0, String::new()));
-    let mut stream = served.greeted().await;
+    let mut stream = served.stream_after_hello().await;
     stream.operations(1, &["a", "b"]).await;
     assert_eq!(stream.results().await, (2, vec!["a".into(), "b".into()]));
     stream.hello(1, 9).await;
@@ -205,8 +205,8 @@ async fn protocol_violations_end_the_stream_and_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operations_before_a_failed_operation_are_applied() {
-    let mut served = Served::start().await;
-    let mut stream = served.greeted().await;
+    let mut served = StateMachineServerFixture::start().await;
+    let mut stream = served.stream_after_hello().await;
     stream.operations(1, &["a", "b", "!", "c"]).await;
     assert_eq!(stream.results().await.0, 2);
     let failed = stream.next().await.unwrap();
@@ -219,8 +219,8 @@ async fn operations_before_a_failed_operation_are_applied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_stream_replaces_an_older_stream() {
-    let mut served = Served::start().await;
-    let mut older = served.greeted().await;
+    let mut served = StateMachineServerFixture::start().await;
+    let mut older = served.stream_after_hello().await;
     older.operations(1, &["a"]).await;
     older.results().await;
     let mut newer = served.apply().await;
@@ -237,10 +237,10 @@ async fn a_new_stream_replaces_an_older_stream() {
     };
     assert_eq!(position, apply_response::Message::Position(expected));
     older.operations(2, &["x"]).await;
-    let refused = older.next().await.unwrap();
+    let rejected = older.next().await.unwrap();
     assert!(
-        matches!(refused, apply_response::Message::Failed(_)),
-        "{refused:?}"
+        matches!(rejected, apply_response::Message::Failed(_)),
+        "{rejected:?}"
     );
     newer.operations(2, &["b"]).await;
     newer.results().await;
@@ -249,8 +249,8 @@ async fn a_new_stream_replaces_an_older_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_restored_completely_or_not_at_all() {
-    let mut served = Served::start().await;
-    let mut stream = served.greeted().await;
+    let mut served = StateMachineServerFixture::start().await;
+    let mut stream = served.stream_after_hello().await;
     stream.operations(1, &["ab", "cd"]).await;
     stream.results().await;
     let response = served
@@ -294,10 +294,10 @@ async fn a_snapshot_is_restored_completely_or_not_at_all() {
     }
     // Operations that were sent before the restore do not fit the restored state.
     stream.operations(3, &["x"]).await;
-    let refused = stream.next().await.unwrap();
+    let rejected = stream.next().await.unwrap();
     assert!(
-        matches!(refused, apply_response::Message::Failed(_)),
-        "{refused:?}"
+        matches!(rejected, apply_response::Message::Failed(_)),
+        "{rejected:?}"
     );
     let mut ask = async |query: &'static str| {
         let query = query.into();
@@ -310,8 +310,8 @@ async fn a_snapshot_is_restored_completely_or_not_at_all() {
 /// A replicator takes a stream that ends without an error for a complete snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_panic_while_writing_a_snapshot_is_an_error() {
-    let mut served = Served::start().await;
-    let mut stream = served.greeted().await;
+    let mut served = StateMachineServerFixture::start().await;
+    let mut stream = served.stream_after_hello().await;
     stream.operations(1, &["ab", "?"]).await;
     stream.results().await;
     let response = served.client.snapshot(StateMachineSnapshotRequest {}).await;
@@ -334,7 +334,7 @@ async fn a_panic_while_writing_a_snapshot_is_an_error() {
 async fn deadlines_are_reported_only_to_replicators_that_support_them() {
     // A deadline of 0 would mean that there is none.
     for (offered, version, deadlines) in [(1, 1, (0, 0)), (2, 2, (1, 3)), (9, 2, (1, 3))] {
-        let mut served = Served::start().await;
+        let mut served = StateMachineServerFixture::start().await;
         let mut stream = served.apply().await;
         stream.hello(offered, 9).await;
         stream.operations(1, &["abc"]).await;
