@@ -13,7 +13,7 @@ use raftlog_proto::v1::{NodeStatus, Role};
 
 use crate::{
     flags::operation,
-    server::{Port, Servers, flag},
+    server::{BenchServers, PortPurpose, flag},
 };
 
 /// The names of servers are these words and the number of their member.
@@ -27,23 +27,27 @@ const EXECUTION_STEP: u64 = 1_000_000;
 
 /// Flags in addition to those that form a cluster.
 #[derive(Debug, Default)]
-pub(crate) struct ServerFlags {
+pub(crate) struct ExtraServerFlags {
     pub(crate) node: Vec<OsString>,
-    /// For each member in turn; may be empty.
+    /// The flags of each member's replicator, in order; may be empty.
     pub(crate) replicators: Vec<Vec<OsString>>,
 }
 
-/// It stops when it is dropped.
-pub(crate) struct Cluster {
-    pub(crate) servers: Servers,
+/// A running cluster, which stops when it is dropped.
+pub(crate) struct BenchCluster {
+    pub(crate) servers: BenchServers,
     /// Changes apply to the next start of a member.
-    pub(crate) flags: ServerFlags,
+    pub(crate) flags: ExtraServerFlags,
     programs: PathBuf,
 }
 
-impl Cluster {
+impl BenchCluster {
     /// Starts the binaries in the directory `programs`, and waits until they are ready.
-    pub(crate) async fn start(servers: Servers, programs: &Path, flags: ServerFlags) -> Result<Self> {
+    pub(crate) async fn start(
+        servers: BenchServers,
+        programs: &Path,
+        flags: ExtraServerFlags,
+    ) -> Result<Self> {
         let mut cluster = Self {
             servers,
             flags,
@@ -62,17 +66,17 @@ impl Cluster {
         let servers = &self.servers;
         let node = format!("{NODE}{member}");
         let replicator = format!("{REPLICATOR}{member}");
-        let feed = servers.address(Port::Internal, member);
+        let feed = servers.address(PortPurpose::Internal, member);
         let peers: Vec<String> = servers
             .members()
-            .map(|peer| format!("{peer}={}", servers.address(Port::Clients, peer)))
+            .map(|peer| format!("{peer}={}", servers.address(PortPurpose::Clients, peer)))
             .collect();
         let mut of_node = vec![
             flag("id", member),
-            flag("listen", servers.address(Port::Clients, member)),
+            flag("listen", servers.address(PortPurpose::Clients, member)),
             flag("peer", peers.join(",")),
             flag("replicator", format_args!("http://{feed}")),
-            flag("http-listen", servers.address(Port::NodeHttp, member)),
+            flag("http-listen", servers.address(PortPurpose::NodeHttp, member)),
             flag("data-dir", servers.directory().join(&node).display()),
         ];
         of_node.extend_from_slice(&self.flags.node);
@@ -80,7 +84,10 @@ impl Cluster {
             flag("id", member),
             flag("name", format_args!("q4node{member}")),
             flag("listen", feed),
-            flag("http-listen", servers.address(Port::ReplicatorHttp, member)),
+            flag(
+                "http-listen",
+                servers.address(PortPurpose::ReplicatorHttp, member),
+            ),
             flag("data-dir", servers.directory().join(&replicator).display()),
         ];
         let own = self.flags.replicators.get(usize::from(member) - 1);
@@ -108,11 +115,19 @@ impl Cluster {
 
     pub(crate) async fn wait_until_ready(&mut self) -> Result<()> {
         for member in self.servers.members() {
-            for (role, purpose) in [(NODE, Port::NodeHttp), (REPLICATOR, Port::ReplicatorHttp)] {
-                let ready = async |servers: &Servers| {
-                    let answer = http::get(servers.port(purpose, member), "/readyz").await;
-                    let answer = answer.map_err(Error::msg)?;
-                    ensure!(answer.status == 200, "{} {}", answer.status, answer.body.trim());
+            for (role, purpose) in [
+                (NODE, PortPurpose::NodeHttp),
+                (REPLICATOR, PortPurpose::ReplicatorHttp),
+            ] {
+                let ready = async |servers: &BenchServers| {
+                    let response = http::get(servers.port(purpose, member), "/readyz").await;
+                    let response = response.map_err(Error::msg)?;
+                    ensure!(
+                        response.status == 200,
+                        "{} {}",
+                        response.status,
+                        response.body.trim()
+                    );
                     Ok(())
                 };
                 self.servers
@@ -125,7 +140,7 @@ impl Cluster {
 
     async fn raise_feature_level(&mut self) -> Result<()> {
         let client = self.client()?;
-        let raised = async |servers: &Servers| {
+        let raised = async |servers: &BenchServers| {
             for status in statuses(servers).await? {
                 if status.feature_level < status.feature_level_max {
                     client.raise_feature_level().await?;
@@ -140,7 +155,7 @@ impl Cluster {
     /// Creates a client with a connection of its own, which follows the leader.
     pub(crate) fn client(&self) -> Result<Client> {
         let endpoint =
-            |member| Endpoint::parse(&self.servers.address(Port::Clients, member)).map_err(Error::msg);
+            |member| Endpoint::parse(&self.servers.address(PortPurpose::Clients, member)).map_err(Error::msg);
         let endpoints = self.servers.members().map(endpoint).collect::<Result<_>>()?;
         let options = Options {
             follow_leader: true,
@@ -181,7 +196,7 @@ impl Cluster {
         self.fill_with(operations, payload, new).await
     }
 
-    /// Like [`Cluster::fill`], with the operations that `new` returns, of about `payload` bytes.
+    /// Like [`BenchCluster::fill`], with the operations that `new` returns, of about `payload` bytes.
     pub(crate) async fn fill_with(
         &self,
         operations: u64,
@@ -204,7 +219,7 @@ impl Cluster {
         let mut next = 0;
         while next < operations {
             next = (next + EXECUTION_STEP).min(operations);
-            let executed = async |servers: &Servers| {
+            let executed = async |servers: &BenchServers| {
                 for status in statuses(servers).await? {
                     let executed = api::executed_index(&status);
                     ensure!(
@@ -222,10 +237,10 @@ impl Cluster {
     }
 }
 
-async fn statuses(servers: &Servers) -> Result<Vec<NodeStatus>> {
+async fn statuses(servers: &BenchServers) -> Result<Vec<NodeStatus>> {
     let mut statuses = Vec::new();
     for member in servers.members() {
-        let status = api::status(servers.port(Port::Clients, member)).await;
+        let status = api::status(servers.port(PortPurpose::Clients, member)).await;
         statuses.push(status.with_context(|| format!("node {member} has no status"))?);
     }
     Ok(statuses)

@@ -13,15 +13,15 @@ use anyhow::{Result, ensure};
 use walkdir::{DirEntry, WalkDir};
 
 use crate::{
-    server::{Servers, flush_disks},
-    statistics::real,
+    server::{BenchServers, flush_disks},
+    statistics::to_f64,
 };
 
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// A server may remove files meanwhile, so errors are passed over.
-fn below(directory: &Path) -> impl Iterator<Item = DirEntry> {
+/// The files below a directory. A server may remove files meanwhile, so errors are ignored.
+fn files_below(directory: &Path) -> impl Iterator<Item = DirEntry> {
     WalkDir::new(directory)
         .into_iter()
         .flatten()
@@ -30,7 +30,7 @@ fn below(directory: &Path) -> impl Iterator<Item = DirEntry> {
 
 /// The disk space of the files below a directory whose names begin with `prefix`.
 pub(crate) fn bytes(directory: &Path, prefix: &str) -> u64 {
-    let chosen = below(directory).filter(|file| file.file_name().to_string_lossy().starts_with(prefix));
+    let chosen = files_below(directory).filter(|file| file.file_name().to_string_lossy().starts_with(prefix));
     chosen
         .filter_map(|file| file.metadata().ok())
         .map(|file| file.blocks() * BLOCK_BYTES)
@@ -38,7 +38,7 @@ pub(crate) fn bytes(directory: &Path, prefix: &str) -> u64 {
 }
 
 /// The mean disk space of a member's data directories. The files next to them, with the messages of the servers, do not count.
-pub(crate) fn bytes_per_member(servers: &Servers) -> Result<f64> {
+pub(crate) fn bytes_per_member(servers: &BenchServers) -> Result<f64> {
     let mut total = 0;
     for entry in servers.directory().read_dir()? {
         let path = entry?.path();
@@ -46,12 +46,12 @@ pub(crate) fn bytes_per_member(servers: &Servers) -> Result<f64> {
             total += bytes(&path, "");
         }
     }
-    Ok(real(total) / real(servers.members().count() as u64))
+    Ok(to_f64(total) / to_f64(servers.members().count() as u64))
 }
 
 /// Waits until the size of the files has stayed the same for a second, so that work in the background has ended.
-pub(crate) async fn wait_until_quiet(servers: &mut Servers) -> Result<()> {
-    let is_quiet = async |servers: &Servers| {
+pub(crate) async fn wait_until_quiet(servers: &mut BenchServers) -> Result<()> {
+    let is_quiet = async |servers: &BenchServers| {
         let before = bytes(servers.directory(), "");
         tokio::time::sleep(Duration::from_secs(1)).await;
         ensure!(bytes(servers.directory(), "") == before, "they still change");
@@ -64,18 +64,18 @@ pub(crate) async fn wait_until_quiet(servers: &mut Servers) -> Result<()> {
 
 /// Removes the files below a directory from the page cache, as far as they are written.
 pub(crate) fn evict(directory: &Path) -> Result<()> {
-    for file in below(directory).filter_map(|file| File::open(file.path()).ok()) {
+    for file in files_below(directory).filter_map(|file| File::open(file.path()).ok()) {
         rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
     }
     Ok(())
 }
 
 /// The chunks of one member at some moment, by their first and last index.
-pub(crate) struct Chunks(BTreeMap<(u64, u64), Metadata>);
+pub(crate) struct ChunkFileListing(BTreeMap<(u64, u64), Metadata>);
 
-impl Chunks {
+impl ChunkFileListing {
     pub(crate) fn below(directory: &Path) -> Self {
-        let chunks = below(directory).filter_map(|file| {
+        let chunks = files_below(directory).filter_map(|file| {
             let name = file.file_name().to_str()?;
             let (first, last) = name.strip_prefix("chunk-")?.split_once('-')?;
             let [first, last] = [first, last].map(|digits| u64::from_str_radix(digits, 16).ok());
@@ -84,7 +84,7 @@ impl Chunks {
         Self(chunks.collect())
     }
 
-    /// Those that were written again by a later moment.
+    /// Keeps the chunks that were rewritten between this listing and `later`.
     pub(crate) fn replaced_in(mut self, later: &Self) -> Self {
         self.0.retain(|range, old| {
             let new = later.0.get(range);
@@ -100,7 +100,7 @@ impl Chunks {
     }
 
     pub(crate) fn count(&self) -> f64 {
-        real(self.0.len() as u64)
+        to_f64(self.0.len() as u64)
     }
 
     pub(crate) fn bytes(&self) -> u64 {

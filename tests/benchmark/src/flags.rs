@@ -12,7 +12,7 @@ use crate::server::flag;
 
 /// Flags of all subcommands.
 #[derive(Debug, Args)]
-pub(crate) struct Common {
+pub(crate) struct CommonBenchFlags {
     /// Number of rounds, each of which measures everything once
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u16).range(1..=100))]
     pub(crate) rounds: u16,
@@ -32,7 +32,7 @@ pub(crate) struct Common {
 
 /// The size of a cluster and of its operations.
 #[derive(Debug, Args)]
-pub(crate) struct Sizes {
+pub(crate) struct BenchSizeFlags {
     /// Number of members of a cluster
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u16).range(1..=9))]
     pub(crate) members: u16,
@@ -43,7 +43,7 @@ pub(crate) struct Sizes {
 
 /// The time of a load.
 #[derive(Debug, Args)]
-pub(crate) struct Times {
+pub(crate) struct LoadDurationFlags {
     /// Duration of each measurement
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) duration: Duration,
@@ -52,12 +52,12 @@ pub(crate) struct Times {
     pub(crate) warm_up: Duration,
 }
 
-impl Times {
+impl LoadDurationFlags {
     pub(crate) fn span(&self) -> LoadTimeSpan {
         LoadTimeSpan::from_now(self.warm_up, self.duration)
     }
 
-    /// The same as flags of the Go load generator.
+    /// The same durations, as flags of the Go load generator.
     pub(crate) fn for_go(&self) -> [OsString; 2] {
         [("warm-up", self.warm_up), ("duration", self.duration)]
             .map(|(name, time)| flag(name, format_args!("{}us", time.as_micros())))
@@ -69,8 +69,8 @@ pub(crate) fn operation(payload: usize) -> Bytes {
     Bytes::from(vec![b'x'; payload])
 }
 
-/// The word of a value on the command line.
-pub(crate) fn word(value: &impl ValueEnum) -> String {
+/// The name of a value on the command line.
+pub(crate) fn value_name(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value().expect("no value is hidden");
     value.get_name().to_owned()
 }

@@ -1,6 +1,6 @@
 //! The thread of the Rust load generator.
 //!
-//! A single thread runs all callers that an answer has woken before it sends again, so a client library that batches gets full batches.
+//! A single thread runs all callers that a response has woken before it sends again, so a client library that batches gets full batches.
 //! With several threads, batches are smaller, and the threads spend time waking each other.
 
 use std::{

@@ -8,13 +8,13 @@ use test_support::requirements::find_on_path;
 use tokio::{process::Command, sync::OnceCell};
 
 use crate::{
-    figures::{P50, P99, RATE, Sample},
-    server::{Port, Servers, flag, flush_disks},
+    results::{BenchSample, P50, P99, RATE},
+    server::{BenchServers, PortPurpose, flag, flush_disks},
     statistics::ratio,
 };
 
 /// A run of the load generator.
-pub(crate) struct Load {
+pub(crate) struct GoLoadGenerator {
     /// The value of `--client`.
     pub(crate) client: &'static str,
     /// The members that the client knows.
@@ -25,14 +25,14 @@ pub(crate) struct Load {
 
 /// The threads of the load generator. A client that batches gains from one, and a client that is short of CPU time from several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Threads {
+pub(crate) enum GeneratorThreads {
     One,
     All,
 }
 
 /// The result of a run.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Output {
+pub(crate) struct GoLoadReport {
     /// The number of acknowledged writes, including those of the warm-up.
     #[serde(default)]
     pub(crate) written: u64,
@@ -45,14 +45,18 @@ pub(crate) struct Output {
     downloaded_per_handled: Option<f64>,
 }
 
-impl Load {
+impl GoLoadGenerator {
     /// Runs on all threads.
-    pub(crate) async fn once(&self, servers: &mut Servers) -> Result<Sample> {
-        Ok(self.run(servers, Threads::All).await?.sample())
+    pub(crate) async fn once(&self, servers: &mut BenchServers) -> Result<BenchSample> {
+        Ok(self.run(servers, GeneratorThreads::All).await?.sample())
     }
 
-    pub(crate) async fn run(&self, servers: &mut Servers, threads: Threads) -> Result<Output> {
-        let address = |&member: &u16| servers.address(Port::Clients, member);
+    pub(crate) async fn run(
+        &self,
+        servers: &mut BenchServers,
+        threads: GeneratorThreads,
+    ) -> Result<GoLoadReport> {
+        let address = |&member: &u16| servers.address(PortPurpose::Clients, member);
         let addresses: Vec<String> = self.members.iter().map(address).collect();
         let mut command = Command::new(binary().await?);
         command
@@ -61,7 +65,7 @@ impl Load {
                 flag("addresses", addresses.join(",")),
             ])
             .args(&self.flags)
-            .envs((threads == Threads::One).then_some(("GOMAXPROCS", "1")))
+            .envs((threads == GeneratorThreads::One).then_some(("GOMAXPROCS", "1")))
             .kill_on_drop(true);
         flush_disks().await;
         let output = command
@@ -76,8 +80,8 @@ impl Load {
     }
 }
 
-impl Output {
-    pub(crate) fn sample(self) -> Sample {
+impl GoLoadReport {
+    pub(crate) fn sample(self) -> BenchSample {
         let commits = self.delay_milliseconds.zip(self.p50_milliseconds);
         let figures = [
             (RATE, self.operations_per_second),

@@ -5,13 +5,13 @@
 
 mod cases;
 mod cluster;
-mod figures;
 mod files;
 mod flags;
 mod generator;
 mod go;
-mod machine;
+mod host;
 mod peers;
+mod results;
 mod rounds;
 mod server;
 mod statistics;
@@ -32,31 +32,31 @@ use crate::cases::{
 /// Measure this build next to another build, etcd and NATS.
 #[derive(Debug, Parser)]
 #[command(name = "benchmark")]
-enum Command {
+enum BenchCommand {
     /// Commits per second, their latency, their disk space, and the CPU time of each role
-    Speed(speed::Flags),
+    Speed(speed::ThroughputBenchArgs),
     /// How reads by subject, memory and restarts depend on the length of a log with --retain-all
-    History(history::Flags),
+    History(history::HistoryBenchArgs),
     /// The disk space of JSON orders with --retain-all, and the cost of writing, reading, copying and restoring them
-    Storage(storage::Flags),
+    Storage(storage::StorageBenchArgs),
     /// How a page of the list of subjects depends on the number of subjects and of their operations
-    Subjects(subjects::Flags),
+    Subjects(subjects::SubjectListBenchArgs),
     /// The rate of raftctl import next to that of the Rust SDK, and its memory
-    Import(import::Flags),
+    Import(import::ImportBenchArgs),
     /// The delay of many streams of server-sent events, and their effect on commits
-    Events(events::Flags),
+    Events(events::EventStreamBenchArgs),
     /// How fast the executor http delivers a backlog
-    Delivery(delivery::Flags),
+    Delivery(delivery::DeliveryBenchArgs),
     /// How raftctl deliver compares with the executor http, scales, and treats an endpoint that is down
-    Push(delivery::push::Flags),
+    Push(delivery::push::PushBenchArgs),
     /// How fast workers of consumers are, and what consumers cost others
-    Consumers(consumers::Flags),
+    Consumers(consumers::ConsumerBenchArgs),
     /// The memory of timeouts that wait for the delay of a consumer, and how late they arrive
-    Timeouts(timeouts::Flags),
+    Timeouts(timeouts::TimeoutBenchArgs),
     /// How soon the outputs of a state machine are committed, and what they cost callers
-    Outputs(outputs::Flags),
+    Outputs(outputs::OutputBenchArgs),
     /// The time without commits after the leader is killed
-    Failover(failover::Flags),
+    Failover(failover::FailoverBenchArgs),
     /// Serve a state machine that only answers, at `STATE_MACHINE_LISTEN`
     #[command(hide = true)]
     ServeStateMachine,
@@ -66,21 +66,23 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let result = match Command::parse() {
-        Command::Speed(flags) => until_interrupted(speed::run(&flags)),
-        Command::History(flags) => until_interrupted(history::run(&flags)),
-        Command::Storage(flags) => until_interrupted(storage::run(&flags)),
-        Command::Subjects(flags) => until_interrupted(subjects::run(&flags)),
-        Command::Import(flags) => until_interrupted(import::run(&flags)),
-        Command::Events(flags) => until_interrupted(events::run(&flags)),
-        Command::Delivery(flags) => until_interrupted(delivery::run(&flags)),
-        Command::Push(flags) => until_interrupted(delivery::push::run(&flags)),
-        Command::Consumers(flags) => until_interrupted(consumers::run(&flags)),
-        Command::Timeouts(flags) => until_interrupted(timeouts::run(&flags)),
-        Command::Outputs(flags) => until_interrupted(outputs::run(&flags)),
-        Command::Failover(flags) => until_interrupted(failover::run(&flags)),
-        Command::ServeStateMachine => return state_machine::run(Stateless::default()),
-        Command::ServeEmitter => return state_machine::run(InMemory::<outputs::Emitter>::default()),
+    let result = match BenchCommand::parse() {
+        BenchCommand::Speed(flags) => until_interrupted(speed::run(&flags)),
+        BenchCommand::History(flags) => until_interrupted(history::run(&flags)),
+        BenchCommand::Storage(flags) => until_interrupted(storage::run(&flags)),
+        BenchCommand::Subjects(flags) => until_interrupted(subjects::run(&flags)),
+        BenchCommand::Import(flags) => until_interrupted(import::run(&flags)),
+        BenchCommand::Events(flags) => until_interrupted(events::run(&flags)),
+        BenchCommand::Delivery(flags) => until_interrupted(delivery::run(&flags)),
+        BenchCommand::Push(flags) => until_interrupted(delivery::push::run(&flags)),
+        BenchCommand::Consumers(flags) => until_interrupted(consumers::run(&flags)),
+        BenchCommand::Timeouts(flags) => until_interrupted(timeouts::run(&flags)),
+        BenchCommand::Outputs(flags) => until_interrupted(outputs::run(&flags)),
+        BenchCommand::Failover(flags) => until_interrupted(failover::run(&flags)),
+        BenchCommand::ServeStateMachine => return state_machine::run(Stateless::default()),
+        BenchCommand::ServeEmitter => {
+            return state_machine::run(InMemory::<outputs::EmittingStateMachine>::default());
+        }
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -114,7 +116,7 @@ mod tests {
 
     #[test]
     fn definition_of_the_command_line_is_valid() {
-        Command::command().debug_assert();
+        BenchCommand::command().debug_assert();
     }
 
     #[test]
@@ -136,7 +138,7 @@ mod tests {
             "--unknown",
         ] {
             let words = std::iter::once("benchmark").chain(arguments.split(' '));
-            assert!(Command::try_parse_from(words).is_err(), "{arguments}");
+            assert!(BenchCommand::try_parse_from(words).is_err(), "{arguments}");
         }
     }
 }

@@ -5,25 +5,30 @@ use std::{fs, path::PathBuf, process::Command};
 use anyhow::{Context as _, Result};
 use test_support::requirements::find_on_path;
 
-use crate::server::{Port, Servers, flag};
+use crate::server::{BenchServers, PortPurpose, flag};
 
 /// Large operations exceed etcd's default of 2 GiB.
 const QUOTA_BYTES: u64 = 64 << 30;
 
 /// When JetStream fsyncs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fsync {
+pub(crate) enum JetStreamFsyncPolicy {
     /// Before each acknowledgement.
     Always,
     /// Every two minutes.
     Default,
 }
 
-pub(crate) fn start_etcd(servers: &mut Servers) -> Result<()> {
+pub(crate) fn start_etcd(servers: &mut BenchServers) -> Result<()> {
     let binary = find("etcd")?;
     let cluster: Vec<String> = servers
         .members()
-        .map(|member| format!("etcd{member}=http://{}", servers.address(Port::Internal, member)))
+        .map(|member| {
+            format!(
+                "etcd{member}=http://{}",
+                servers.address(PortPurpose::Internal, member)
+            )
+        })
         .collect();
     for member in servers.members() {
         let name = format!("etcd{member}");
@@ -31,10 +36,10 @@ pub(crate) fn start_etcd(servers: &mut Servers) -> Result<()> {
         let arguments = [
             flag("name", &name),
             flag("data-dir", servers.directory().join(&name).display()),
-            flag("listen-client-urls", url(Port::Clients)),
-            flag("advertise-client-urls", url(Port::Clients)),
-            flag("listen-peer-urls", url(Port::Internal)),
-            flag("initial-advertise-peer-urls", url(Port::Internal)),
+            flag("listen-client-urls", url(PortPurpose::Clients)),
+            flag("advertise-client-urls", url(PortPurpose::Clients)),
+            flag("listen-peer-urls", url(PortPurpose::Internal)),
+            flag("initial-advertise-peer-urls", url(PortPurpose::Internal)),
             flag("initial-cluster", cluster.join(",")),
             flag("initial-cluster-state", "new"),
             flag("quota-backend-bytes", QUOTA_BYTES),
@@ -46,28 +51,28 @@ pub(crate) fn start_etcd(servers: &mut Servers) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn start_nats(servers: &mut Servers, fsync: Fsync) -> Result<()> {
+pub(crate) fn start_nats(servers: &mut BenchServers, fsync: JetStreamFsyncPolicy) -> Result<()> {
     let binary = find("nats-server")?;
     let interval = match fsync {
-        Fsync::Always => "sync_interval: always",
-        Fsync::Default => "",
+        JetStreamFsyncPolicy::Always => "sync_interval: always",
+        JetStreamFsyncPolicy::Default => "",
     };
     let routes: Vec<String> = servers
         .members()
-        .map(|member| format!("\"nats://{}\"", servers.address(Port::Internal, member)))
+        .map(|member| format!("\"nats://{}\"", servers.address(PortPurpose::Internal, member)))
         .collect();
     for member in servers.members() {
         // The load generator finds the leader by this name.
         let name = format!("nats{member}");
         let mut configuration = format!(
             "server_name: {name}\nlisten: \"{}\"\njetstream {{\n  store_dir: \"{}\"\n  {interval}\n}}\n",
-            servers.address(Port::Clients, member),
+            servers.address(PortPurpose::Clients, member),
             servers.directory().join(&name).display()
         );
         if routes.len() > 1 {
             configuration += &format!(
                 "cluster {{\n  name: benchmark\n  listen: \"{}\"\n  routes: [{}]\n}}\n",
-                servers.address(Port::Internal, member),
+                servers.address(PortPurpose::Internal, member),
                 routes.join(", ")
             );
         }

@@ -13,9 +13,9 @@ use processes::binaries::workspace;
 use test_support::cargo;
 
 use crate::{
-    figures::{Build, Figures, Sample},
-    flags::Common,
-    machine::Machine,
+    flags::CommonBenchFlags,
+    host::HostInfo,
+    results::{BenchResults, BenchSample, BuildUnderTest},
 };
 
 /// The measurements of a subcommand.
@@ -39,23 +39,32 @@ pub(crate) trait Benchmark {
     }
 
     /// Measures a case once, with the binaries in the directory `programs`.
-    async fn measure(&self, case: Self::Case, programs: &Path) -> Result<Sample>;
+    async fn measure(&self, case: Self::Case, programs: &Path) -> Result<BenchSample>;
 }
 
 /// Runs all rounds, prints the tables, and returns their figures.
-pub(crate) async fn run<B: Benchmark>(benchmark: &B, cases: &[B::Case], flags: &Common) -> Result<Figures> {
+pub(crate) async fn run<B: Benchmark>(
+    benchmark: &B,
+    cases: &[B::Case],
+    flags: &CommonBenchFlags,
+) -> Result<BenchResults> {
     let programs = flags
         .programs
         .clone()
         .map_or_else(|| build_servers(B::TOOLS), Ok)?;
-    let mut builds = vec![(Build::This, programs.as_path())];
-    builds.extend(flags.baseline.as_deref().map(|path| (Build::Baseline, path)));
-    let mut figures = Figures::default();
+    let mut builds = vec![(BuildUnderTest::This, programs.as_path())];
+    builds.extend(
+        flags
+            .baseline
+            .as_deref()
+            .map(|path| (BuildUnderTest::Baseline, path)),
+    );
+    let mut figures = BenchResults::default();
     for round in 1..=flags.rounds {
         for &case in cases {
             let name = benchmark.name(case);
             for &(build, programs) in &builds {
-                if build == Build::Baseline && benchmark.is_peer(case) {
+                if build == BuildUnderTest::Baseline && benchmark.is_peer(case) {
                     continue;
                 }
                 let what = format!("round {round} of {}, {name}{}", flags.rounds, build.suffix());
@@ -76,7 +85,7 @@ pub(crate) async fn run<B: Benchmark>(benchmark: &B, cases: &[B::Case], flags: &
         "{}\nMedian (min..max) of {} rounds. Ratios are taken within each round.\n{}\nbenchmark {}\n",
         figures.tables(&comparisons),
         flags.rounds,
-        Machine::describe(&flags.directory).summary(),
+        HostInfo::describe(&flags.directory).summary(),
         command.join(" ")
     );
     if cfg!(debug_assertions) {

@@ -1,4 +1,4 @@
-//! The processes of a system under test, with their directory and ports. All of these end when [`Servers`] is dropped.
+//! The processes of a system under test, with their directory and ports. All of these end when [`BenchServers`] is dropped.
 
 use std::{
     ffi::OsString,
@@ -17,8 +17,8 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
 use crate::{
-    flags::Common,
-    usage::{self, Usage},
+    flags::CommonBenchFlags,
+    usage::{self, ResourceUsage},
 };
 
 /// Time limit for servers, long enough for a host with few cores.
@@ -43,9 +43,9 @@ pub(crate) async fn flush_disks() {
 
 /// The purpose of a member's port.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Port {
+pub(crate) enum PortPurpose {
     Clients,
-    /// Of a replicator, or for the other members of a peer.
+    /// The port of a replicator, or the port on which members of etcd or NATS reach each other.
     Internal,
     NodeHttp,
     ReplicatorHttp,
@@ -54,14 +54,14 @@ pub(crate) enum Port {
 /// A process in a separate process group. It is killed with all its children when dropped, or by the reaper if this process ends
 /// before that.
 #[derive(Debug)]
-struct Server {
+struct BenchServerProcess {
     name: String,
     child: Child,
     log: PathBuf,
     _registration: Registration,
 }
 
-impl Server {
+impl BenchServerProcess {
     fn last_log_lines(&self) -> String {
         let log = fs::read(&self.log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
@@ -75,7 +75,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for BenchServerProcess {
     fn drop(&mut self) {
         // A graceful stop is not necessary, as the data are deleted.
         let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
@@ -85,17 +85,17 @@ impl Drop for Server {
 
 /// All processes of a system.
 #[derive(Debug)]
-pub(crate) struct Servers {
+pub(crate) struct BenchServers {
     /// The first field, so that the processes end before their directory is deleted.
-    running: Vec<Server>,
+    running: Vec<BenchServerProcess>,
     directory: TempDir,
     ports: Ports,
     members: u16,
 }
 
-impl Servers {
+impl BenchServers {
     /// Reserves a directory and ports for this number of members.
-    pub(crate) async fn new(flags: &Common, members: u16) -> Result<Self> {
+    pub(crate) async fn new(flags: &CommonBenchFlags, members: u16) -> Result<Self> {
         let create = || {
             fs::create_dir_all(&flags.directory)?;
             let parent = fs::canonicalize(&flags.directory)?;
@@ -132,12 +132,12 @@ impl Servers {
         1..=self.members
     }
 
-    pub(crate) fn port(&self, purpose: Port, member: u16) -> u16 {
+    pub(crate) fn port(&self, purpose: PortPurpose, member: u16) -> u16 {
         self.ports.at(purpose as u16 * 10 + member)
     }
 
     /// `127.0.0.1:PORT`
-    pub(crate) fn address(&self, purpose: Port, member: u16) -> String {
+    pub(crate) fn address(&self, purpose: PortPurpose, member: u16) -> String {
         format!("127.0.0.1:{}", self.port(purpose, member))
     }
 
@@ -159,7 +159,7 @@ impl Servers {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
         let child = command.process_group(0).spawn();
         let child = child.with_context(|| format!("cannot start {name}, {}", binary.display()))?;
-        self.running.push(Server {
+        self.running.push(BenchServerProcess {
             _registration: Registration::new(child.id()),
             name,
             child,
@@ -220,12 +220,14 @@ impl Servers {
     }
 
     /// The sum over the servers whose name begins with `prefix`.
-    pub(crate) fn usage(&self, prefix: &str) -> Result<Usage> {
+    pub(crate) fn usage(&self, prefix: &str) -> Result<ResourceUsage> {
         let chosen = self
             .running
             .iter()
             .filter(|server| server.name.starts_with(prefix));
-        chosen.map(|server| Usage::of_process(server.child.id())).sum()
+        chosen
+            .map(|server| ResourceUsage::of_process(server.child.id()))
+            .sum()
     }
 
     /// The bytes that all servers have written to disks.
@@ -249,18 +251,18 @@ impl Servers {
 mod tests {
     use super::*;
 
-    async fn servers(directory: &TempDir) -> Servers {
-        let flags = Common {
+    async fn servers(directory: &TempDir) -> BenchServers {
+        let flags = CommonBenchFlags {
             rounds: 1,
             programs: None,
             baseline: None,
             directory: directory.path().to_owned(),
             keep: false,
         };
-        Servers::new(&flags, 1).await.unwrap()
+        BenchServers::new(&flags, 1).await.unwrap()
     }
 
-    fn shell(servers: &mut Servers, name: &str, script: &str) {
+    fn shell(servers: &mut BenchServers, name: &str, script: &str) {
         let arguments = ["-c", script].map(OsString::from);
         servers
             .start(name.to_owned(), Path::new("/bin/sh"), arguments)

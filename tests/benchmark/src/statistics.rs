@@ -4,13 +4,13 @@ use std::fmt;
 
 /// The median, minimum and maximum of a value over the rounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Spread {
+pub(crate) struct MedianAndRange {
     pub(crate) median: f64,
     pub(crate) min: f64,
     pub(crate) max: f64,
 }
 
-impl Spread {
+impl MedianAndRange {
     /// Returns `None` without values.
     pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = values.into_iter().collect();
@@ -28,7 +28,7 @@ impl Spread {
 }
 
 /// `median (min..max)`, each with the given precision.
-impl fmt::Display for Spread {
+impl fmt::Display for MedianAndRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { median, min, max } = self;
         let digits = f.precision().unwrap_or_default();
@@ -38,12 +38,12 @@ impl fmt::Display for Spread {
 
 /// The quantiles of some values.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Quantiles {
+pub(crate) struct SampleQuantiles {
     pub(crate) p50: f64,
     pub(crate) p99: f64,
 }
 
-impl Quantiles {
+impl SampleQuantiles {
     /// All quantiles are 0 without values.
     pub(crate) fn of(values: &[f64]) -> Self {
         let mut sorted = values.to_vec();
@@ -63,7 +63,7 @@ impl Quantiles {
     clippy::cast_precision_loss,
     reason = "53 bits are precise enough for printed figures"
 )]
-pub(crate) fn real(number: u64) -> f64 {
+pub(crate) fn to_f64(number: u64) -> f64 {
     number as f64
 }
 
@@ -84,21 +84,21 @@ mod tests {
             (&[9.0, 1.0, 2.0], (2.0, 1.0, 9.0)),
             (&[4.0, 1.0, 2.0, 100.0], (3.0, 1.0, 100.0)),
         ] {
-            let spread = Spread::of(values.iter().copied()).unwrap();
+            let spread = MedianAndRange::of(values.iter().copied()).unwrap();
             assert_eq!((spread.median, spread.min, spread.max), expected, "{values:?}");
         }
-        assert_eq!(Spread::of([]), None);
+        assert_eq!(MedianAndRange::of([]), None);
     }
 
     #[test]
     fn quantiles_are_measured_values() {
         let values: Vec<f64> = (1..=200).rev().map(f64::from).collect();
-        let expected = Quantiles {
+        let expected = SampleQuantiles {
             p50: 100.0,
             p99: 198.0,
         };
-        assert_eq!(Quantiles::of(&values), expected);
-        assert_eq!(Quantiles::of(&[]), Quantiles::default());
+        assert_eq!(SampleQuantiles::of(&values), expected);
+        assert_eq!(SampleQuantiles::of(&[]), SampleQuantiles::default());
     }
 
     #[test]

@@ -4,19 +4,19 @@ use std::{fs, iter::Sum, time::Duration};
 
 use anyhow::{Context as _, Result};
 
-use crate::statistics::real;
+use crate::statistics::to_f64;
 
 /// CPU time and memory of one or more processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
-    /// Of all threads, including those that have ended.
+pub(crate) struct ResourceUsage {
+    /// CPU time of all threads, including those that have ended.
     pub(crate) cpu: Duration,
     /// Sum of the peaks of resident memory.
     peak_bytes: u64,
     pub(crate) open_files: u64,
 }
 
-impl Usage {
+impl ResourceUsage {
     pub(crate) fn of_process(id: u32) -> Result<Self> {
         let stat = read(&format!("{id}/stat"))?;
         let status = read(&format!("{id}/status"))?;
@@ -29,11 +29,11 @@ impl Usage {
     }
 
     pub(crate) fn peak_mebibytes(self) -> f64 {
-        real(self.peak_bytes) / real(1 << 20)
+        to_f64(self.peak_bytes) / to_f64(1 << 20)
     }
 }
 
-impl Sum for Usage {
+impl Sum for ResourceUsage {
     fn sum<I: Iterator<Item = Self>>(each: I) -> Self {
         each.fold(Self::default(), |sum, usage| Self {
             cpu: sum.cpu + usage.cpu,
@@ -44,7 +44,7 @@ impl Sum for Usage {
 }
 
 /// The CPU time of all processes on this host, including the time that a hypervisor took for other guests.
-pub(crate) fn of_machine() -> Result<Duration> {
+pub(crate) fn host_cpu_time() -> Result<Duration> {
     busy_in(&read("stat")?, rustix::param::clock_ticks_per_second())
         .context("/proc/stat contains no CPU time")
 }
@@ -121,7 +121,7 @@ mod tests {
         ] {
             assert_eq!(busy_in(bad, 100), None, "{bad}");
         }
-        assert!(of_machine().unwrap() > Duration::ZERO);
+        assert!(host_cpu_time().unwrap() > Duration::ZERO);
     }
 
     #[test]
@@ -135,9 +135,9 @@ mod tests {
 
     #[test]
     fn usage_of_this_process_is_available() {
-        let usage = Usage::of_process(std::process::id()).unwrap();
+        let usage = ResourceUsage::of_process(std::process::id()).unwrap();
         assert!(usage.peak_bytes > 100_000, "{usage:?}");
-        let sum: Usage = [usage, usage].into_iter().sum();
+        let sum: ResourceUsage = [usage, usage].into_iter().sum();
         assert_eq!(sum.peak_bytes, 2 * usage.peak_bytes);
     }
 }

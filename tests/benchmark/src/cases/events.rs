@@ -22,17 +22,17 @@ use serde::Deserialize;
 use tokio::{task::JoinSet, time::timeout};
 
 use crate::{
-    cluster::{Cluster, ServerFlags},
-    figures::Sample,
-    flags::{Common, Sizes, Times, operation},
+    cluster::{BenchCluster, ExtraServerFlags},
+    flags::{BenchSizeFlags, CommonBenchFlags, LoadDurationFlags, operation},
     generator::on_one_thread,
+    results::BenchSample,
     rounds::{self, Benchmark},
-    server::{Port, Servers, TIMEOUT},
-    statistics::Quantiles,
+    server::{BenchServers, PortPurpose, TIMEOUT},
+    statistics::SampleQuantiles,
 };
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct EventStreamBenchArgs {
     /// Number of streams, each with a separate connection to the same follower
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = value_parser!(u16).range(2..=4096))]
     streams: u16,
@@ -43,21 +43,21 @@ pub(crate) struct Flags {
     #[arg(long)]
     at_leader: bool,
     #[command(flatten)]
-    sizes: Sizes,
+    sizes: BenchSizeFlags,
     #[command(flatten)]
-    times: Times,
+    times: LoadDurationFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Written {
+struct WriteTiming {
     index: u64,
     due: Instant,
     committed: Instant,
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &EventStreamBenchArgs) -> Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // If this fails, so may a connection, whose error says why.
     let _ = setrlimit(
@@ -72,7 +72,7 @@ pub(crate) async fn run(flags: &Flags) -> Result<()> {
         .map(drop)
 }
 
-impl Benchmark for Flags {
+impl Benchmark for EventStreamBenchArgs {
     /// The number of streams.
     type Case = u16;
 
@@ -87,7 +87,7 @@ impl Benchmark for Flags {
         vec![(self.streams, 1)]
     }
 
-    async fn measure(&self, streams: u16, programs: &Path) -> Result<Sample> {
+    async fn measure(&self, streams: u16, programs: &Path) -> Result<BenchSample> {
         let interval = Duration::from_secs(1) / self.rate;
         let operations_in = |span: Duration| usize::try_from(span.as_nanos() / interval.as_nanos());
         let unmeasured = operations_in(self.times.warm_up)?;
@@ -96,8 +96,8 @@ impl Benchmark for Flags {
             count > unmeasured,
             "no operation is measured: raise --duration or --rate"
         );
-        let servers = Servers::new(&self.common, self.sizes.members).await?;
-        let cluster = Cluster::start(servers, programs, ServerFlags::default()).await?;
+        let servers = BenchServers::new(&self.common, self.sizes.members).await?;
+        let cluster = BenchCluster::start(servers, programs, ExtraServerFlags::default()).await?;
         let leader = cluster.leader().await?;
         let member = cluster
             .servers
@@ -106,7 +106,7 @@ impl Benchmark for Flags {
         let member = member.context("a single member has no follower: give --at-leader")?;
         let first = cluster.committed().await? + 1;
 
-        let address = cluster.servers.address(Port::Clients, member);
+        let address = cluster.servers.address(PortPurpose::Clients, member);
         let url = format!("http://{address}/v1/operations?from={first}");
         let http = legacy::Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
         let mut readers = JoinSet::new();
@@ -131,18 +131,18 @@ impl Benchmark for Flags {
 }
 
 /// `arrivals` has a time for each stream and each written operation. The first `unmeasured` operations are the warm-up.
-fn delays(written: &[Written], arrivals: &[Vec<Instant>], unmeasured: usize) -> Sample {
+fn delays(written: &[WriteTiming], arrivals: &[Vec<Instant>], unmeasured: usize) -> BenchSample {
     let milliseconds = |from, to: Instant| to.saturating_duration_since(from).as_secs_f64() * 1e3;
-    let since = |start: fn(&Written) -> Instant| {
+    let since = |start: fn(&WriteTiming) -> Instant| {
         let pairs = arrivals
             .iter()
             .flat_map(|stream| stream.iter().zip(written).skip(unmeasured));
         let delays = pairs.map(|(&arrival, it)| milliseconds(start(it), arrival));
-        Quantiles::of(&delays.collect::<Vec<_>>())
+        SampleQuantiles::of(&delays.collect::<Vec<_>>())
     };
     let commits = written.iter().skip(unmeasured);
     let commits: Vec<f64> = commits.map(|it| milliseconds(it.due, it.committed)).collect();
-    let commit = Quantiles::of(&commits);
+    let commit = SampleQuantiles::of(&commits);
     let event = since(|it| it.committed);
     vec![
         ("p50 of a commit in ms", commit.p50),
@@ -154,7 +154,12 @@ fn delays(written: &[Written], arrivals: &[Vec<Instant>], unmeasured: usize) -> 
 }
 
 /// Submits an operation in each interval, without waiting for the one before.
-async fn write(client: Client, operation: Bytes, interval: Duration, count: usize) -> Result<Vec<Written>> {
+async fn write(
+    client: Client,
+    operation: Bytes,
+    interval: Duration,
+    count: usize,
+) -> Result<Vec<WriteTiming>> {
     let mut pace = tokio::time::interval(interval);
     let mut calls = Vec::new();
     for _ in 0..count {
@@ -162,7 +167,7 @@ async fn write(client: Client, operation: Bytes, interval: Duration, count: usiz
         let client = client.clone();
         let operation = operation.clone();
         calls.push(tokio::spawn(async move {
-            Ok(Written {
+            Ok(WriteTiming {
                 index: client.submit(Submission::new(operation)).await?.index,
                 due,
                 committed: Instant::now(),
@@ -175,7 +180,7 @@ async fn write(client: Client, operation: Bytes, interval: Duration, count: usiz
 /// Returns the arrival times of `count` operations, which have to follow each other from `first` on.
 async fn read(mut body: Incoming, first: u64, count: usize) -> Result<Vec<Instant>> {
     #[derive(Deserialize)]
-    struct Operation {
+    struct StreamedOperation {
         index: u64,
     }
     let mut arrivals = Vec::with_capacity(count);
@@ -191,7 +196,7 @@ async fn read(mut body: Incoming, first: u64, count: usize) -> Result<Vec<Instan
             .map_or(0, |end| end + 1);
         let lines = str::from_utf8(&unread[..whole])?.lines();
         for data in lines.filter_map(|line| line.strip_prefix("data: ")) {
-            let is_next = serde_json::from_str(data).is_ok_and(|it: Operation| it.index == next);
+            let is_next = serde_json::from_str(data).is_ok_and(|it: StreamedOperation| it.index == next);
             ensure!(is_next, "a stream has {data} instead of operation {next}");
             arrivals.push(now);
             next += 1;

@@ -10,11 +10,11 @@ use clap::{Args, value_parser};
 use raftlog_client::Submission;
 
 use crate::{
-    cluster::{Cluster, ServerFlags},
-    figures::Sample,
-    flags::{Common, operation},
+    cluster::{BenchCluster, ExtraServerFlags},
+    flags::{CommonBenchFlags, operation},
+    results::BenchSample,
     rounds::{self, Benchmark},
-    server::{Servers, flag},
+    server::{BenchServers, flag},
 };
 
 const PAYLOAD: usize = 256;
@@ -22,7 +22,7 @@ const PAYLOAD: usize = 256;
 const OPERATIONS: usize = 100;
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct FailoverBenchArgs {
     /// Number of members of the cluster
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u16).range(3..=9))]
     members: u16,
@@ -33,30 +33,30 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "DURATION", default_value = "50ms")]
     heartbeat_interval: String,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &FailoverBenchArgs) -> Result<()> {
     rounds::run(flags, &[()], &flags.common).await.map(drop)
 }
 
-impl Benchmark for Flags {
+impl Benchmark for FailoverBenchArgs {
     type Case = ();
 
     fn name(&self, (): ()) -> String {
         "kill -9 of the leader".to_owned()
     }
 
-    async fn measure(&self, (): (), programs: &Path) -> Result<Sample> {
-        let flags = ServerFlags {
+    async fn measure(&self, (): (), programs: &Path) -> Result<BenchSample> {
+        let flags = ExtraServerFlags {
             node: vec![
                 flag("election-timeout", &self.election_timeout),
                 flag("heartbeat-interval", &self.heartbeat_interval),
             ],
-            ..ServerFlags::default()
+            ..ExtraServerFlags::default()
         };
-        let servers = Servers::new(&self.common, self.members).await?;
-        let mut cluster = Cluster::start(servers, programs, flags).await?;
+        let servers = BenchServers::new(&self.common, self.members).await?;
+        let mut cluster = BenchCluster::start(servers, programs, flags).await?;
         let client = cluster.client()?;
         let slowest_commit = async || {
             let mut slowest = Duration::ZERO;

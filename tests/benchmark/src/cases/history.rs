@@ -8,12 +8,12 @@ use clap::{Args, builder::RangedU64ValueParser};
 use raftlog_client::{Client, Selection};
 
 use crate::{
-    cluster::{Cluster, ServerFlags},
-    figures::Sample,
-    flags::{Common, payload},
+    cluster::{BenchCluster, ExtraServerFlags},
+    flags::{CommonBenchFlags, payload},
+    results::BenchSample,
     rounds::{self, Benchmark},
-    server::{Servers, flush_disks},
-    statistics::{Quantiles, real},
+    server::{BenchServers, flush_disks},
+    statistics::{SampleQuantiles, to_f64},
 };
 
 /// Number of subjects that are read, once each.
@@ -27,7 +27,7 @@ const RESTARTS: u64 = 3;
 const RESTART_FLAGS: [&str; 2] = ["--election-timeout=50ms..51ms", "--heartbeat-interval=10ms"];
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct HistoryBenchArgs {
     /// Number of operations in the long log
     #[arg(long, value_name = "N", default_value_t = 10_000_000, value_parser = length())]
     operations: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "BYTES", default_value_t = 16, value_parser = payload)]
     payload: usize,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 fn length() -> RangedU64ValueParser<u64> {
@@ -47,58 +47,59 @@ fn length() -> RangedU64ValueParser<u64> {
 
 /// A log with this number of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Log {
+pub(crate) enum HistoryBenchCase {
     WithSubjects(u64),
     WithoutSubjects(u64),
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
-    let mut cases: Vec<Log> = flags.bases().collect();
-    cases.push(Log::WithSubjects(flags.operations));
+pub(crate) async fn run(flags: &HistoryBenchArgs) -> Result<()> {
+    let mut cases: Vec<HistoryBenchCase> = flags.bases().collect();
+    cases.push(HistoryBenchCase::WithSubjects(flags.operations));
     rounds::run(flags, &cases, &flags.common).await.map(drop)
 }
 
-impl Flags {
+impl HistoryBenchArgs {
     /// The logs that the long log is compared with.
-    fn bases(&self) -> impl Iterator<Item = Log> {
+    fn bases(&self) -> impl Iterator<Item = HistoryBenchCase> {
         let shorter = self.shorter.iter().filter(|&&length| length != self.operations);
-        let shorter = shorter.copied().map(Log::WithSubjects);
-        shorter.chain([Log::WithoutSubjects(self.operations)])
+        let shorter = shorter.copied().map(HistoryBenchCase::WithSubjects);
+        shorter.chain([HistoryBenchCase::WithoutSubjects(self.operations)])
     }
 }
 
-impl Benchmark for Flags {
-    type Case = Log;
+impl Benchmark for HistoryBenchArgs {
+    type Case = HistoryBenchCase;
 
-    fn name(&self, log: Log) -> String {
+    fn name(&self, log: HistoryBenchCase) -> String {
         match log {
-            Log::WithSubjects(length) => format!("{length} operations"),
-            Log::WithoutSubjects(length) => format!("{length} without subjects"),
+            HistoryBenchCase::WithSubjects(length) => format!("{length} operations"),
+            HistoryBenchCase::WithoutSubjects(length) => format!("{length} without subjects"),
         }
     }
 
-    fn comparisons(&self) -> Vec<(Log, Log)> {
-        let long = Log::WithSubjects(self.operations);
+    fn comparisons(&self) -> Vec<(HistoryBenchCase, HistoryBenchCase)> {
+        let long = HistoryBenchCase::WithSubjects(self.operations);
         self.bases().map(|base| (long, base)).collect()
     }
 
-    async fn measure(&self, log: Log, programs: &Path) -> Result<Sample> {
+    async fn measure(&self, log: HistoryBenchCase, programs: &Path) -> Result<BenchSample> {
         let (length, has_subjects) = match log {
-            Log::WithSubjects(length) => (length, true),
-            Log::WithoutSubjects(length) => (length, false),
+            HistoryBenchCase::WithSubjects(length) => (length, true),
+            HistoryBenchCase::WithoutSubjects(length) => (length, false),
         };
-        let flags = ServerFlags {
+        let flags = ExtraServerFlags {
             node: vec!["--retain-all".into()],
             replicators: vec![vec!["--retain-all".into()]],
         };
-        let mut cluster = Cluster::start(Servers::new(&self.common, 1).await?, programs, flags).await?;
+        let mut cluster =
+            BenchCluster::start(BenchServers::new(&self.common, 1).await?, programs, flags).await?;
         let began = Instant::now();
         let subjects = |number| has_subjects.then(|| subject(number, length));
         cluster.fill(length, self.payload, subjects).await?;
         cluster.wait_until_executed(length).await?;
         let mut sample = vec![(
             "operations/s while filling",
-            real(length) / began.elapsed().as_secs_f64(),
+            to_f64(length) / began.elapsed().as_secs_f64(),
         )];
         flush_disks().await;
         if has_subjects {
@@ -123,7 +124,7 @@ impl Benchmark for Flags {
 
 /// The median time to read a subject through the node's port.
 pub(super) async fn read_milliseconds(
-    cluster: &Cluster,
+    cluster: &BenchCluster,
     subjects: impl Iterator<Item = String>,
     operations: u64,
 ) -> Result<f64> {
@@ -136,12 +137,12 @@ pub(super) async fn read_milliseconds(
         read(&client, &subject, operations).await?;
         times.push(began.elapsed().as_secs_f64() * 1e3);
     }
-    Ok(Quantiles::of(&times).p50)
+    Ok(SampleQuantiles::of(&times).p50)
 }
 
 /// The median time from the start of node and replicator after SIGKILL until both are ready and a subject was read.
 pub(super) async fn restart_milliseconds(
-    cluster: &mut Cluster,
+    cluster: &mut BenchCluster,
     subject: &str,
     operations: u64,
 ) -> Result<f64> {
@@ -155,7 +156,7 @@ pub(super) async fn restart_milliseconds(
         read(&cluster.client()?, subject, operations).await?;
         times.push(began.elapsed().as_secs_f64() * 1e3);
     }
-    Ok(Quantiles::of(&times).p50)
+    Ok(SampleQuantiles::of(&times).p50)
 }
 
 async fn read(client: &Client, subject: &str, expected: u64) -> Result<()> {

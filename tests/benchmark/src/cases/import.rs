@@ -16,24 +16,24 @@ use serde_json::json;
 use tokio::{process::Command, time::timeout};
 
 use crate::{
-    cluster::{Cluster, ServerFlags},
-    figures::{RATE, Sample},
-    flags::{Common, Sizes, Times, operation, word},
+    cluster::{BenchCluster, ExtraServerFlags},
+    flags::{BenchSizeFlags, CommonBenchFlags, LoadDurationFlags, operation, value_name},
     generator::on_one_thread,
+    results::{BenchSample, RATE},
     rounds::{self, Benchmark},
-    server::{Port, Servers, flag, flush_disks},
-    statistics::real,
-    usage::Usage,
+    server::{BenchServers, PortPurpose, flag, flush_disks},
+    statistics::to_f64,
+    usage::ResourceUsage,
 };
 
-/// The short input has this part of the operations.
+/// The number of operations is divided by this for the short input.
 const SHORT_DIVISOR: u64 = 10;
 const SUBJECTS: u64 = 1_000;
 /// The peak memory of a process can be read only while it runs.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct ImportBenchArgs {
     /// Number of operations in the input
     #[arg(long, value_name = "N", default_value_t = 500_000, value_parser = value_parser!(u64).range(SHORT_DIVISOR..))]
     operations: u64,
@@ -41,15 +41,15 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..=4096))]
     clients: u16,
     #[command(flatten)]
-    sizes: Sizes,
+    sizes: BenchSizeFlags,
     #[command(flatten)]
-    times: Times,
+    times: LoadDurationFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Case {
+pub(crate) enum ImportBenchCase {
     /// Callers that share a client, as in the subcommand speed
     Sdk,
     /// An import of a file
@@ -58,43 +58,46 @@ pub(crate) enum Case {
     ShortImport,
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
-    rounds::run(flags, Case::value_variants(), &flags.common)
+pub(crate) async fn run(flags: &ImportBenchArgs) -> Result<()> {
+    rounds::run(flags, ImportBenchCase::value_variants(), &flags.common)
         .await
         .map(drop)
 }
 
-impl Benchmark for Flags {
-    type Case = Case;
+impl Benchmark for ImportBenchArgs {
+    type Case = ImportBenchCase;
 
     const TOOLS: &[&str] = &["raftctl"];
 
-    fn name(&self, case: Case) -> String {
-        word(&case)
+    fn name(&self, case: ImportBenchCase) -> String {
+        value_name(&case)
     }
 
-    fn is_peer(&self, case: Case) -> bool {
-        case != Case::Sdk
+    fn is_peer(&self, case: ImportBenchCase) -> bool {
+        case != ImportBenchCase::Sdk
     }
 
-    fn comparisons(&self) -> Vec<(Case, Case)> {
-        vec![(Case::Import, Case::Sdk), (Case::Import, Case::ShortImport)]
+    fn comparisons(&self) -> Vec<(ImportBenchCase, ImportBenchCase)> {
+        vec![
+            (ImportBenchCase::Import, ImportBenchCase::Sdk),
+            (ImportBenchCase::Import, ImportBenchCase::ShortImport),
+        ]
     }
 
-    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
-        let servers = Servers::new(&self.common, self.sizes.members).await?;
-        let flags = ServerFlags {
+    async fn measure(&self, case: ImportBenchCase, programs: &Path) -> Result<BenchSample> {
+        let servers = BenchServers::new(&self.common, self.sizes.members).await?;
+        let flags = ExtraServerFlags {
             node: Vec::new(),
             replicators: servers
                 .members()
                 .map(|_| vec![flag("executor", "none")])
                 .collect(),
         };
-        let cluster = Cluster::start(servers, programs, flags).await?;
+        let cluster = BenchCluster::start(servers, programs, flags).await?;
         let operations = match case {
-            Case::Sdk => return Box::pin(on_one_thread(self.call(&cluster))).await,
-            Case::Import => self.operations,
-            Case::ShortImport => self.operations / SHORT_DIVISOR,
+            ImportBenchCase::Sdk => return Box::pin(on_one_thread(self.call(&cluster))).await,
+            ImportBenchCase::Import => self.operations,
+            ImportBenchCase::ShortImport => self.operations / SHORT_DIVISOR,
         };
         let file = cluster.servers.directory().join("input.jsonl");
         self.write_input(&file, operations)?;
@@ -110,15 +113,15 @@ impl Benchmark for Flags {
                 committed == operations,
                 "the log has {committed} operations instead of {operations}"
             );
-            sample.push((rate, real(operations) / time.as_secs_f64()));
+            sample.push((rate, to_f64(operations) / time.as_secs_f64()));
             sample.push((memory, usage.peak_mebibytes()));
         }
         Ok(sample)
     }
 }
 
-impl Flags {
-    async fn call(&self, cluster: &Cluster) -> Result<Sample> {
+impl ImportBenchArgs {
+    async fn call(&self, cluster: &BenchCluster) -> Result<BenchSample> {
         let connection: Arc<dyn LoadConnection> = Arc::new(cluster.client()?);
         let data = operation(self.sizes.payload);
         let span = self.times.span();
@@ -145,8 +148,10 @@ impl Flags {
 }
 
 /// Runs the command, and returns its time and its usage shortly before its end.
-async fn import(cluster: &Cluster, programs: &Path, file: &Path) -> Result<(Duration, Usage)> {
-    let leader = cluster.servers.address(Port::Clients, cluster.leader().await?);
+async fn import(cluster: &BenchCluster, programs: &Path, file: &Path) -> Result<(Duration, ResourceUsage)> {
+    let leader = cluster
+        .servers
+        .address(PortPurpose::Clients, cluster.leader().await?);
     let began = Instant::now();
     let mut child = Command::new(programs.join("raftctl"))
         .arg(flag("endpoints", leader))
@@ -158,9 +163,9 @@ async fn import(cluster: &Cluster, programs: &Path, file: &Path) -> Result<(Dura
         .spawn()
         .context("cannot start raftctl")?;
     let id = child.id().context("raftctl has no process ID")?;
-    let mut usage = Usage::default();
+    let mut usage = ResourceUsage::default();
     loop {
-        usage = Usage::of_process(id).unwrap_or(usage);
+        usage = ResourceUsage::of_process(id).unwrap_or(usage);
         if let Ok(status) = timeout(MEMORY_INTERVAL, child.wait()).await {
             ensure!(
                 status?.success(),

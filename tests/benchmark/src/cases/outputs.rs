@@ -15,15 +15,15 @@ use serde::{Deserialize, Serialize};
 use state_machine::{AppliedOperation, QueryError, State, Timers};
 use tokio::time::{sleep, timeout};
 
-use super::speed::{UntilExecuted, start_state_machines};
+use super::speed::{AwaitExecutionConnection, start_state_machines};
 use crate::{
-    cluster::Cluster,
-    figures::{RATE, Sample},
-    flags::{Common, Sizes, Times, operation, word},
+    cluster::BenchCluster,
+    flags::{BenchSizeFlags, CommonBenchFlags, LoadDurationFlags, operation, value_name},
     generator::on_one_thread,
+    results::{BenchSample, RATE},
     rounds::{self, Benchmark},
-    server::{Port, Servers, TIMEOUT},
-    statistics::Quantiles,
+    server::{BenchServers, PortPurpose, TIMEOUT},
+    statistics::SampleQuantiles,
 };
 
 const SUBJECT: &str = "outputs";
@@ -33,7 +33,7 @@ const EMIT: u8 = b'e';
 const PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct OutputBenchArgs {
     /// What to measure
     #[arg(
         long,
@@ -42,20 +42,20 @@ pub(crate) struct Flags {
         value_enum,
         default_value = "idle,silent,emitting"
     )]
-    cases: Vec<Case>,
+    cases: Vec<OutputBenchCase>,
     /// Number of callers, each with one operation at a time
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..=4096))]
     clients: u16,
     #[command(flatten)]
-    sizes: Sizes,
+    sizes: BenchSizeFlags,
     #[command(flatten)]
-    times: Times,
+    times: LoadDurationFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Case {
+pub(crate) enum OutputBenchCase {
     /// The time from the submission of a single operation until a watch at the leader has its output
     Idle,
     /// Callers that wait for a state machine which emits nothing; only this case has a baseline
@@ -66,9 +66,9 @@ pub(crate) enum Case {
 
 /// Emits the data of the operations that ask for it.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Emitter;
+pub(crate) struct EmittingStateMachine;
 
-impl State for Emitter {
+impl State for EmittingStateMachine {
     fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
         if operation.data.first() == Some(&EMIT) {
             let emitted = timers.emit(SUBJECT, operation.data.clone(), &[]);
@@ -82,36 +82,36 @@ impl State for Emitter {
     }
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &OutputBenchArgs) -> Result<()> {
     rounds::run(flags, &flags.cases, &flags.common).await.map(drop)
 }
 
-impl Benchmark for Flags {
-    type Case = Case;
+impl Benchmark for OutputBenchArgs {
+    type Case = OutputBenchCase;
 
-    fn name(&self, case: Case) -> String {
-        word(&case)
+    fn name(&self, case: OutputBenchCase) -> String {
+        value_name(&case)
     }
 
-    fn is_peer(&self, case: Case) -> bool {
-        case != Case::Silent
+    fn is_peer(&self, case: OutputBenchCase) -> bool {
+        case != OutputBenchCase::Silent
     }
 
-    fn comparisons(&self) -> Vec<(Case, Case)> {
-        vec![(Case::Emitting, Case::Silent)]
+    fn comparisons(&self) -> Vec<(OutputBenchCase, OutputBenchCase)> {
+        vec![(OutputBenchCase::Emitting, OutputBenchCase::Silent)]
     }
 
-    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
-        let mut servers = Servers::new(&self.common, self.sizes.members).await?;
+    async fn measure(&self, case: OutputBenchCase, programs: &Path) -> Result<BenchSample> {
+        let mut servers = BenchServers::new(&self.common, self.sizes.members).await?;
         // The path of a unix socket has to be short.
         let sockets = tempfile::tempdir()?;
         let flags = start_state_machines(&mut servers, sockets.path(), "serve-emitter")?;
-        let mut cluster = Cluster::start(servers, programs, flags).await?;
+        let mut cluster = BenchCluster::start(servers, programs, flags).await?;
         let emitting = Bytes::from(vec![EMIT; self.sizes.payload]);
         match case {
-            Case::Idle => Box::pin(on_one_thread(self.delay(&cluster, emitting))).await,
-            Case::Silent => self.rate(&mut cluster, operation(self.sizes.payload)).await,
-            Case::Emitting => {
+            OutputBenchCase::Idle => Box::pin(on_one_thread(self.delay(&cluster, emitting))).await,
+            OutputBenchCase::Silent => self.rate(&mut cluster, operation(self.sizes.payload)).await,
+            OutputBenchCase::Emitting => {
                 let mut sample = self.rate(&mut cluster, emitting).await?;
                 sample.push(("ms until the last output is appended", drain(&mut cluster).await?));
                 Ok(sample)
@@ -120,10 +120,12 @@ impl Benchmark for Flags {
     }
 }
 
-impl Flags {
-    /// The delay of an output includes the way of the watch, so it is an upper bound for its commit.
-    async fn delay(&self, cluster: &Cluster, data: Bytes) -> Result<Sample> {
-        let leader = cluster.servers.address(Port::Clients, cluster.leader().await?);
+impl OutputBenchArgs {
+    /// The measured delay includes the latency of the watch, so it is an upper bound for the commit of an output.
+    async fn delay(&self, cluster: &BenchCluster, data: Bytes) -> Result<BenchSample> {
+        let leader = cluster
+            .servers
+            .address(PortPurpose::Clients, cluster.leader().await?);
         let client = Client::new(
             vec![Endpoint::parse(&leader).map_err(Error::msg)?],
             Options::default(),
@@ -152,8 +154,8 @@ impl Flags {
             sleep(PAUSE).await;
         }
         ensure!(!commits.is_empty(), "no operation is measured: raise --duration");
-        let commit = Quantiles::of(&commits);
-        let output = Quantiles::of(&outputs);
+        let commit = SampleQuantiles::of(&commits);
+        let output = SampleQuantiles::of(&outputs);
         Ok(vec![
             ("p50 of a commit in ms", commit.p50),
             ("p50 from submission to output in ms", output.p50),
@@ -162,9 +164,9 @@ impl Flags {
         ])
     }
 
-    async fn rate(&self, cluster: &mut Cluster, data: Bytes) -> Result<Sample> {
+    async fn rate(&self, cluster: &mut BenchCluster, data: Bytes) -> Result<BenchSample> {
         let load = async {
-            let connection: Arc<dyn LoadConnection> = Arc::new(UntilExecuted(cluster.client()?));
+            let connection: Arc<dyn LoadConnection> = Arc::new(AwaitExecutionConnection(cluster.client()?));
             let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &data, span, |_| {}).await;
             Ok((outcome, span))
@@ -183,10 +185,12 @@ impl Flags {
 }
 
 /// Waits until half of the leader's log is outputs, and returns how long that took. A rate counts only if the outputs keep up with it.
-async fn drain(cluster: &mut Cluster) -> Result<f64> {
+async fn drain(cluster: &mut BenchCluster) -> Result<f64> {
     let begin = Instant::now();
-    let port = cluster.servers.port(Port::NodeHttp, cluster.leader().await?);
-    let has_all = async |_: &Servers| {
+    let port = cluster
+        .servers
+        .port(PortPurpose::NodeHttp, cluster.leader().await?);
+    let has_all = async |_: &BenchServers| {
         let metrics = processes::http::get(port, "/metrics")
             .await
             .map_err(Error::msg)?

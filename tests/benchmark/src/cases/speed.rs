@@ -1,4 +1,4 @@
-//! Measures callers that each wait for their own answer, and share one connection to the leader. A failed operation fails the run.
+//! Measures callers that each wait for their own response, and share one connection to the leader. A failed operation fails the run.
 //!
 //! Each operation has random bytes of its own, so no system saves disk space by compression.
 
@@ -19,22 +19,22 @@ use raftlog_load::{LoadConnection, LoadWriteError, UnaryClient, closed};
 use state_machine::Listen;
 
 use crate::{
-    cluster::{Cluster, NODE, REPLICATOR, ServerFlags},
-    figures::{P50, P99, RATE, Sample},
+    cluster::{BenchCluster, ExtraServerFlags, NODE, REPLICATOR},
     files,
-    flags::{Common, Sizes, Times, operation, word},
+    flags::{BenchSizeFlags, CommonBenchFlags, LoadDurationFlags, operation, value_name},
     generator::on_one_thread,
-    go::{self, Threads},
-    peers::{self, Fsync},
+    go::{self, GeneratorThreads},
+    peers::{self, JetStreamFsyncPolicy},
+    results::{BenchSample, P50, P99, RATE},
     rounds::{self, Benchmark},
-    server::{Port, Servers, flag},
-    statistics::real,
-    usage::{self, Usage},
+    server::{BenchServers, PortPurpose, flag},
+    statistics::to_f64,
+    usage::{self, ResourceUsage},
 };
 
 #[derive(Debug, Args)]
 #[command(mut_arg("duration", |duration| duration.default_value("20s")))]
-pub(crate) struct Flags {
+pub(crate) struct ThroughputBenchArgs {
     /// What to measure
     #[arg(
         long,
@@ -43,7 +43,7 @@ pub(crate) struct Flags {
         value_enum,
         default_value = "sdk,unary"
     )]
-    cases: Vec<Case>,
+    cases: Vec<ThroughputBenchCase>,
     /// Number of callers, each with one operation at a time
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..=4096))]
     clients: u16,
@@ -54,15 +54,15 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "RATIO", requires = "baseline")]
     min_ratio: Option<f64>,
     #[command(flatten)]
-    sizes: Sizes,
+    sizes: BenchSizeFlags,
     #[command(flatten)]
-    times: Times,
+    times: LoadDurationFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Case {
+pub(crate) enum ThroughputBenchCase {
     /// The Rust SDK, which sends concurrent calls in one request
     Sdk,
     /// The same with --retain-all
@@ -81,65 +81,76 @@ pub(crate) enum Case {
     Nats,
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &ThroughputBenchArgs) -> Result<()> {
     let figures = rounds::run(flags, &flags.cases, &flags.common).await?;
     flags.min_ratio.map_or(Ok(()), |least| figures.check_rates(least))
 }
 
-impl Benchmark for Flags {
-    type Case = Case;
+impl Benchmark for ThroughputBenchArgs {
+    type Case = ThroughputBenchCase;
 
-    fn name(&self, case: Case) -> String {
-        word(&case)
+    fn name(&self, case: ThroughputBenchCase) -> String {
+        value_name(&case)
     }
 
-    fn is_peer(&self, case: Case) -> bool {
-        matches!(case, Case::Etcd | Case::Nats)
+    fn is_peer(&self, case: ThroughputBenchCase) -> bool {
+        matches!(case, ThroughputBenchCase::Etcd | ThroughputBenchCase::Nats)
     }
 
-    fn comparisons(&self) -> Vec<(Case, Case)> {
+    fn comparisons(&self) -> Vec<(ThroughputBenchCase, ThroughputBenchCase)> {
         let own = [
-            Case::Sdk,
-            Case::RetainAll,
-            Case::Executed,
-            Case::Unary,
-            Case::GoSdk,
-            Case::GoUnary,
+            ThroughputBenchCase::Sdk,
+            ThroughputBenchCase::RetainAll,
+            ThroughputBenchCase::Executed,
+            ThroughputBenchCase::Unary,
+            ThroughputBenchCase::GoSdk,
+            ThroughputBenchCase::GoUnary,
         ];
-        let with_peers = own.map(|own| [(own, Case::Etcd), (own, Case::Nats)]);
+        let with_peers = own.map(|own| [(own, ThroughputBenchCase::Etcd), (own, ThroughputBenchCase::Nats)]);
         let mut pairs = with_peers.concat();
-        pairs.push((Case::RetainAll, Case::Sdk));
+        pairs.push((ThroughputBenchCase::RetainAll, ThroughputBenchCase::Sdk));
         pairs
     }
 
-    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
-        let one = self.on_new_cluster(case, programs, Threads::One).await?;
-        if !matches!(case, Case::GoSdk | Case::GoUnary | Case::Etcd | Case::Nats) {
+    async fn measure(&self, case: ThroughputBenchCase, programs: &Path) -> Result<BenchSample> {
+        let one = self.on_new_cluster(case, programs, GeneratorThreads::One).await?;
+        if !matches!(
+            case,
+            ThroughputBenchCase::GoSdk
+                | ThroughputBenchCase::GoUnary
+                | ThroughputBenchCase::Etcd
+                | ThroughputBenchCase::Nats
+        ) {
             return Ok(one);
         }
         // A Go client also runs on all threads, and the faster run counts.
-        let all = self.on_new_cluster(case, programs, Threads::All).await?;
+        let all = self.on_new_cluster(case, programs, GeneratorThreads::All).await?;
         Ok(if rate(&one) > rate(&all) { one } else { all })
     }
 }
 
-impl Flags {
-    /// Only the Go clients obey `threads`.
-    async fn on_new_cluster(&self, case: Case, programs: &Path, threads: Threads) -> Result<Sample> {
-        let mut servers = Servers::new(&self.common, self.sizes.members).await?;
+impl ThroughputBenchArgs {
+    /// `threads` applies only to the Go clients.
+    async fn on_new_cluster(
+        &self,
+        case: ThroughputBenchCase,
+        programs: &Path,
+        threads: GeneratorThreads,
+    ) -> Result<BenchSample> {
+        let mut servers = BenchServers::new(&self.common, self.sizes.members).await?;
         let all = servers.members().collect();
         match case {
-            Case::Etcd => {
+            ThroughputBenchCase::Etcd => {
                 peers::start_etcd(&mut servers)?;
                 self.go("etcd", all, threads, &mut servers).await
             }
-            Case::Nats => {
-                peers::start_nats(&mut servers, Fsync::Always)?;
+            ThroughputBenchCase::Nats => {
+                peers::start_nats(&mut servers, JetStreamFsyncPolicy::Always)?;
                 self.go("nats", all, threads, &mut servers).await
             }
-            Case::GoSdk | Case::GoUnary => {
-                let mut cluster = Cluster::start(servers, programs, self.server_flags(case)).await?;
-                let client = if case == Case::GoSdk {
+            ThroughputBenchCase::GoSdk | ThroughputBenchCase::GoUnary => {
+                let mut cluster = BenchCluster::start(servers, programs, self.server_flags(case)).await?;
+                let client = if case == ThroughputBenchCase::GoSdk {
                     "raftlog"
                 } else {
                     "raftlog-unary"
@@ -147,28 +158,28 @@ impl Flags {
                 let leader = cluster.leader().await?;
                 self.go(client, vec![leader], threads, &mut cluster.servers).await
             }
-            Case::Executed => {
+            ThroughputBenchCase::Executed => {
                 // The path of a unix socket has to be short.
                 let sockets = tempfile::tempdir()?;
                 let flags = start_state_machines(&mut servers, sockets.path(), "serve-state-machine")?;
-                self.rust(case, Cluster::start(servers, programs, flags).await?)
+                self.rust(case, BenchCluster::start(servers, programs, flags).await?)
                     .await
             }
-            Case::Sdk | Case::RetainAll | Case::Unary => {
-                let cluster = Cluster::start(servers, programs, self.server_flags(case)).await?;
+            ThroughputBenchCase::Sdk | ThroughputBenchCase::RetainAll | ThroughputBenchCase::Unary => {
+                let cluster = BenchCluster::start(servers, programs, self.server_flags(case)).await?;
                 self.rust(case, cluster).await
             }
         }
     }
 
-    fn server_flags(&self, case: Case) -> ServerFlags {
+    fn server_flags(&self, case: ThroughputBenchCase) -> ExtraServerFlags {
         let mut node = Vec::new();
         let mut replicator = vec![flag("executor", &self.executor)];
-        if case == Case::RetainAll {
+        if case == ThroughputBenchCase::RetainAll {
             node.push("--retain-all".into());
             replicator.push("--retain-all".into());
         }
-        ServerFlags {
+        ExtraServerFlags {
             node,
             replicators: vec![replicator; usize::from(self.sizes.members)],
         }
@@ -179,12 +190,12 @@ impl Flags {
         &self,
         client: &'static str,
         members: Vec<u16>,
-        threads: Threads,
-        servers: &mut Servers,
-    ) -> Result<Sample> {
+        threads: GeneratorThreads,
+        servers: &mut BenchServers,
+    ) -> Result<BenchSample> {
         let mut flags = vec![flag("callers", self.clients), flag("payload", self.sizes.payload)];
         flags.extend(self.times.for_go());
-        let load = go::Load {
+        let load = go::GoLoadGenerator {
             client,
             members,
             flags,
@@ -195,19 +206,19 @@ impl Flags {
     }
 
     /// Measures a Rust client. The work for each operation includes the warm-up.
-    async fn rust(&self, case: Case, mut cluster: Cluster) -> Result<Sample> {
+    async fn rust(&self, case: ThroughputBenchCase, mut cluster: BenchCluster) -> Result<BenchSample> {
         let leader = cluster.leader().await?;
-        let before = Work::so_far(&cluster, leader).await?;
+        let before = ResourceCounters::so_far(&cluster, leader).await?;
         let load = async {
             let connection: Arc<dyn LoadConnection> = match case {
-                Case::Unary => {
-                    let port = cluster.servers.port(Port::Clients, leader);
+                ThroughputBenchCase::Unary => {
+                    let port = cluster.servers.port(PortPurpose::Clients, leader);
                     Arc::new(UnaryClient::connect((Ipv4Addr::LOCALHOST, port).into()).await?)
                 }
-                Case::Executed => Arc::new(UntilExecuted(cluster.client()?)),
+                ThroughputBenchCase::Executed => Arc::new(AwaitExecutionConnection(cluster.client()?)),
                 _ => Arc::new(cluster.client()?),
             };
-            let connection: Arc<dyn LoadConnection> = Arc::new(Randomized(connection));
+            let connection: Arc<dyn LoadConnection> = Arc::new(RandomPayloadConnection(connection));
             let operation = operation(self.sizes.payload);
             let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &operation, span, |_| {}).await;
@@ -228,29 +239,29 @@ impl Flags {
             (P50, latency.p50 / 1e3),
             (P99, latency.p99 / 1e3),
         ];
-        let after = Work::so_far(&cluster, leader).await?;
+        let after = ResourceCounters::so_far(&cluster, leader).await?;
         sample.extend(after.since(&before));
         sample.extend(disk_at_rest(&mut cluster.servers, after.operations).await?);
         Ok(sample)
     }
 }
 
-fn rate(sample: &Sample) -> Option<f64> {
+fn rate(sample: &BenchSample) -> Option<f64> {
     sample
         .iter()
         .find_map(|&(figure, value)| (figure == RATE).then_some(value))
 }
 
 /// The disk space of a cluster that has received this number of operations. It includes space that is allocated in advance.
-async fn disk_at_rest(servers: &mut Servers, operations: u64) -> Result<Sample> {
+async fn disk_at_rest(servers: &mut BenchServers, operations: u64) -> Result<BenchSample> {
     let began = Instant::now();
     files::wait_until_quiet(servers).await?;
     let bytes = files::bytes_per_member(servers)?;
     Ok(vec![
-        ("MiB on disk per member", bytes / real(1 << 20)),
+        ("MiB on disk per member", bytes / to_f64(1 << 20)),
         (
             "bytes on disk per member and operation",
-            bytes / real(operations.max(1)),
+            bytes / to_f64(operations.max(1)),
         ),
         // Much more than a second means that the system has put off work, which its rate does not show.
         ("s until the files are at rest", began.elapsed().as_secs_f64()),
@@ -258,9 +269,9 @@ async fn disk_at_rest(servers: &mut Servers, operations: u64) -> Result<Sample> 
 }
 
 /// Replaces each operation with as many random bytes.
-struct Randomized(Arc<dyn LoadConnection>);
+struct RandomPayloadConnection(Arc<dyn LoadConnection>);
 
-impl LoadConnection for Randomized {
+impl LoadConnection for RandomPayloadConnection {
     fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
         let mut data = vec![0_u8; operation.len()];
         rand::fill(data.as_mut_slice());
@@ -270,11 +281,11 @@ impl LoadConnection for Randomized {
 
 /// Starts this subcommand as the state machine of each member, and returns the flags of their replicators.
 pub(crate) fn start_state_machines(
-    servers: &mut Servers,
+    servers: &mut BenchServers,
     sockets: &Path,
     subcommand: &str,
-) -> Result<ServerFlags> {
-    let mut flags = ServerFlags::default();
+) -> Result<ExtraServerFlags> {
+    let mut flags = ExtraServerFlags::default();
     for member in servers.members() {
         let listen = Listen::Unix(sockets.join(member.to_string()));
         let words: [OsString; 3] = [
@@ -290,9 +301,9 @@ pub(crate) fn start_state_machines(
 }
 
 /// Calls `append`, because a `submit` that waits for the execution does not share a request.
-pub(crate) struct UntilExecuted(pub(crate) Client);
+pub(crate) struct AwaitExecutionConnection(pub(crate) Client);
 
-impl LoadConnection for UntilExecuted {
+impl LoadConnection for AwaitExecutionConnection {
     fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
         let append = Append::new([NewOperation::new(operation)]).wait_for(WaitFor::Executed);
         async move {
@@ -307,28 +318,28 @@ impl LoadConnection for UntilExecuted {
 }
 
 /// The counters of a cluster and of its host at a moment.
-struct Work {
+struct ResourceCounters {
     at: Instant,
     operations: u64,
-    /// Of the leader.
+    /// The leader's fsyncs.
     fsyncs: u64,
-    client: Usage,
-    leader: Usage,
-    nodes: Usage,
-    replicators: Usage,
+    client: ResourceUsage,
+    leader: ResourceUsage,
+    nodes: ResourceUsage,
+    replicators: ResourceUsage,
     /// The CPU time of processes that are no part of the measurement.
     others: Duration,
 }
 
-impl Work {
-    async fn so_far(cluster: &Cluster, leader: u16) -> Result<Self> {
+impl ResourceCounters {
+    async fn so_far(cluster: &BenchCluster, leader: u16) -> Result<Self> {
         let servers = &cluster.servers;
-        let metrics = processes::http::get(servers.port(Port::NodeHttp, leader), "/metrics").await;
+        let metrics = processes::http::get(servers.port(PortPurpose::NodeHttp, leader), "/metrics").await;
         let metrics = metrics.map_err(Error::msg)?.body;
         let fsyncs = metrics
             .lines()
             .find_map(|line| line.strip_prefix(r#"raftlog_node_disk_seconds_count{op="write"} "#));
-        let client = Usage::of_process(std::process::id())?;
+        let client = ResourceUsage::of_process(std::process::id())?;
         Ok(Self {
             at: Instant::now(),
             operations: cluster.committed().await?,
@@ -337,19 +348,19 @@ impl Work {
             leader: servers.usage(&format!("{NODE}{leader}"))?,
             nodes: servers.usage(NODE)?,
             replicators: servers.usage(REPLICATOR)?,
-            others: usage::of_machine()?.saturating_sub(client.cpu + servers.usage("")?.cpu),
+            others: usage::host_cpu_time()?.saturating_sub(client.cpu + servers.usage("")?.cpu),
         })
     }
 
-    fn since(&self, before: &Self) -> Sample {
-        let operations = real(self.operations.saturating_sub(before.operations).max(1));
-        let cpu = |role: fn(&Self) -> Usage| {
+    fn since(&self, before: &Self) -> BenchSample {
+        let operations = to_f64(self.operations.saturating_sub(before.operations).max(1));
+        let cpu = |role: fn(&Self) -> ResourceUsage| {
             role(self).cpu.saturating_sub(role(before).cpu).as_secs_f64() * 1e6 / operations
         };
         let leader = cpu(|work| work.leader);
-        let fsyncs = real(self.fsyncs.saturating_sub(before.fsyncs).max(1));
+        let fsyncs = to_f64(self.fsyncs.saturating_sub(before.fsyncs).max(1));
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let available = (self.at - before.at).as_secs_f64() * real(cores as u64);
+        let available = (self.at - before.at).as_secs_f64() * to_f64(cores as u64);
         let others = self.others.saturating_sub(before.others).as_secs_f64();
         vec![
             ("µs of the client per operation", cpu(|work| work.client)),

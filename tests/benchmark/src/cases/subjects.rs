@@ -8,12 +8,12 @@ use clap::{Args, builder::RangedU64ValueParser};
 use raftlog_client::{OperationLog, SubjectQuery};
 
 use crate::{
-    cluster::{Cluster, ServerFlags},
-    figures::Sample,
-    flags::Common,
+    cluster::{BenchCluster, ExtraServerFlags},
+    flags::CommonBenchFlags,
+    results::BenchSample,
     rounds::{self, Benchmark},
-    server::{Servers, flush_disks},
-    statistics::Quantiles,
+    server::{BenchServers, flush_disks},
+    statistics::SampleQuantiles,
 };
 
 /// Number of subjects in the log that the others are compared with.
@@ -24,7 +24,7 @@ const PAGE_SUBJECTS: u32 = 100;
 const PAYLOAD_BYTES: usize = 16;
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct SubjectListBenchArgs {
     /// Number of subjects in the large log
     #[arg(long, value_name = "N", default_value_t = 10_000_000, value_parser = RangedU64ValueParser::<u64>::new().range(FEW + 1..))]
     subjects: u64,
@@ -32,52 +32,56 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     busy: u64,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Log {
+pub(crate) enum SubjectListBenchCase {
     /// This many subjects with one operation each. The pages begin anywhere.
     Subjects(u64),
     /// [`FEW`] subjects, of which the first has this many further operations. Every page begins with that subject.
     Busy(u64),
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &SubjectListBenchArgs) -> Result<()> {
     let cases = [
-        Log::Subjects(FEW),
-        Log::Subjects(flags.subjects),
-        Log::Busy(flags.busy),
+        SubjectListBenchCase::Subjects(FEW),
+        SubjectListBenchCase::Subjects(flags.subjects),
+        SubjectListBenchCase::Busy(flags.busy),
     ];
     rounds::run(flags, &cases, &flags.common).await.map(drop)
 }
 
-impl Benchmark for Flags {
-    type Case = Log;
+impl Benchmark for SubjectListBenchArgs {
+    type Case = SubjectListBenchCase;
 
-    fn name(&self, log: Log) -> String {
+    fn name(&self, log: SubjectListBenchCase) -> String {
         match log {
-            Log::Subjects(count) => format!("{count} subjects"),
-            Log::Busy(count) => format!("a subject with {count} operations"),
+            SubjectListBenchCase::Subjects(count) => format!("{count} subjects"),
+            SubjectListBenchCase::Busy(count) => format!("a subject with {count} operations"),
         }
     }
 
-    fn comparisons(&self) -> Vec<(Log, Log)> {
-        [Log::Subjects(self.subjects), Log::Busy(self.busy)]
-            .map(|log| (log, Log::Subjects(FEW)))
-            .into()
+    fn comparisons(&self) -> Vec<(SubjectListBenchCase, SubjectListBenchCase)> {
+        [
+            SubjectListBenchCase::Subjects(self.subjects),
+            SubjectListBenchCase::Busy(self.busy),
+        ]
+        .map(|log| (log, SubjectListBenchCase::Subjects(FEW)))
+        .into()
     }
 
-    async fn measure(&self, log: Log, programs: &Path) -> Result<Sample> {
+    async fn measure(&self, log: SubjectListBenchCase, programs: &Path) -> Result<BenchSample> {
         let (subjects, length) = match log {
-            Log::Subjects(count) => (count, count),
-            Log::Busy(count) => (FEW, FEW + count),
+            SubjectListBenchCase::Subjects(count) => (count, count),
+            SubjectListBenchCase::Busy(count) => (FEW, FEW + count),
         };
-        let flags = ServerFlags {
+        let flags = ExtraServerFlags {
             node: vec!["--retain-all".into()],
             replicators: vec![vec!["--retain-all".into()]],
         };
-        let mut cluster = Cluster::start(Servers::new(&self.common, 1).await?, programs, flags).await?;
+        let mut cluster =
+            BenchCluster::start(BenchServers::new(&self.common, 1).await?, programs, flags).await?;
         let subjects = |number| Some(subject(if number < subjects { number } else { 0 }));
         cluster.fill(length, PAYLOAD_BYTES, subjects).await?;
         cluster.wait_until_executed(length).await?;
@@ -92,12 +96,14 @@ impl Benchmark for Flags {
             for number in 0..PAGES {
                 let after = match log {
                     // Not so near the end that the page is short.
-                    Log::Subjects(_) => format!("orders/{:016x}", u64::MAX / (PAGES + 10) * number),
-                    Log::Busy(_) => String::new(),
+                    SubjectListBenchCase::Subjects(_) => {
+                        format!("orders/{:016x}", u64::MAX / (PAGES + 10) * number)
+                    }
+                    SubjectListBenchCase::Busy(_) => String::new(),
                 };
                 times.push(milliseconds(&reader, query.clone().after(after)).await?);
             }
-            sample.push((name, Quantiles::of(&times).p50));
+            sample.push((name, SampleQuantiles::of(&times).p50));
         }
         Ok(sample)
     }

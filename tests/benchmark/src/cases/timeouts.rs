@@ -13,12 +13,12 @@ use raftlog_process::clock;
 use raftlog_proto::v1;
 
 use crate::{
-    cluster::{Cluster, REPLICATOR, ServerFlags},
-    figures::Sample,
-    flags::{Common, Sizes, operation},
+    cluster::{BenchCluster, ExtraServerFlags, REPLICATOR},
+    flags::{BenchSizeFlags, CommonBenchFlags, operation},
+    results::BenchSample,
     rounds::{self, Benchmark},
-    server::{Port, Servers, flag},
-    statistics::{Quantiles, Spread, real},
+    server::{BenchServers, PortPurpose, flag},
+    statistics::{MedianAndRange, SampleQuantiles, to_f64},
 };
 
 const NAME: &str = "timeouts";
@@ -35,7 +35,7 @@ const STATUSES: usize = 20;
 
 #[derive(Debug, Args)]
 #[command(mut_arg("members", |members| members.default_value("3")))]
-pub(crate) struct Flags {
+pub(crate) struct TimeoutBenchArgs {
     /// Number of waiting timeouts in the large log
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = value_parser!(u64).range(FEW + 1..))]
     waiting: u64,
@@ -43,13 +43,13 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = value_parser!(u32).range(1..=10_000))]
     single: u32,
     #[command(flatten)]
-    sizes: Sizes,
+    sizes: BenchSizeFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Case {
+pub(crate) enum TimeoutBenchCase {
     /// This many operations wait for the delay, each with a subject of its own.
     Waiting(u64),
     /// The same log has no consumer.
@@ -58,57 +58,66 @@ pub(crate) enum Case {
     Single,
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &TimeoutBenchArgs) -> Result<()> {
     let cases = [
-        Case::WithoutConsumer(FEW),
-        Case::Waiting(FEW),
-        Case::WithoutConsumer(flags.waiting),
-        Case::Waiting(flags.waiting),
-        Case::Single,
+        TimeoutBenchCase::WithoutConsumer(FEW),
+        TimeoutBenchCase::Waiting(FEW),
+        TimeoutBenchCase::WithoutConsumer(flags.waiting),
+        TimeoutBenchCase::Waiting(flags.waiting),
+        TimeoutBenchCase::Single,
     ];
     rounds::run(flags, &cases, &flags.common).await.map(drop)
 }
 
-impl Benchmark for Flags {
-    type Case = Case;
+impl Benchmark for TimeoutBenchArgs {
+    type Case = TimeoutBenchCase;
 
-    fn name(&self, case: Case) -> String {
+    fn name(&self, case: TimeoutBenchCase) -> String {
         match case {
-            Case::Waiting(count) => format!("{count} waiting"),
-            Case::WithoutConsumer(count) => format!("{count} without a consumer"),
-            Case::Single => "single".to_owned(),
+            TimeoutBenchCase::Waiting(count) => format!("{count} waiting"),
+            TimeoutBenchCase::WithoutConsumer(count) => format!("{count} without a consumer"),
+            TimeoutBenchCase::Single => "single".to_owned(),
         }
     }
 
-    fn comparisons(&self) -> Vec<(Case, Case)> {
+    fn comparisons(&self) -> Vec<(TimeoutBenchCase, TimeoutBenchCase)> {
         vec![
-            (Case::Waiting(FEW), Case::WithoutConsumer(FEW)),
-            (Case::Waiting(self.waiting), Case::WithoutConsumer(self.waiting)),
-            (Case::Waiting(self.waiting), Case::Waiting(FEW)),
+            (
+                TimeoutBenchCase::Waiting(FEW),
+                TimeoutBenchCase::WithoutConsumer(FEW),
+            ),
+            (
+                TimeoutBenchCase::Waiting(self.waiting),
+                TimeoutBenchCase::WithoutConsumer(self.waiting),
+            ),
+            (
+                TimeoutBenchCase::Waiting(self.waiting),
+                TimeoutBenchCase::Waiting(FEW),
+            ),
         ]
     }
 
-    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
-        let servers = Servers::new(&self.common, self.sizes.members).await?;
+    async fn measure(&self, case: TimeoutBenchCase, programs: &Path) -> Result<BenchSample> {
+        let servers = BenchServers::new(&self.common, self.sizes.members).await?;
         let of_replicator = vec!["--retain-all".into(), flag("executor", "none")];
-        let flags = ServerFlags {
+        let flags = ExtraServerFlags {
             node: vec!["--retain-all".into()],
             replicators: vec![of_replicator; self.sizes.members.into()],
         };
-        let mut cluster = Cluster::start(servers, programs, flags).await?;
+        let mut cluster = BenchCluster::start(servers, programs, flags).await?;
         match case {
-            Case::Waiting(count) => self.measure_waiting(&mut cluster, count).await,
-            Case::WithoutConsumer(count) => {
+            TimeoutBenchCase::Waiting(count) => self.measure_waiting(&mut cluster, count).await,
+            TimeoutBenchCase::WithoutConsumer(count) => {
                 self.fill(&mut cluster, count).await?;
                 memory(&cluster).await
             }
-            Case::Single => self.measure_lateness(&cluster.client()?).await,
+            TimeoutBenchCase::Single => self.measure_lateness(&cluster.client()?).await,
         }
     }
 }
 
-impl Flags {
-    async fn fill(&self, cluster: &mut Cluster, count: u64) -> Result<()> {
+impl TimeoutBenchArgs {
+    async fn fill(&self, cluster: &mut BenchCluster, count: u64) -> Result<()> {
         let subject = |number| Some(format!("orders/{number}"));
         cluster.fill(count, self.sizes.payload, subject).await?;
         cluster.wait_until_executed(count).await?;
@@ -116,7 +125,7 @@ impl Flags {
         Ok(())
     }
 
-    async fn measure_waiting(&self, cluster: &mut Cluster, count: u64) -> Result<Sample> {
+    async fn measure_waiting(&self, cluster: &mut BenchCluster, count: u64) -> Result<BenchSample> {
         let client = cluster.client()?;
         declare(&client, LONG_DELAY_MILLISECONDS).await?;
         let measure = async {
@@ -132,11 +141,11 @@ impl Flags {
         // A consumer caches operations only while a worker pulls.
         tokio::select! {
             sample = Box::pin(measure) => sample,
-            lease = Box::pin(wait_for_lease(&client)) => Err(early(&lease?)),
+            lease = Box::pin(wait_for_lease(&client)) => Err(early_lease_error(&lease?)),
         }
     }
 
-    async fn measure_lateness(&self, client: &Client) -> Result<Sample> {
+    async fn measure_lateness(&self, client: &Client) -> Result<BenchSample> {
         declare(client, SHORT_DELAY_MILLISECONDS).await?;
         let mut times = Vec::new();
         for number in 0..self.single {
@@ -149,8 +158,11 @@ impl Flags {
             let arrived = clock::wall();
             let timeout = lease.operations.first().context("a lease is empty")?;
             let due_micros = timeout.time_micros + SHORT_DELAY_MILLISECONDS * 1_000;
-            let late_micros = arrived.0.checked_sub(due_micros).ok_or_else(|| early(&lease))?;
-            times.push(real(late_micros) / 1e3);
+            let late_micros = arrived
+                .0
+                .checked_sub(due_micros)
+                .ok_or_else(|| early_lease_error(&lease))?;
+            times.push(to_f64(late_micros) / 1e3);
             let acks = vec![v1::Acknowledgement {
                 token: lease.token,
                 action: v1::LeaseAction::Ack.into(),
@@ -163,7 +175,7 @@ impl Flags {
                 })
                 .await?;
         }
-        let lateness = Spread::of(times).unwrap_or_default();
+        let lateness = MedianAndRange::of(times).unwrap_or_default();
         Ok(vec![
             ("ms late, least", lateness.min),
             ("ms late, median", lateness.median),
@@ -208,7 +220,7 @@ async fn wait_for_lease(client: &Client) -> Result<v1::Lease> {
     }
 }
 
-fn early(lease: &v1::Lease) -> Error {
+fn early_lease_error(lease: &v1::Lease) -> Error {
     let subject = &lease.subject;
     Error::msg(format!(
         "the timeout of {subject} has come early; run with --keep and see the logs"
@@ -216,9 +228,9 @@ fn early(lease: &v1::Lease) -> Error {
 }
 
 /// The first status has to count the timeouts, and later ones reuse that count.
-async fn time_statuses(servers: &mut Servers, client: &Client, count: u64) -> Result<Sample> {
+async fn time_statuses(servers: &mut BenchServers, client: &Client, count: u64) -> Result<BenchSample> {
     let began = Instant::now();
-    let counted = async |_: &Servers| {
+    let counted = async |_: &BenchServers| {
         let status = client.get_consumer(NAME).await?.status.unwrap_or_default();
         let scheduled = status.scheduled();
         ensure!(scheduled == count, "{scheduled} of {count} are scheduled");
@@ -234,11 +246,11 @@ async fn time_statuses(servers: &mut Servers, client: &Client, count: u64) -> Re
     }
     Ok(vec![
         ("ms for the first status", first),
-        ("ms for a later status", Quantiles::of(&times).p50),
+        ("ms for a later status", SampleQuantiles::of(&times).p50),
     ])
 }
 
-async fn memory(cluster: &Cluster) -> Result<Sample> {
+async fn memory(cluster: &BenchCluster) -> Result<BenchSample> {
     let leader = cluster.leader().await?;
     let usage = cluster.servers.usage(&format!("{REPLICATOR}{leader}"))?;
     Ok(vec![(
@@ -247,10 +259,10 @@ async fn memory(cluster: &Cluster) -> Result<Sample> {
     )])
 }
 
-async fn cached_bytes(cluster: &Cluster) -> Result<f64> {
+async fn cached_bytes(cluster: &BenchCluster) -> Result<f64> {
     let port = cluster
         .servers
-        .port(Port::ReplicatorHttp, cluster.leader().await?);
+        .port(PortPurpose::ReplicatorHttp, cluster.leader().await?);
     let metrics = http::get(port, "/metrics").await.map_err(Error::msg)?.body;
     let value = metrics
         .lines()

@@ -11,10 +11,10 @@ use tokio::{sync::mpsc, time::timeout};
 
 use super::{SUBJECTS, order};
 use crate::{
-    cluster::Cluster,
-    figures::Sample,
-    server::{Servers, TIMEOUT},
-    statistics::real,
+    cluster::BenchCluster,
+    results::BenchSample,
+    server::{BenchServers, TIMEOUT},
+    statistics::to_f64,
 };
 
 const NAME: &str = "benchmark";
@@ -22,7 +22,11 @@ const NAME: &str = "benchmark";
 const OPERATIONS_MAX: u64 = 40_000;
 const HANDLER_TIME: Duration = Duration::from_millis(2);
 
-pub(super) async fn measure(mut cluster: Cluster, operations: u64, payload: usize) -> Result<Sample> {
+pub(super) async fn measure(
+    mut cluster: BenchCluster,
+    operations: u64,
+    payload: usize,
+) -> Result<BenchSample> {
     ensure!(
         cluster.servers.members().len() >= 3,
         "no leader would follow: give --members 3"
@@ -56,7 +60,7 @@ pub(super) async fn measure(mut cluster: Cluster, operations: u64, payload: usiz
             }
         }
         // Repeats may follow the last first delivery.
-        let is_done = async |_: &Servers| {
+        let is_done = async |_: &BenchServers| {
             let pending = client.get_consumer(NAME).await?.status.and_then(|it| it.pending);
             ensure!(pending == Some(0), "{pending:?} operations are pending");
             Ok(())
@@ -80,10 +84,10 @@ pub(super) async fn measure(mut cluster: Cluster, operations: u64, payload: usiz
     let recent = before.iter().filter(|at| age(at) <= Duration::from_secs(1));
     let oldest = repeated.iter().map(age).max().unwrap_or_default();
     Ok(vec![
-        ("repeats", real(repeated.len() as u64)),
+        ("repeats", to_f64(repeated.len() as u64)),
         (
             "deliveries in the second before the kill",
-            real(recent.count() as u64),
+            to_f64(recent.count() as u64),
         ),
         (
             "ms from the oldest repeated delivery to the kill",

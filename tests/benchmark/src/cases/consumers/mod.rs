@@ -10,13 +10,13 @@ use anyhow::Result;
 use clap::{Args, ValueEnum, value_parser};
 
 use crate::{
-    cluster::{Cluster, REPLICATOR, ServerFlags},
-    figures::Sample,
-    flags::{Common, Sizes, Times, word},
+    cluster::{BenchCluster, ExtraServerFlags, REPLICATOR},
+    flags::{BenchSizeFlags, CommonBenchFlags, LoadDurationFlags, value_name},
     go,
-    peers::{self, Fsync},
+    peers::{self, JetStreamFsyncPolicy},
+    results::BenchSample,
     rounds::{self, Benchmark},
-    server::{Servers, flag},
+    server::{BenchServers, flag},
 };
 
 const SUBJECTS: u64 = 1_000;
@@ -29,7 +29,7 @@ const SLOW_BACKLOG: u64 = 200;
 
 #[derive(Debug, Args)]
 #[command(mut_arg("members", |members| members.default_value("3")))]
-pub(crate) struct Flags {
+pub(crate) struct ConsumerBenchArgs {
     /// What to measure
     #[arg(
         long,
@@ -39,7 +39,7 @@ pub(crate) struct Flags {
         default_value = "workers,many-subjects,prefix,backlog,slow-backlog,failing,one-subject,downloads,writers,idle,dead,delay,kill,\
                          restart-5ms,restart-200ms,restart-5s"
     )]
-    cases: Vec<Case>,
+    cases: Vec<ConsumerBenchCase>,
     /// Number of operations whose handling is timed
     #[arg(long, value_name = "N", default_value_t = 300_000, value_parser = value_parser!(u64).range(SUBJECTS..))]
     operations: u64,
@@ -50,15 +50,15 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = value_parser!(u16).range(1..=1024))]
     concurrency: u16,
     #[command(flatten)]
-    sizes: Sizes,
+    sizes: BenchSizeFlags,
     #[command(flatten)]
-    times: Times,
+    times: LoadDurationFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Case {
+pub(crate) enum ConsumerBenchCase {
     /// A worker with a trivial handler gets the operations of 1,000 subjects
     Workers,
     /// The same for 100,000 subjects in turn
@@ -102,7 +102,7 @@ pub(crate) enum Case {
     RestartSlow,
 }
 
-impl Case {
+impl ConsumerBenchCase {
     /// The number of subjects over which the measured operations are spread.
     fn subjects(self) -> u64 {
         match self {
@@ -124,72 +124,85 @@ impl Case {
     }
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &ConsumerBenchArgs) -> Result<()> {
     rounds::run(flags, &flags.cases, &flags.common).await.map(drop)
 }
 
-impl Benchmark for Flags {
-    type Case = Case;
+impl Benchmark for ConsumerBenchArgs {
+    type Case = ConsumerBenchCase;
 
-    fn name(&self, case: Case) -> String {
-        word(&case)
+    fn name(&self, case: ConsumerBenchCase) -> String {
+        value_name(&case)
     }
 
-    fn is_peer(&self, case: Case) -> bool {
-        matches!(case, Case::Nats | Case::NatsManySubjects)
+    fn is_peer(&self, case: ConsumerBenchCase) -> bool {
+        matches!(
+            case,
+            ConsumerBenchCase::Nats | ConsumerBenchCase::NatsManySubjects
+        )
     }
 
-    fn comparisons(&self) -> Vec<(Case, Case)> {
-        let to_nats = [Case::Workers, Case::Prefix].map(|case| (case, Case::Nats));
+    fn comparisons(&self) -> Vec<(ConsumerBenchCase, ConsumerBenchCase)> {
+        let to_nats = [ConsumerBenchCase::Workers, ConsumerBenchCase::Prefix]
+            .map(|case| (case, ConsumerBenchCase::Nats));
         let to_workers = [
-            Case::ManySubjects,
-            Case::Prefix,
-            Case::Backlog,
-            Case::SlowBacklog,
-            Case::Failing,
-            Case::Long,
+            ConsumerBenchCase::ManySubjects,
+            ConsumerBenchCase::Prefix,
+            ConsumerBenchCase::Backlog,
+            ConsumerBenchCase::SlowBacklog,
+            ConsumerBenchCase::Failing,
+            ConsumerBenchCase::Long,
         ];
-        let to_writers = [Case::OneSubject, Case::Idle, Case::Dead];
+        let to_writers = [
+            ConsumerBenchCase::OneSubject,
+            ConsumerBenchCase::Idle,
+            ConsumerBenchCase::Dead,
+        ];
         [
             &to_nats[..],
-            &[(Case::ManySubjects, Case::NatsManySubjects)],
-            &to_workers.map(|case| (case, Case::Workers)),
-            &to_writers.map(|case| (case, Case::Writers)),
+            &[(
+                ConsumerBenchCase::ManySubjects,
+                ConsumerBenchCase::NatsManySubjects,
+            )],
+            &to_workers.map(|case| (case, ConsumerBenchCase::Workers)),
+            &to_writers.map(|case| (case, ConsumerBenchCase::Writers)),
         ]
         .concat()
     }
 
-    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
-        let mut servers = Servers::new(&self.common, self.sizes.members).await?;
+    async fn measure(&self, case: ConsumerBenchCase, programs: &Path) -> Result<BenchSample> {
+        let mut servers = BenchServers::new(&self.common, self.sizes.members).await?;
         if self.is_peer(case) {
-            peers::start_nats(&mut servers, Fsync::Default)?;
+            peers::start_nats(&mut servers, JetStreamFsyncPolicy::Default)?;
             let load = self.go(case, "nats-consumer", servers.members().collect(), None);
             return load.once(&mut servers).await;
         }
-        let flags = ServerFlags {
+        let flags = ExtraServerFlags {
             node: vec!["--retain-all".into()],
             replicators: vec![
                 vec!["--retain-all".into(), flag("executor", "none")];
                 self.sizes.members.into()
             ],
         };
-        let mut cluster = Cluster::start(servers, programs, flags).await?;
+        let mut cluster = BenchCluster::start(servers, programs, flags).await?;
         if let Some(handler_time) = case.restart_handler_time() {
             return restart::measure(cluster, handler_time, self.sizes.payload).await;
         }
         let client = match case {
-            Case::Downloads => {
+            ConsumerBenchCase::Downloads => {
                 let subject = |number| Some(order(number, SLOW_SUBJECTS));
                 cluster
                     .fill(SLOW_SUBJECTS * SLOW_BACKLOG, SLOW_PAYLOAD, subject)
                     .await?;
                 "raftlog-downloads"
             }
-            Case::Writers => "raftlog-orders",
-            Case::Idle => "raftlog-beside-idle",
-            Case::Dead => "raftlog-beside-dead",
-            Case::Delay => "raftlog-delay",
-            Case::Kill => return kill::measure(cluster, self.operations, self.sizes.payload).await,
+            ConsumerBenchCase::Writers => "raftlog-orders",
+            ConsumerBenchCase::Idle => "raftlog-beside-idle",
+            ConsumerBenchCase::Dead => "raftlog-beside-dead",
+            ConsumerBenchCase::Delay => "raftlog-delay",
+            ConsumerBenchCase::Kill => {
+                return kill::measure(cluster, self.operations, self.sizes.payload).await;
+            }
             _ => return self.drain(case, cluster).await,
         };
         let load = self.go(case, client, vec![cluster.leader().await?], None);
@@ -197,8 +210,14 @@ impl Benchmark for Flags {
     }
 }
 
-impl Flags {
-    fn go(&self, case: Case, client: &'static str, members: Vec<u16>, extra: Option<OsString>) -> go::Load {
+impl ConsumerBenchArgs {
+    fn go(
+        &self,
+        case: ConsumerBenchCase,
+        client: &'static str,
+        members: Vec<u16>,
+        extra: Option<OsString>,
+    ) -> go::GoLoadGenerator {
         let mut flags = vec![
             flag("operations", self.operations),
             flag("subjects", case.subjects()),
@@ -206,7 +225,7 @@ impl Flags {
             flag("concurrency", self.concurrency),
         ];
         flags.extend(self.times.for_go().into_iter().chain(extra));
-        go::Load {
+        go::GoLoadGenerator {
             client,
             members,
             flags,
@@ -214,16 +233,18 @@ impl Flags {
     }
 
     /// Fills the log, and then times a worker.
-    async fn drain(&self, case: Case, mut cluster: Cluster) -> Result<Sample> {
+    async fn drain(&self, case: ConsumerBenchCase, mut cluster: BenchCluster) -> Result<BenchSample> {
         let others = match case {
-            Case::Backlog | Case::SlowBacklog | Case::Long => self.backlog,
-            Case::Failing => SUBJECTS,
+            ConsumerBenchCase::Backlog | ConsumerBenchCase::SlowBacklog | ConsumerBenchCase::Long => {
+                self.backlog
+            }
+            ConsumerBenchCase::Failing => SUBJECTS,
             _ => 0,
         };
         let subject = |number| match case {
-            Case::Backlog if number < others => Some("large".to_owned()),
-            Case::SlowBacklog if number < others => Some("slow".to_owned()),
-            Case::Failing if number < others => Some(format!("failing/{number}")),
+            ConsumerBenchCase::Backlog if number < others => Some("large".to_owned()),
+            ConsumerBenchCase::SlowBacklog if number < others => Some("slow".to_owned()),
+            ConsumerBenchCase::Failing if number < others => Some(format!("failing/{number}")),
             _ => Some(order(number, case.subjects())),
         };
         let all = others + self.operations;
@@ -231,8 +252,8 @@ impl Flags {
         cluster.wait_until_executed(all).await?;
         cluster.servers.reset_peaks();
         let extra = match case {
-            Case::Prefix => Some(flag("prefix", "orders/")),
-            Case::OneSubject => Some(flag("lease-operations", 100)),
+            ConsumerBenchCase::Prefix => Some(flag("prefix", "orders/")),
+            ConsumerBenchCase::OneSubject => Some(flag("lease-operations", 100)),
             _ => None,
         };
         let leader = cluster.leader().await?;

@@ -13,7 +13,9 @@ use raftlog_client::{
 };
 use tokio::{sync::oneshot, task::JoinSet, time::sleep};
 
-use crate::{cluster::Cluster, figures::Sample, flags::operation, server::Servers, statistics::real};
+use crate::{
+    cluster::BenchCluster, flags::operation, results::BenchSample, server::BenchServers, statistics::to_f64,
+};
 
 const NAME: &str = "benchmark";
 const WORKERS: usize = 2;
@@ -21,12 +23,12 @@ const WORKERS: usize = 2;
 const SUBJECTS: usize = 24;
 /// The pause of the writer after it has appended to every subject.
 const WRITER_PAUSE: Duration = Duration::from_millis(20);
-/// With handlers from this time on, the pauses between their calls say nothing about the cluster.
+/// If handlers take at least this long, the pauses between their calls say nothing about the cluster.
 const SLOW_HANDLER: Duration = Duration::from_secs(1);
 
 /// The calls of all handlers.
 #[derive(Debug, Default)]
-struct Calls {
+struct HandlerCallStats {
     indexes: HashSet<u64>,
     /// The number of handlers that run, by subject.
     running: HashMap<String, u32>,
@@ -38,11 +40,11 @@ struct Calls {
 }
 
 #[derive(Debug, Clone, Default)]
-struct SharedCalls(Arc<Mutex<Calls>>);
+struct SharedCallStats(Arc<Mutex<HandlerCallStats>>);
 
 /// A call of a handler. It ends when it is dropped, also by a cancellation.
-struct Call {
-    calls: SharedCalls,
+struct HandlerCallGuard {
+    calls: SharedCallStats,
     subject: String,
 }
 
@@ -52,12 +54,12 @@ struct RunningWorker {
     task: JoinSet<Result<(), Error>>,
 }
 
-impl SharedCalls {
-    fn lock(&self) -> MutexGuard<'_, Calls> {
+impl SharedCallStats {
+    fn lock(&self) -> MutexGuard<'_, HandlerCallStats> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn begin(&self, index: u64, subject: String) -> Call {
+    fn begin(&self, index: u64, subject: String) -> HandlerCallGuard {
         let calls = &mut *self.lock();
         let now = Instant::now();
         let pause = calls.began.values().max().map(|last| now.duration_since(*last));
@@ -67,16 +69,16 @@ impl SharedCalls {
         let running = calls.running.entry(subject.clone()).or_default();
         calls.overlaps += u64::from(*running > 0);
         *running += 1;
-        Call {
+        HandlerCallGuard {
             calls: self.clone(),
             subject,
         }
     }
 
     /// Waits for a further call of each subject, which would be the repeat of an earlier one.
-    async fn wait_for_all_subjects(&self, servers: &mut Servers) -> Result<()> {
+    async fn wait_for_all_subjects(&self, servers: &mut BenchServers) -> Result<()> {
         let since = Instant::now();
-        let go_on = async |_: &Servers| {
+        let go_on = async |_: &BenchServers| {
             let count = self.lock().began.values().filter(|at| **at > since).count();
             ensure!(count == SUBJECTS, "only {count} of {SUBJECTS} subjects go on");
             Ok(())
@@ -85,7 +87,7 @@ impl SharedCalls {
     }
 }
 
-impl Drop for Call {
+impl Drop for HandlerCallGuard {
     fn drop(&mut self) {
         if let Some(running) = self.calls.lock().running.get_mut(&self.subject) {
             *running -= 1;
@@ -94,7 +96,7 @@ impl Drop for Call {
 }
 
 impl RunningWorker {
-    fn start(client: Client, calls: SharedCalls, handler_time: Duration) -> Self {
+    fn start(client: Client, calls: SharedCallStats, handler_time: Duration) -> Self {
         let handler = move |Delivery { operation, .. }| {
             let call = calls.begin(operation.index, operation.subject);
             async move {
@@ -123,8 +125,12 @@ impl RunningWorker {
     }
 }
 
-pub(super) async fn measure(mut cluster: Cluster, handler_time: Duration, payload: usize) -> Result<Sample> {
-    let calls = SharedCalls::default();
+pub(super) async fn measure(
+    mut cluster: BenchCluster,
+    handler_time: Duration,
+    payload: usize,
+) -> Result<BenchSample> {
+    let calls = SharedCallStats::default();
     let writer = cluster.client()?;
     tokio::select! {
         failed = write(&writer, payload) => failed?,
@@ -132,9 +138,9 @@ pub(super) async fn measure(mut cluster: Cluster, handler_time: Duration, payloa
     }
     let calls = calls.lock();
     let mut sample = vec![
-        ("deliveries", real(calls.indexes.len() as u64 + calls.repeats)),
-        ("repeats", real(calls.repeats)),
-        ("overlaps", real(calls.overlaps)),
+        ("deliveries", to_f64(calls.indexes.len() as u64 + calls.repeats)),
+        ("repeats", to_f64(calls.repeats)),
+        ("overlaps", to_f64(calls.overlaps)),
     ];
     if handler_time < SLOW_HANDLER {
         sample.push(("longest pause in ms", calls.longest_pause.as_secs_f64() * 1e3));
@@ -154,7 +160,11 @@ async fn write(client: &Client, payload: usize) -> Result<()> {
     }
 }
 
-async fn restart_all(cluster: &mut Cluster, calls: &SharedCalls, handler_time: Duration) -> Result<()> {
+async fn restart_all(
+    cluster: &mut BenchCluster,
+    calls: &SharedCallStats,
+    handler_time: Duration,
+) -> Result<()> {
     let start = |client| RunningWorker::start(client, calls.clone(), handler_time);
     let mut old_workers = Vec::new();
     for _ in 0..WORKERS {

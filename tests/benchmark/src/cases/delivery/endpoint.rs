@@ -16,52 +16,52 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
 
 use crate::server::TIMEOUT;
 
-/// How an endpoint answers.
+/// How the endpoint responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Behaviour {
+pub(super) struct EndpointBehaviour {
     pub(super) latency: Duration,
-    /// It answers 500 for this subject.
+    /// The subject for which the endpoint returns 500.
     pub(super) failing: Option<&'static str>,
 }
 
 /// Holds back all requests until it is opened, so that a backlog can be built first. Ends when it is dropped.
-pub(super) struct Endpoint {
+pub(super) struct CountingHttpEndpoint {
     pub(super) url: String,
-    shared: Arc<Shared>,
+    shared: Arc<CountingEndpointState>,
     _server: JoinSet<()>,
 }
 
-struct Shared {
-    behaviour: Behaviour,
+struct CountingEndpointState {
+    behaviour: EndpointBehaviour,
     is_open: watch::Sender<bool>,
-    received: watch::Sender<Received>,
+    received: watch::Sender<ReceivedOperations>,
     /// While the endpoint is down: the number of requests that got 503.
-    refused: watch::Sender<Option<u64>>,
+    rejected: watch::Sender<Option<u64>>,
 }
 
 #[derive(Default)]
-struct Received {
-    /// Without repeats, and without those that came after a later one of their subject.
+struct ReceivedOperations {
+    /// The number of operations, without repeats and without those that came after a later one of their subject.
     operations: u64,
     /// The last index of each subject.
     last: HashMap<String, u64>,
 }
 
 #[derive(Deserialize)]
-struct Event<'a> {
+struct DeliveredCloudEvent<'a> {
     subject: &'a str,
     raftlogindex: &'a str,
 }
 
-impl Endpoint {
-    pub(super) async fn start(behaviour: Behaviour) -> Result<Self> {
+impl CountingHttpEndpoint {
+    pub(super) async fn start(behaviour: EndpointBehaviour) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let url = format!("http://{}/", listener.local_addr()?);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(CountingEndpointState {
             behaviour,
             is_open: watch::Sender::new(false),
             received: watch::Sender::default(),
-            refused: watch::Sender::default(),
+            rejected: watch::Sender::default(),
         });
         let router = axum::Router::new()
             .fallback(receive)
@@ -76,23 +76,23 @@ impl Endpoint {
         })
     }
 
-    /// Answers 503 for this time from the first request on, and returns the number of those requests. The outage ends directly after the
-    /// next request, which is the worst moment for a caller that waits between its attempts.
+    /// Responds with 503 for this time from the first request on, and returns the number of those requests. The outage ends directly after
+    /// the next request, which is the worst moment for a caller that waits between its attempts.
     pub(super) async fn be_down_for(&self, time: Duration) -> Result<u64> {
-        let mut refused = self.shared.refused.subscribe();
+        let mut rejected = self.shared.rejected.subscribe();
         let mut more_than = async |requests| {
-            let waited = timeout(TIMEOUT, refused.wait_for(|now| *now > Some(requests))).await;
+            let waited = timeout(TIMEOUT, rejected.wait_for(|now| *now > Some(requests))).await;
             waited
                 .map(drop)
                 .context("the endpoint gets no request; run with --keep and see the logs")
         };
-        self.shared.refused.send_replace(Some(0));
+        self.shared.rejected.send_replace(Some(0));
         self.shared.is_open.send_replace(true);
         more_than(0).await?;
         tokio::time::sleep(time).await;
-        let requests = self.shared.refused.borrow().unwrap_or_default();
+        let requests = self.shared.rejected.borrow().unwrap_or_default();
         more_than(requests).await?;
-        self.shared.refused.send_replace(None);
+        self.shared.rejected.send_replace(None);
         Ok(requests)
     }
 
@@ -115,18 +115,22 @@ impl Endpoint {
     }
 }
 
-async fn receive(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes) -> StatusCode {
+async fn receive(
+    State(shared): State<Arc<CountingEndpointState>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> StatusCode {
     // The sender lives as long as `shared`.
     let _ = shared.is_open.subscribe().wait_for(|is_open| *is_open).await;
-    let count = |refused: &mut Option<u64>| refused.as_mut().map(|requests| *requests += 1).is_some();
-    if shared.refused.send_if_modified(count) {
+    let count = |rejected: &mut Option<u64>| rejected.as_mut().map(|requests| *requests += 1).is_some();
+    if shared.rejected.send_if_modified(count) {
         return StatusCode::SERVICE_UNAVAILABLE;
     }
-    let Behaviour { latency, failing } = shared.behaviour;
+    let EndpointBehaviour { latency, failing } = shared.behaviour;
     let due = tokio::time::Instant::now() + latency;
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let events = match (header("ce-subject"), header("ce-raftlogindex")) {
-        (Some(subject), Some(raftlogindex)) => vec![Event {
+        (Some(subject), Some(raftlogindex)) => vec![DeliveredCloudEvent {
             subject,
             raftlogindex,
         }],

@@ -1,4 +1,4 @@
-//! Measures how fast the executor `http` of the leader delivers a backlog. The endpoint holds back its answers until the backlog is
+//! Measures how fast the executor `http` of the leader delivers a backlog. The endpoint holds back its responses until the backlog is
 //! complete, and counts only operations that arrive in the order of their subject.
 
 mod endpoint;
@@ -10,23 +10,23 @@ use anyhow::Result;
 use clap::{Args, ValueEnum, value_parser};
 
 use crate::{
-    cluster::{Cluster, NODE, REPLICATOR, ServerFlags},
-    figures::{RATE, Sample},
-    flags::{Common, Sizes, word},
+    cluster::{BenchCluster, ExtraServerFlags, NODE, REPLICATOR},
+    flags::{BenchSizeFlags, CommonBenchFlags, value_name},
     go,
-    peers::{self, Fsync},
+    peers::{self, JetStreamFsyncPolicy},
+    results::{BenchSample, RATE},
     rounds::{self, Benchmark},
-    server::{Servers, flag},
-    statistics::real,
+    server::{BenchServers, flag},
+    statistics::to_f64,
 };
-use endpoint::{Behaviour, Endpoint};
+use endpoint::{CountingHttpEndpoint, EndpointBehaviour};
 
 const SUBJECTS: u64 = 1_000;
-/// Of an endpoint that is not trivial.
+/// The latency of an endpoint that does real work.
 const LATENCY: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct DeliveryBenchArgs {
     /// What to measure
     #[arg(
         long,
@@ -35,7 +35,7 @@ pub(crate) struct Flags {
         value_enum,
         default_value = "parallel,failing,batch,trivial"
     )]
-    cases: Vec<Case>,
+    cases: Vec<DeliveryBenchCase>,
     /// Number of operations whose delivery is timed
     #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = value_parser!(u64).range(SUBJECTS..))]
     operations: u64,
@@ -43,13 +43,13 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "N")]
     backlog: Option<u64>,
     #[command(flatten)]
-    sizes: Sizes,
+    sizes: BenchSizeFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Case {
+pub(crate) enum DeliveryBenchCase {
     /// An endpoint of 10 ms with --parallel 64 and 1,000 subjects
     Parallel,
     /// The same with a subject that always fails
@@ -62,30 +62,30 @@ pub(crate) enum Case {
     Nats,
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &DeliveryBenchArgs) -> Result<()> {
     rounds::run(flags, &flags.cases, &flags.common).await.map(drop)
 }
 
-impl Benchmark for Flags {
-    type Case = Case;
+impl Benchmark for DeliveryBenchArgs {
+    type Case = DeliveryBenchCase;
 
-    fn name(&self, case: Case) -> String {
-        word(&case)
+    fn name(&self, case: DeliveryBenchCase) -> String {
+        value_name(&case)
     }
 
-    fn is_peer(&self, case: Case) -> bool {
-        case == Case::Nats
+    fn is_peer(&self, case: DeliveryBenchCase) -> bool {
+        case == DeliveryBenchCase::Nats
     }
 
-    fn comparisons(&self) -> Vec<(Case, Case)> {
-        vec![(Case::Failing, Case::Parallel)]
+    fn comparisons(&self) -> Vec<(DeliveryBenchCase, DeliveryBenchCase)> {
+        vec![(DeliveryBenchCase::Failing, DeliveryBenchCase::Parallel)]
     }
 
-    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
-        let mut servers = Servers::new(&self.common, self.sizes.members).await?;
-        if case == Case::Nats {
-            peers::start_nats(&mut servers, Fsync::Default)?;
-            let load = go::Load {
+    async fn measure(&self, case: DeliveryBenchCase, programs: &Path) -> Result<BenchSample> {
+        let mut servers = BenchServers::new(&self.common, self.sizes.members).await?;
+        if case == DeliveryBenchCase::Nats {
+            peers::start_nats(&mut servers, JetStreamFsyncPolicy::Default)?;
+            let load = go::GoLoadGenerator {
                 client: "nats-consumer",
                 members: servers.members().collect(),
                 flags: vec![
@@ -95,19 +95,19 @@ impl Benchmark for Flags {
             };
             return load.once(&mut servers).await;
         }
-        let behaviour = Behaviour {
-            latency: if case == Case::Trivial {
+        let behaviour = EndpointBehaviour {
+            latency: if case == DeliveryBenchCase::Trivial {
                 Duration::ZERO
             } else {
                 LATENCY
             },
-            failing: (case == Case::Failing).then_some("orders.0"),
+            failing: (case == DeliveryBenchCase::Failing).then_some("orders.0"),
         };
         let (subjects, concurrency) = match case {
-            Case::Batch => (1, flag("batch", 100)),
+            DeliveryBenchCase::Batch => (1, flag("batch", 100)),
             _ => (SUBJECTS, flag("parallel", 64)),
         };
-        let endpoint = Endpoint::start(behaviour).await?;
+        let endpoint = CountingHttpEndpoint::start(behaviour).await?;
         let executor = vec![
             flag("executor", "http"),
             flag("http-url", &endpoint.url),
@@ -117,11 +117,11 @@ impl Benchmark for Flags {
             flag("attempt-timeout", "1h"),
             concurrency,
         ];
-        let flags = ServerFlags {
+        let flags = ExtraServerFlags {
             replicators: vec![executor; self.sizes.members.into()],
-            ..ServerFlags::default()
+            ..ExtraServerFlags::default()
         };
-        let cluster = Cluster::start(servers, programs, flags).await?;
+        let cluster = BenchCluster::start(servers, programs, flags).await?;
         let backlog = self.backlog.unwrap_or_default().max(self.operations);
         let subject = |number| Some(format!("orders.{}", number % subjects));
         cluster.fill(backlog, self.sizes.payload, subject).await?;
@@ -141,7 +141,7 @@ impl Benchmark for Flags {
             )
         };
         Ok(vec![
-            (RATE, real(delivered) / time.as_secs_f64()),
+            (RATE, to_f64(delivered) / time.as_secs_f64()),
             ("peak MiB of the leader's replicator", peak(REPLICATOR)?),
             ("peak MiB of the leader", peak(NODE)?),
         ])

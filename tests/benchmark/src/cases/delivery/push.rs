@@ -1,4 +1,5 @@
-//! Measures `raftctl deliver` with an endpoint of 10 ms, which holds back its answers until the backlog is complete and all copies work.
+//! Measures `raftctl deliver` with an endpoint of 10 ms, which holds back its responses until the backlog is complete and all instances
+//! work.
 
 use std::{ffi::OsString, path::Path, time::Duration};
 
@@ -7,28 +8,28 @@ use clap::{Args, ValueEnum, value_parser};
 
 use super::{
     LATENCY, SUBJECTS,
-    endpoint::{Behaviour, Endpoint},
+    endpoint::{CountingHttpEndpoint, EndpointBehaviour},
 };
 use crate::{
-    cluster::{Cluster, ServerFlags},
-    figures::{RATE, Sample},
-    flags::{Common, Sizes, duration, word},
+    cluster::{BenchCluster, ExtraServerFlags},
+    flags::{BenchSizeFlags, CommonBenchFlags, duration, value_name},
+    results::{BenchSample, RATE},
     rounds::{self, Benchmark},
-    server::{Port, Servers, flag},
-    statistics::real,
+    server::{BenchServers, PortPurpose, flag},
+    statistics::to_f64,
 };
 
 /// The name of the consumer, and the beginning of the names of its processes.
 const DELIVER: &str = "deliver";
-/// That of the executor, by default.
+/// The executor's default maximum backoff.
 const BACKOFF_LONGEST: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct PushBenchArgs {
     /// What to measure
     #[arg(long, value_name = "CASE,...", value_delimiter = ',', value_enum)]
     #[arg(default_value = "executor,deliver,one-copy,two-copies,outage,backlog")]
-    cases: Vec<Case>,
+    cases: Vec<PushBenchCase>,
     /// Number of operations whose delivery is timed
     #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = value_parser!(u64).range(SUBJECTS..))]
     operations: u64,
@@ -42,13 +43,13 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
     outage: Duration,
     #[command(flatten)]
-    sizes: Sizes,
+    sizes: BenchSizeFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Case {
+pub(crate) enum PushBenchCase {
     /// The executor http of the leader with --parallel 64 and 1,000 subjects
     Executor,
     /// raftctl deliver with the same flags
@@ -63,40 +64,43 @@ pub(crate) enum Case {
     Backlog,
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &PushBenchArgs) -> Result<()> {
     rounds::run(flags, &flags.cases, &flags.common).await.map(drop)
 }
 
-impl Benchmark for Flags {
-    type Case = Case;
+impl Benchmark for PushBenchArgs {
+    type Case = PushBenchCase;
 
     const TOOLS: &[&str] = &["raftctl"];
 
-    fn name(&self, case: Case) -> String {
-        word(&case)
+    fn name(&self, case: PushBenchCase) -> String {
+        value_name(&case)
     }
 
-    fn comparisons(&self) -> Vec<(Case, Case)> {
-        vec![(Case::Deliver, Case::Executor), (Case::TwoCopies, Case::OneCopy)]
+    fn comparisons(&self) -> Vec<(PushBenchCase, PushBenchCase)> {
+        vec![
+            (PushBenchCase::Deliver, PushBenchCase::Executor),
+            (PushBenchCase::TwoCopies, PushBenchCase::OneCopy),
+        ]
     }
 
-    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
+    async fn measure(&self, case: PushBenchCase, programs: &Path) -> Result<BenchSample> {
         let (copies, parallel) = match case {
-            Case::Executor => (0, 64),
-            Case::Deliver | Case::Outage | Case::Backlog => (1, 64),
-            Case::OneCopy => (1, 16),
-            Case::TwoCopies => (2, 16),
+            PushBenchCase::Executor => (0, 64),
+            PushBenchCase::Deliver | PushBenchCase::Outage | PushBenchCase::Backlog => (1, 64),
+            PushBenchCase::OneCopy => (1, 16),
+            PushBenchCase::TwoCopies => (2, 16),
         };
         let (subjects, backlog) = match case {
-            Case::Outage => (self.waiting, self.waiting),
-            Case::Backlog => (SUBJECTS, self.backlog),
+            PushBenchCase::Outage => (self.waiting, self.waiting),
+            PushBenchCase::Backlog => (SUBJECTS, self.backlog),
             _ => (SUBJECTS, 0),
         };
-        let behaviour = Behaviour {
+        let behaviour = EndpointBehaviour {
             latency: LATENCY,
             failing: None,
         };
-        let endpoint = Endpoint::start(behaviour).await?;
+        let endpoint = CountingHttpEndpoint::start(behaviour).await?;
         let delivery = vec![
             flag("http-url", &endpoint.url),
             flag("parallel", parallel),
@@ -104,7 +108,7 @@ impl Benchmark for Flags {
             flag("attempt-timeout", "1h"),
             flag("retry-backoff", format_args!("100ms..{BACKOFF_LONGEST:?}")),
         ];
-        let executor = if case == Case::Executor {
+        let executor = if case == PushBenchCase::Executor {
             [
                 vec![flag("executor", "http"), flag("execute-on", "leader")],
                 delivery.clone(),
@@ -113,24 +117,24 @@ impl Benchmark for Flags {
         } else {
             vec![flag("executor", "none")]
         };
-        let flags = ServerFlags {
+        let flags = ExtraServerFlags {
             replicators: vec![executor; self.sizes.members.into()],
-            ..ServerFlags::default()
+            ..ExtraServerFlags::default()
         };
-        let servers = Servers::new(&self.common, self.sizes.members).await?;
-        let mut cluster = Cluster::start(servers, programs, flags).await?;
+        let servers = BenchServers::new(&self.common, self.sizes.members).await?;
+        let mut cluster = BenchCluster::start(servers, programs, flags).await?;
         let subject = |number| Some(format!("orders.{}", number % subjects));
         cluster
             .fill(backlog.max(self.operations), self.sizes.payload, subject)
             .await?;
         if copies > 0 {
-            start_copies(&mut cluster, programs, copies, parallel, &delivery).await?;
+            start_instances(&mut cluster, programs, copies, parallel, &delivery).await?;
         }
-        if case == Case::Outage {
+        if case == PushBenchCase::Outage {
             return self.outage(&endpoint).await;
         }
         let time = endpoint.time_for(self.operations).await?;
-        let mut sample = vec![(RATE, real(self.operations) / time.as_secs_f64())];
+        let mut sample = vec![(RATE, to_f64(self.operations) / time.as_secs_f64())];
         if copies > 0 {
             sample.push((
                 "peak MiB of deliver",
@@ -141,28 +145,28 @@ impl Benchmark for Flags {
     }
 }
 
-impl Flags {
+impl PushBenchArgs {
     /// The second half of the operations has the full rate. So the first half takes longer by the time that is lost until then.
-    async fn outage(&self, endpoint: &Endpoint) -> Result<Sample> {
+    async fn outage(&self, endpoint: &CountingHttpEndpoint) -> Result<BenchSample> {
         let requests = endpoint.be_down_for(self.outage).await?;
         let half = self.operations / 2;
         let first = endpoint.time_for(half).await?;
         let second = endpoint.time_for(2 * half).await?;
         Ok(vec![
-            ("requests to the endpoint that is down", real(requests)),
+            ("requests to the endpoint that is down", to_f64(requests)),
             (
                 "s from its return until the full rate",
                 first.saturating_sub(second).as_secs_f64(),
             ),
             ("s of the longest backoff", BACKOFF_LONGEST.as_secs_f64()),
-            (RATE, real(half) / second.as_secs_f64()),
+            (RATE, to_f64(half) / second.as_secs_f64()),
         ])
     }
 }
 
-/// Returns once all copies have all their leases.
-async fn start_copies(
-    cluster: &mut Cluster,
+/// Starts the instances of `raftctl deliver`, and returns once each has all its leases.
+async fn start_instances(
+    cluster: &mut BenchCluster,
     programs: &Path,
     copies: u32,
     parallel: u32,
@@ -172,7 +176,7 @@ async fn start_copies(
     let servers = &mut cluster.servers;
     let nodes: Vec<_> = servers
         .members()
-        .map(|member| servers.address(Port::Clients, member))
+        .map(|member| servers.address(PortPurpose::Clients, member))
         .collect();
     for copy in 1..=copies {
         let own = [
@@ -184,7 +188,7 @@ async fn start_copies(
         let arguments = own.into_iter().chain(delivery.iter().cloned());
         servers.start(format!("{DELIVER}{copy}"), &programs.join("raftctl"), arguments)?;
     }
-    let all_work = async |_: &Servers| {
+    let all_work = async |_: &BenchServers| {
         let leased = client
             .get_consumer(DELIVER)
             .await?

@@ -19,11 +19,11 @@ use tokio::time::sleep;
 
 use super::{CALLERS, EVENT_BYTES};
 use crate::{
-    cluster::Cluster,
-    figures::Sample,
-    files::{Chunks, wait_until_quiet},
+    cluster::BenchCluster,
+    files::{ChunkFileListing, wait_until_quiet},
     generator::on_one_thread,
-    statistics::real,
+    results::BenchSample,
+    statistics::to_f64,
 };
 
 const REPETITIONS: u64 = 3;
@@ -48,8 +48,8 @@ pub(super) fn note() -> String {
 }
 
 /// `duration` is that of the load without a pass.
-pub(super) async fn measure(cluster: Cluster, events: u64, duration: Duration) -> Result<Sample> {
-    let mut history = History {
+pub(super) async fn measure(cluster: BenchCluster, events: u64, duration: Duration) -> Result<BenchSample> {
+    let mut history = ErasureBenchFixture {
         client: cluster.client()?,
         cluster,
         day_events: events.div_ceil(DAYS).next_multiple_of(TENANT_STEP),
@@ -67,15 +67,15 @@ pub(super) async fn measure(cluster: Cluster, events: u64, duration: Duration) -
     Ok(sample)
 }
 
-struct History {
-    cluster: Cluster,
+struct ErasureBenchFixture {
+    cluster: BenchCluster,
     client: Client,
     day_events: u64,
-    days: Vec<Day>,
+    days: Vec<HistoryDay>,
 }
 
 #[derive(Clone)]
-struct Day {
+struct HistoryDay {
     indexes: RangeInclusive<u64>,
     end_micros: u64,
     /// The payload of its orders.
@@ -83,16 +83,16 @@ struct Day {
 }
 
 /// The cost of carrying out erasures.
-struct Cost {
+struct ErasureCost {
     mebibytes: f64,
-    replaced: Chunks,
+    replaced: ChunkFileListing,
     passes: f64,
     seconds: f64,
 }
 
-impl History {
+impl ErasureBenchFixture {
     /// All customers are in the same chunks, so only the length of the history differs.
-    async fn one_subject_while_growing(&mut self) -> Result<Sample> {
+    async fn one_subject_while_growing(&mut self) -> Result<BenchSample> {
         let customer = |number: u64| vec![of_subject(format!("customers/{number}"))];
         self.grow_to(DAYS / 10).await?;
         let mut at_tenth = Vec::new();
@@ -100,7 +100,7 @@ impl History {
             at_tenth.push(self.cost_of(customer(number)).await?);
         }
         self.grow_to(DAYS).await?;
-        let mut sample = Sample::new();
+        let mut sample = BenchSample::new();
         for (number, tenth) in (REPETITIONS..).zip(at_tenth) {
             let whole = self.cost_of(customer(number)).await?;
             sample.extend([
@@ -126,7 +126,7 @@ impl History {
     }
 
     /// Erases orders from all over the history, each with a request of its own.
-    async fn many_at_once(&mut self, repetition: u64) -> Result<Sample> {
+    async fn many_at_once(&mut self, repetition: u64) -> Result<BenchSample> {
         let groups = self.day_events * DAYS / GROUP_EVENTS;
         let requests = (0..MANY_ERASURES).map(|number| of_order(groups * number / MANY_ERASURES, repetition));
         let cost = self.cost_of(requests.collect()).await?;
@@ -146,9 +146,9 @@ impl History {
     async fn commits_during_pass(
         &mut self,
         tenant: u64,
-        filled: &Chunks,
+        filled: &ChunkFileListing,
         duration: Duration,
-    ) -> Result<Sample> {
+    ) -> Result<BenchSample> {
         self.warm_up().await?;
         let waiting = async {
             sleep(duration).await;
@@ -162,8 +162,8 @@ impl History {
             ("commits/s without a pass", without.rate),
             ("commits/s during a pass", during.rate),
             ("commits/s, during / without", during.rate / without.rate),
-            ("failed appends without a pass", real(without.failed)),
-            ("failed appends during a pass", real(during.failed)),
+            ("failed appends without a pass", to_f64(without.failed)),
+            ("failed appends during a pass", to_f64(during.failed)),
             ("pass: s until done", during.seconds),
             (
                 "pass: chunks replaced",
@@ -174,8 +174,8 @@ impl History {
     }
 
     /// Erases the orders of one more day each time. The first day is the warm-up.
-    async fn daily(&mut self) -> Result<Sample> {
-        let mut sample = Sample::new();
+    async fn daily(&mut self) -> Result<BenchSample> {
+        let mut sample = BenchSample::new();
         for (number, day) in (0..=REPETITIONS).zip(self.days.clone()) {
             let due = self.chunks().overlapping(&day.indexes);
             let cost = self
@@ -215,7 +215,7 @@ impl History {
             self.cluster.fill_with(self.day_events, EVENT_BYTES, new).await?;
             let last = first + self.day_events - 1;
             self.cluster.wait_until_executed(last).await?;
-            self.days.push(Day {
+            self.days.push(HistoryDay {
                 indexes: first..=last,
                 end_micros: u64::try_from(UNIX_EPOCH.elapsed()?.as_micros())?,
                 order_bytes: order_bytes.get(),
@@ -241,7 +241,7 @@ impl History {
         self.cost_of(vec![of_order(0, REPETITIONS)]).await.map(drop)
     }
 
-    async fn cost_of(&mut self, requests: Vec<EraseRequest>) -> Result<Cost> {
+    async fn cost_of(&mut self, requests: Vec<EraseRequest>) -> Result<ErasureCost> {
         let chunks = self.chunks();
         let written = self.cluster.servers.written_bytes()?;
         let began = Instant::now();
@@ -250,7 +250,7 @@ impl History {
         wait_until_quiet(&mut self.cluster.servers).await?;
         // Each pass seals its `$erase` operations into a new chunk, and nothing else is appended meanwhile.
         let passes = self.chunks().count() - chunks.count();
-        Ok(Cost {
+        Ok(ErasureCost {
             mebibytes: mebibytes(self.cluster.servers.written_bytes()? - written),
             replaced: chunks.replaced_in(&self.chunks()),
             passes,
@@ -258,7 +258,7 @@ impl History {
         })
     }
 
-    /// Sends all requests, and then hurries the member until it is done, like `raftctl erase status --wait`.
+    /// Sends all requests, and then makes the member skip its delay until it is done, like `raftctl erase status --wait`.
     async fn erase(&self, requests: Vec<EraseRequest>) -> Result<()> {
         let through = self.cluster.committed().await?;
         stream::iter(requests)
@@ -285,8 +285,8 @@ impl History {
         }
     }
 
-    fn chunks(&self) -> Chunks {
-        Chunks::below(self.cluster.servers.directory())
+    fn chunks(&self) -> ChunkFileListing {
+        ChunkFileListing::below(self.cluster.servers.directory())
     }
 }
 
@@ -310,14 +310,17 @@ fn of_prefix(prefix: String, before_micros: Option<u64>) -> EraseRequest {
     }
 }
 
-struct Load {
+struct AppendLoadStats {
     rate: f64,
     failed: u64,
     seconds: f64,
 }
 
 /// Appends single events for as long as `work` takes.
-async fn load_during(cluster: &Cluster, work: impl Future<Output = Result<()>>) -> Result<Load> {
+async fn load_during(
+    cluster: &BenchCluster,
+    work: impl Future<Output = Result<()>>,
+) -> Result<AppendLoadStats> {
     let first = cluster.committed().await?;
     on_one_thread(async {
         let client = cluster.client()?;
@@ -331,8 +334,8 @@ async fn load_during(cluster: &Cluster, work: impl Future<Output = Result<()>>) 
         result?;
         let (committed, failed): (Vec<u64>, Vec<u64>) = try_join_all(callers).await?.into_iter().unzip();
         let seconds = began.elapsed().as_secs_f64();
-        Ok(Load {
-            rate: real(committed.iter().sum()) / seconds,
+        Ok(AppendLoadStats {
+            rate: to_f64(committed.iter().sum()) / seconds,
             failed: failed.iter().sum(),
             seconds,
         })
@@ -356,5 +359,5 @@ async fn append_until(stop: Arc<AtomicBool>, client: Client, mut number: u64) ->
 }
 
 fn mebibytes(bytes: u64) -> f64 {
-    real(bytes) / real(1 << 20)
+    to_f64(bytes) / to_f64(1 << 20)
 }

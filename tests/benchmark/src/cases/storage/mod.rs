@@ -23,16 +23,16 @@ use tokio::process::Command;
 
 use super::history::{read_milliseconds, restart_milliseconds};
 use crate::{
-    cluster::{Cluster, NODE, REPLICATOR, ServerFlags},
-    figures::{P99, RATE, Sample},
+    cluster::{BenchCluster, ExtraServerFlags, NODE, REPLICATOR},
     files::{self, wait_until_quiet},
-    flags::{Common, duration, word},
+    flags::{CommonBenchFlags, duration, value_name},
     generator::on_one_thread,
     go,
-    peers::{self, Fsync},
+    peers::{self, JetStreamFsyncPolicy},
+    results::{BenchSample, P99, RATE},
     rounds::{self, Benchmark},
-    server::{Port, Servers, flag, flush_disks},
-    statistics::{Quantiles, real},
+    server::{BenchServers, PortPurpose, flag, flush_disks},
+    statistics::{SampleQuantiles, to_f64},
     usage,
 };
 
@@ -47,7 +47,7 @@ const LONG_FACTOR: u64 = 10;
 const DISK: &str = "bytes of all files per byte";
 
 #[derive(Debug, Args)]
-pub(crate) struct Flags {
+pub(crate) struct StorageBenchArgs {
     /// What to measure
     #[arg(
         long,
@@ -55,7 +55,7 @@ pub(crate) struct Flags {
         value_delimiter = ',',
         default_value = "store,commits,nats"
     )]
-    cases: Vec<Case>,
+    cases: Vec<StorageBenchCase>,
     /// Payload of the history in MiB
     #[arg(long, value_name = "MIB", default_value_t = 2_048, value_parser = value_parser!(u64).range(1..=1 << 20))]
     mebibytes: u64,
@@ -63,11 +63,11 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = duration)]
     duration: Duration,
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Case {
+pub(crate) enum StorageBenchCase {
     /// One member: disk space, cold reads, memory, start, archive and restore
     Store,
     /// Ten times the history, without replay, archive and baseline
@@ -80,50 +80,58 @@ pub(crate) enum Case {
     Erasure,
 }
 
-pub(crate) async fn run(flags: &Flags) -> Result<()> {
+pub(crate) async fn run(flags: &StorageBenchArgs) -> Result<()> {
     rounds::run(flags, &flags.cases, &flags.common).await?;
-    if flags.cases.contains(&Case::Erasure) {
+    if flags.cases.contains(&StorageBenchCase::Erasure) {
         // A closed stdout is not an error.
         let _ = std::io::stdout().write_all(erasure::note().as_bytes());
     }
     Ok(())
 }
 
-impl Benchmark for Flags {
-    type Case = Case;
+impl Benchmark for StorageBenchArgs {
+    type Case = StorageBenchCase;
     const TOOLS: &[&str] = &["raftctl", "raftctl-archive"];
 
-    fn name(&self, case: Case) -> String {
-        word(&case)
+    fn name(&self, case: StorageBenchCase) -> String {
+        value_name(&case)
     }
 
-    fn is_peer(&self, case: Case) -> bool {
-        matches!(case, Case::Long | Case::Nats | Case::Erasure)
+    fn is_peer(&self, case: StorageBenchCase) -> bool {
+        matches!(
+            case,
+            StorageBenchCase::Long | StorageBenchCase::Nats | StorageBenchCase::Erasure
+        )
     }
 
-    fn comparisons(&self) -> Vec<(Case, Case)> {
-        vec![(Case::Store, Case::Nats), (Case::Long, Case::Store)]
+    fn comparisons(&self) -> Vec<(StorageBenchCase, StorageBenchCase)> {
+        vec![
+            (StorageBenchCase::Store, StorageBenchCase::Nats),
+            (StorageBenchCase::Long, StorageBenchCase::Store),
+        ]
     }
 
-    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
+    async fn measure(&self, case: StorageBenchCase, programs: &Path) -> Result<BenchSample> {
         let events = ((self.mebibytes << 20) / EVENT_BYTES as u64).next_multiple_of(ROUND_EVENTS);
         match case {
-            Case::Store => {
-                let mut store = Store::fill(self.start(1, programs).await?, events).await?;
+            StorageBenchCase::Store => {
+                let mut store = StorageBenchFixture::fill(self.start(1, programs).await?, events).await?;
                 let mut sample = store.measure().await?;
                 sample.push(("s to replay everything, cold", store.replay_seconds().await?));
                 sample.extend(store.archive_and_restore(programs).await?);
                 Ok(sample)
             }
-            Case::Long => {
-                Store::fill(self.start(1, programs).await?, events * LONG_FACTOR)
+            StorageBenchCase::Long => {
+                StorageBenchFixture::fill(self.start(1, programs).await?, events * LONG_FACTOR)
                     .await?
                     .measure()
                     .await
             }
-            Case::Commits => commits(self.start(3, programs).await?, self.duration, programs).await,
-            Case::Nats => jetstream(Servers::new(&self.common, 1).await?, events).await,
-            Case::Erasure => {
+            StorageBenchCase::Commits => {
+                commits(self.start(3, programs).await?, self.duration, programs).await
+            }
+            StorageBenchCase::Nats => jetstream(BenchServers::new(&self.common, 1).await?, events).await,
+            StorageBenchCase::Erasure => {
                 let cluster = self
                     .start_with(1, programs, vec!["--allow-erasure".into()])
                     .await?;
@@ -133,31 +141,36 @@ impl Benchmark for Flags {
     }
 }
 
-impl Flags {
-    async fn start(&self, members: u16, programs: &Path) -> Result<Cluster> {
+impl StorageBenchArgs {
+    async fn start(&self, members: u16, programs: &Path) -> Result<BenchCluster> {
         self.start_with(members, programs, Vec::new()).await
     }
 
     /// `node` has further flags for the nodes.
-    async fn start_with(&self, members: u16, programs: &Path, mut node: Vec<OsString>) -> Result<Cluster> {
+    async fn start_with(
+        &self,
+        members: u16,
+        programs: &Path,
+        mut node: Vec<OsString>,
+    ) -> Result<BenchCluster> {
         node.push("--retain-all".into());
-        let flags = ServerFlags {
+        let flags = ExtraServerFlags {
             node,
             replicators: vec![vec!["--retain-all".into(), flag("executor", "none")]; members.into()],
         };
-        Cluster::start(Servers::new(&self.common, members).await?, programs, flags).await
+        BenchCluster::start(BenchServers::new(&self.common, members).await?, programs, flags).await
     }
 }
 
 /// One member with a history.
-struct Store {
-    cluster: Cluster,
+struct StorageBenchFixture {
+    cluster: BenchCluster,
     events: u64,
     payload_bytes: u64,
 }
 
-impl Store {
-    async fn fill(mut cluster: Cluster, events: u64) -> Result<Self> {
+impl StorageBenchFixture {
+    async fn fill(mut cluster: BenchCluster, events: u64) -> Result<Self> {
         let payload_bytes = Cell::new(0);
         let new = |number| {
             let event = Event::new(number);
@@ -174,7 +187,7 @@ impl Store {
         })
     }
 
-    async fn measure(&mut self) -> Result<Sample> {
+    async fn measure(&mut self) -> Result<BenchSample> {
         let directory = self.cluster.servers.directory();
         let all = files::bytes(directory, "");
         let history = files::bytes(directory, "chunk-") + files::bytes(directory, "subjects-");
@@ -185,15 +198,15 @@ impl Store {
         let restart =
             restart_milliseconds(&mut self.cluster, &Event::new(0).subject(), SUBJECT_EVENTS).await?;
         Ok(vec![
-            (DISK, real(all) / real(self.payload_bytes)),
+            (DISK, to_f64(all) / to_f64(self.payload_bytes)),
             (
                 "bytes of chunks and index per byte",
-                real(history) / real(self.payload_bytes),
+                to_f64(history) / to_f64(self.payload_bytes),
             ),
-            ("MiB of other files", real(all.saturating_sub(history) >> 20)),
+            ("MiB of other files", to_f64(all.saturating_sub(history) >> 20)),
             ("ms to read a subject, cold", read),
             ("peak MiB of node and replicator", usage.peak_mebibytes()),
-            ("open files", real(usage.open_files)),
+            ("open files", to_f64(usage.open_files)),
             ("ms to restart", restart),
         ])
     }
@@ -219,7 +232,7 @@ impl Store {
         Ok(began.elapsed().as_secs_f64())
     }
 
-    async fn archive_and_restore(mut self, programs: &Path) -> Result<Sample> {
+    async fn archive_and_restore(mut self, programs: &Path) -> Result<BenchSample> {
         let directory = self.cluster.servers.directory().to_owned();
         let archive = directory.join("archive");
         fs::create_dir(&archive)?;
@@ -243,7 +256,7 @@ impl Store {
         Ok(vec![
             (
                 "bytes of archive per byte",
-                real(files::bytes(&archive, "")) / real(self.payload_bytes),
+                to_f64(files::bytes(&archive, "")) / to_f64(self.payload_bytes),
             ),
             (
                 "CPU s per GiB to restore",
@@ -253,7 +266,7 @@ impl Store {
     }
 }
 
-async fn commits(mut cluster: Cluster, duration: Duration, programs: &Path) -> Result<Sample> {
+async fn commits(mut cluster: BenchCluster, duration: Duration, programs: &Path) -> Result<BenchSample> {
     let callers = on_one_thread(async {
         let client = cluster.client()?;
         let end = Instant::now() + duration;
@@ -269,8 +282,8 @@ async fn commits(mut cluster: Cluster, duration: Duration, programs: &Path) -> R
     wait_until_quiet(&mut cluster.servers).await?;
     let replacing = replace_follower(&mut cluster, events, programs).await?;
     Ok(vec![
-        (RATE, real(events) / duration.as_secs_f64()),
-        (P99, Quantiles::of(&milliseconds).p99),
+        (RATE, to_f64(events) / duration.as_secs_f64()),
+        (P99, SampleQuantiles::of(&milliseconds).p99),
         (
             "CPU s per GiB to add a member",
             per_gibibyte(replacing, events * EVENT_BYTES as u64),
@@ -292,17 +305,18 @@ async fn append_until(end: Instant, client: Client, mut number: u64) -> Result<V
 }
 
 /// The CPU time of all members until an emptied one has the whole history again.
-async fn replace_follower(cluster: &mut Cluster, events: u64, programs: &Path) -> Result<Duration> {
+async fn replace_follower(cluster: &mut BenchCluster, events: u64, programs: &Path) -> Result<Duration> {
     let member = if cluster.leader().await? == 3 { 2 } else { 3 };
     cluster.kill_member(member);
     for role in [NODE, REPLICATOR] {
         fs::remove_dir_all(cluster.servers.directory().join(format!("{role}{member}")))?;
     }
     cluster.start_member(member)?;
-    let answers = async |servers: &Servers| Ok(api::status(servers.port(Port::Clients, member)).await?);
+    let responses =
+        async |servers: &BenchServers| Ok(api::status(servers.port(PortPurpose::Clients, member)).await?);
     cluster
         .servers
-        .wait_for("the new node to answer", answers)
+        .wait_for("the new node to answer", responses)
         .await?;
     let before = cluster.servers.usage("")?.cpu;
     cpu_time(raftctl(programs, cluster).args(["member", "replace", &member.to_string(), "--timeout=1h"]))
@@ -312,7 +326,7 @@ async fn replace_follower(cluster: &mut Cluster, events: u64, programs: &Path) -
     Ok(cluster.servers.usage("")?.cpu.saturating_sub(before))
 }
 
-async fn jetstream(mut servers: Servers, events: u64) -> Result<Sample> {
+async fn jetstream(mut servers: BenchServers, events: u64) -> Result<BenchSample> {
     let path = servers.directory().join("orders");
     let mut file = BufWriter::new(File::create(&path)?);
     let mut payload_bytes = 0;
@@ -321,8 +335,8 @@ async fn jetstream(mut servers: Servers, events: u64) -> Result<Sample> {
         writeln!(file, "orders.{} {}", event.order, event.data)?;
     }
     file.flush()?;
-    peers::start_nats(&mut servers, Fsync::Default)?;
-    let load = go::Load {
+    peers::start_nats(&mut servers, JetStreamFsyncPolicy::Default)?;
+    let load = go::GoLoadGenerator {
         client: "nats-store",
         members: vec![1],
         flags: vec![flag("file", path.display())],
@@ -330,19 +344,22 @@ async fn jetstream(mut servers: Servers, events: u64) -> Result<Sample> {
     load.once(&mut servers).await?;
     wait_until_quiet(&mut servers).await?;
     let bytes = files::bytes(&servers.directory().join("nats1"), "");
-    Ok(vec![(DISK, real(bytes) / real(payload_bytes))])
+    Ok(vec![(DISK, to_f64(bytes) / to_f64(payload_bytes))])
 }
 
-fn raftctl(programs: &Path, cluster: &Cluster) -> Command {
+fn raftctl(programs: &Path, cluster: &BenchCluster) -> Command {
     let mut command = Command::new(programs.join("raftctl"));
     command.env_clear().kill_on_drop(true);
-    command.env("RAFTCTL_ENDPOINTS", cluster.servers.address(Port::Clients, 1));
+    command.env(
+        "RAFTCTL_ENDPOINTS",
+        cluster.servers.address(PortPurpose::Clients, 1),
+    );
     command
 }
 
 /// Runs a command, and returns the CPU time of the host meanwhile.
 async fn cpu_time(command: &mut Command) -> Result<Duration> {
-    let before = usage::of_machine()?;
+    let before = usage::host_cpu_time()?;
     let output = command.output().await.context("cannot run raftctl")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
@@ -350,9 +367,9 @@ async fn cpu_time(command: &mut Command) -> Result<Duration> {
         "raftctl failed: {}",
         stderr.lines().last().unwrap_or_default()
     );
-    Ok(usage::of_machine()?.saturating_sub(before))
+    Ok(usage::host_cpu_time()?.saturating_sub(before))
 }
 
 fn per_gibibyte(time: Duration, bytes: u64) -> f64 {
-    time.as_secs_f64() * real(1 << 30) / real(bytes)
+    time.as_secs_f64() * to_f64(1 << 30) / to_f64(bytes)
 }

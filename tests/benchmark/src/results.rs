@@ -2,24 +2,24 @@
 
 use anyhow::{Result, ensure};
 
-use crate::statistics::{Spread, ratio};
+use crate::statistics::{MedianAndRange, ratio};
 
 pub(crate) const RATE: &str = "operations/s";
 pub(crate) const P50: &str = "p50 in ms";
 pub(crate) const P99: &str = "p99 in ms";
 
 /// The result of one measurement: the name of each figure, with its unit, and its value. A repeated figure appears once for each value.
-pub(crate) type Sample = Vec<(&'static str, f64)>;
+pub(crate) type BenchSample = Vec<(&'static str, f64)>;
 
 /// The binaries of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Build {
+pub(crate) enum BuildUnderTest {
     This,
     Baseline,
 }
 
-impl Build {
-    /// Follows the name of a case.
+impl BuildUnderTest {
+    /// The text that follows the name of a case in the tables.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             Self::This => "",
@@ -29,32 +29,32 @@ impl Build {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Figures(Vec<Row>);
+pub(crate) struct BenchResults(Vec<BenchResultRow>);
 
 #[derive(Debug, Default)]
-struct Row {
+struct BenchResultRow {
     case: String,
     figure: &'static str,
     values: Vec<f64>,
     baseline: Vec<f64>,
 }
 
-impl Figures {
+impl BenchResults {
     /// Adds the values of the current round.
-    pub(crate) fn add(&mut self, case: &str, build: Build, sample: Sample) {
+    pub(crate) fn add(&mut self, case: &str, build: BuildUnderTest, sample: BenchSample) {
         for (figure, value) in sample {
             let position = self.position(case, figure).unwrap_or_else(|| {
-                self.0.push(Row {
+                self.0.push(BenchResultRow {
                     case: case.to_owned(),
                     figure,
-                    ..Row::default()
+                    ..BenchResultRow::default()
                 });
                 self.0.len() - 1
             });
             let row = &mut self.0[position];
             match build {
-                Build::This => row.values.push(value),
-                Build::Baseline => row.baseline.push(value),
+                BuildUnderTest::This => row.values.push(value),
+                BuildUnderTest::Baseline => row.baseline.push(value),
             }
         }
     }
@@ -89,7 +89,7 @@ impl Figures {
         .to_owned();
         for row in &self.0 {
             let [measured, baseline] =
-                [&row.values, &row.baseline].map(|it| cell(Spread::of(it.iter().copied())));
+                [&row.values, &row.baseline].map(|it| cell(MedianAndRange::of(it.iter().copied())));
             text += &format!("| {} | {} | {measured} |", row.case, row.figure);
             if has_baseline {
                 text += &format!(" {baseline} | {} |", cell(ratios(&row.values, &row.baseline)));
@@ -112,12 +112,12 @@ impl Figures {
     }
 }
 
-fn ratios(values: &[f64], bases: &[f64]) -> Option<Spread> {
+fn ratios(values: &[f64], bases: &[f64]) -> Option<MedianAndRange> {
     let rounds = values.iter().zip(bases);
-    Spread::of(rounds.filter_map(|(&value, &base)| ratio(value, base)))
+    MedianAndRange::of(rounds.filter_map(|(&value, &base)| ratio(value, base)))
 }
 
-fn cell(spread: Option<Spread>) -> String {
+fn cell(spread: Option<MedianAndRange>) -> String {
     match spread {
         Some(spread) if spread.median < 100.0 => format!("{spread:.2}"),
         Some(spread) => format!("{spread:.0}"),
@@ -129,12 +129,12 @@ fn cell(spread: Option<Spread>) -> String {
 mod tests {
     use super::*;
 
-    fn figures() -> Figures {
-        let mut figures = Figures::default();
+    fn figures() -> BenchResults {
+        let mut figures = BenchResults::default();
         for (one, other) in [(2.0, 1.0), (30.0, 10.0), (4.0, 8.0)] {
-            figures.add("one", Build::This, vec![(RATE, one)]);
-            figures.add("one", Build::Baseline, vec![(RATE, other)]);
-            figures.add("peer", Build::This, vec![(RATE, other)]);
+            figures.add("one", BuildUnderTest::This, vec![(RATE, one)]);
+            figures.add("one", BuildUnderTest::Baseline, vec![(RATE, other)]);
+            figures.add("peer", BuildUnderTest::This, vec![(RATE, other)]);
         }
         figures
     }

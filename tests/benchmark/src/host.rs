@@ -4,7 +4,7 @@ use std::{fs, io, path::Path};
 
 /// The properties of this host that affect the results.
 #[derive(Clone, Debug)]
-pub(crate) struct Machine {
+pub(crate) struct HostInfo {
     cores: usize,
     cpu: String,
     memory_bytes: u64,
@@ -13,7 +13,7 @@ pub(crate) struct Machine {
     file_system: String,
 }
 
-impl Machine {
+impl HostInfo {
     /// Describes this host and the file system of `directory`. Unavailable values are `unknown`.
     pub(crate) fn describe(directory: &Path) -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn this_machine_can_be_described() {
-        let machine = Machine::describe(Path::new("."));
+        let machine = HostInfo::describe(Path::new("."));
         assert!(
             machine.cores > 0 && machine.file_system != "unknown",
             "{machine:?}"
