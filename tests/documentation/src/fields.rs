@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::cell;
 
 /// Fields with these names have types of Kubernetes, whose own reference describes their parts.
-const OF_KUBERNETES: [(&str, &str); 9] = [
+const KUBERNETES_TYPES: [(&str, &str); 9] = [
     ("affinity", "Affinity"),
     ("conditions", "Condition"),
     ("env", "EnvVar"),
@@ -52,7 +52,7 @@ fn rows(path: &str, schema: &Value) -> Result<String, String> {
                 meaning += &format!(" Default: {}.", literal(default));
             }
         }
-        let foreign = OF_KUBERNETES
+        let foreign = KUBERNETES_TYPES
             .into_iter()
             .find(|(known, _)| *known == name.as_str());
         let foreign = foreign.map(|(_, kind)| kind);

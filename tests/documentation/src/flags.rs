@@ -23,15 +23,15 @@ pub fn subcommands(path: &str, command: &Command) -> String {
     texts.join("\n")
 }
 
-struct Section {
+struct CommandDocSection {
     path: String,
     text: String,
     /// The arguments that `text` describes in full.
     items: Vec<String>,
 }
 
-impl Section {
-    fn new(path: &str, command: &Command, earlier: &[Section]) -> Self {
+impl CommandDocSection {
+    fn new(path: &str, command: &Command, earlier: &[CommandDocSection]) -> Self {
         let source = earlier
             .iter()
             .filter(|section| section.shared_flags(command) >= SHARED_FLAGS_MIN)
@@ -71,10 +71,10 @@ impl Section {
     }
 }
 
-fn add_sections(path: &str, command: &Command, sections: &mut Vec<Section>) {
+fn add_sections(path: &str, command: &Command, sections: &mut Vec<CommandDocSection>) {
     for subcommand in command.get_subcommands().filter(|command| !command.is_hide_set()) {
         let path = format!("{path} {}", subcommand.get_name());
-        let section = Section::new(&path, subcommand, sections);
+        let section = CommandDocSection::new(&path, subcommand, sections);
         sections.push(section);
         add_sections(&path, subcommand, sections);
     }

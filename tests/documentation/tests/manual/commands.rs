@@ -27,7 +27,7 @@ fn commands_of_the_readme_pass() {
         "this test runs by {}",
         blocks[2]
     );
-    let demo = Demo::start(DEMO);
+    let demo = QuickstartDemoProcess::start(DEMO);
     network::runtime().block_on(manual::follow(&blocks[1], "hello"));
     demo.stop();
 }
@@ -38,7 +38,7 @@ fn commands_of_the_quickstart_pass() {
     let _network = network();
     let blocks = blocks("docs/start/quickstart.md");
     assert_eq!(blocks[0], DEMO);
-    let demo = Demo::start(DEMO);
+    let demo = QuickstartDemoProcess::start(DEMO);
     network::runtime().block_on(manual::follow(&blocks[1], "hello"));
     let output = run("docs/start/quickstart.md", &blocks[2..5].concat());
     for shipped in ["orders/1 placed", "orders/1 paid", "orders/2 placed"] {
@@ -54,7 +54,7 @@ fn commands_of_the_event_store_guide_pass() {
     let _network = network();
     let page = "docs/guides/event-store.md";
     let blocks = blocks(page);
-    let demo = Demo::start(&blocks[0]);
+    let demo = QuickstartDemoProcess::start(&blocks[0]);
     run(page, &blocks[1..].concat());
     demo.stop();
 }
@@ -69,7 +69,7 @@ fn commands_of_the_consume_guide_pass() {
     assert!(blocks[2].contains("pip install"), "{}", blocks[2]);
     blocks[2] = format!("python3() {{ exec '{python}' \"$@\"; }}\n");
     let directory = tempfile::tempdir().unwrap();
-    let demo = Demo::start(&blocks[0]);
+    let demo = QuickstartDemoProcess::start(&blocks[0]);
     let temporary = directory.path().display();
     run(
         page,
@@ -125,7 +125,7 @@ fn commands_of_the_http_guide_pass() {
     let _network = network();
     let page = "docs/guides/http.md";
     let blocks = blocks(page);
-    let demo = Demo::start(&blocks[0]);
+    let demo = QuickstartDemoProcess::start(&blocks[0]);
     for block in &blocks[1..] {
         if block.contains("follow=true") {
             network::runtime().block_on(manual::follow(block, "hi"));
@@ -190,12 +190,12 @@ pub(crate) fn run(page: &str, script: &str) -> String {
 }
 
 /// The demo in its own terminal.
-struct Demo {
+struct QuickstartDemoProcess {
     child: Child,
     _registration: Registration,
 }
 
-impl Demo {
+impl QuickstartDemoProcess {
     fn start(command: &str) -> Self {
         let child = shell(command)
             .stdout(Stdio::null())
@@ -211,7 +211,7 @@ impl Demo {
         demo
     }
 
-    /// Ctrl-C.
+    /// Stops the demo as Ctrl-C does.
     fn stop(mut self) {
         signal_group(self.child.id(), Signal::INT).expect("the demo has ended by itself");
         let status = self.child.wait().unwrap();
