@@ -15,7 +15,7 @@ use raftlog_proto::v1::LoggedOperation;
 /// The cluster of names and objects.
 pub const CLUSTER: u64 = 9;
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn archive(data: &[u8]) {
     decoded(&Bytes::copy_from_slice(data));
 }
@@ -71,7 +71,7 @@ fn round_trip(head: &ArchiveObjectHead, body: Bytes) -> Option<()> {
             ArchiveObjectHead::split(&written.into()).and_then(|(head, body)| segment::decode(&head, body));
         assert_eq!(again.ok().as_ref(), Some(&operations));
     };
-    // Only a compressed segment can store stubs.
+    // Only a compressed segment can store tombstones.
     if !operations.iter().any(|operation| operation.is_erased) {
         assert_same(segment::encode(head.cluster, head.before, &operations)?);
     }

@@ -20,12 +20,12 @@ thread_local! {
     static LOG: MemoryDisk = log().expect("a new log takes records");
 }
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn checkpoint(data: &[u8]) {
     skipped(data);
 }
 
-/// The last record that was skipped; `None` if the log was refused.
+/// The last record that was skipped; `None` if the log was rejected.
 fn skipped(change: &[u8]) -> Option<u64> {
     let mut disk = LOG.with(MemoryDisk::clone);
     let is_checkpoint = |file: &DataFileName| file.to_string() == "checkpoint";
@@ -42,7 +42,7 @@ fn skipped(change: &[u8]) -> Option<u64> {
     wal.verify_in_background();
     for index in 1..=RECORDS {
         wal.read(index, OperationIndex(index), OperationIndex(index), 1);
-        carry_out(&mut wal, &mut disk)?;
+        run_disk_ops(&mut wal, &mut disk)?;
     }
     Some(recovery.skipped_through)
 }
@@ -72,13 +72,13 @@ fn log() -> Option<MemoryDisk> {
             state: Some("a state".into()),
             ..WalAppend::default()
         });
-        carry_out(&mut wal, &mut disk)?;
+        run_disk_ops(&mut wal, &mut disk)?;
         wal.checkpoint(index);
     }
     Some(disk)
 }
 
-fn carry_out(wal: &mut Wal<OperationRecord>, disk: &mut MemoryDisk) -> Option<()> {
+fn run_disk_ops(wal: &mut Wal<OperationRecord>, disk: &mut MemoryDisk) -> Option<()> {
     while let Some((id, op)) = wal.next_op() {
         wal.complete(id, disk.execute(&op)).ok()?;
     }

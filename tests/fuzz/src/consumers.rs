@@ -1,5 +1,5 @@
-//! The core of consumers, with arbitrary tables, messages of its node, and calls. Each call must get one answer, and each checkpoint
-//! must lead to a table that a node accepts and the next leader can decode.
+//! The core of consumers, with arbitrary tables, messages of its node, and calls. Each call must get one response, and each checkpoint must
+//! lead to a table that a node accepts and the next leader can decode.
 //!
 //! The lower three bits of a chunk's kind select the event. 0x40 delays the results of reads, and 0x80 makes those fail that are due.
 
@@ -21,7 +21,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, ToReplicator};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::{Chunk, chunks};
+use crate::{FuzzInputChunk, chunks};
 
 /// The kinds of chunks, by their lower three bits.
 pub mod kind {
@@ -50,7 +50,7 @@ const LIMITS: ConsumerLimits = ConsumerLimits {
     cache_bytes: 16 << 10,
 };
 
-struct Rig {
+struct ConsumerFuzzHarness {
     core: ConsumerCore,
     now: MonotonicTime,
     log: Vec<v1::LoggedOperation>,
@@ -60,21 +60,21 @@ struct Rig {
     /// The table of this epoch, with its checkpoints.
     table: ReplicatedTable,
     reads: Vec<ConsumerReadRequest>,
-    unanswered: BTreeSet<ConsumerCallId>,
+    pending_calls: BTreeSet<ConsumerCallId>,
     last_call: ConsumerCallId,
-    /// These calls need no answer.
+    /// These calls need no response.
     cancelled: BTreeSet<ConsumerCallId>,
     tokens: Vec<String>,
 }
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn consumers(data: &[u8]) {
     run(data);
 }
 
 /// Returns the last table.
 pub(crate) fn run(data: &[u8]) -> ReplicatedTable {
-    let mut rig = Rig {
+    let mut fixture = ConsumerFuzzHarness {
         core: ConsumerCore::new(LIMITS, Planted::default(), 1),
         now: MonotonicTime(1),
         log: Vec::new(),
@@ -82,33 +82,33 @@ pub(crate) fn run(data: &[u8]) -> ReplicatedTable {
         loaded: ReplicatedTable::default(),
         table: ReplicatedTable::default(),
         reads: Vec::new(),
-        unanswered: BTreeSet::new(),
+        pending_calls: BTreeSet::new(),
         last_call: ConsumerCallId(0),
         cancelled: BTreeSet::new(),
         tokens: Vec::new(),
     };
     for chunk in chunks(data) {
-        rig.handle(&chunk);
-        rig.poll();
-        while chunk.kind & 0x40 == 0 && rig.answer_read(chunk.kind & 0x80 != 0) {
-            rig.poll();
+        fixture.handle(&chunk);
+        fixture.poll();
+        while chunk.kind & 0x40 == 0 && fixture.complete_read(chunk.kind & 0x80 != 0) {
+            fixture.poll();
         }
     }
-    rig.control(ConsumersControl::End);
-    rig.poll();
+    fixture.control(ConsumersControl::End);
+    fixture.poll();
     assert!(
-        rig.unanswered.is_subset(&rig.cancelled),
+        fixture.pending_calls.is_subset(&fixture.cancelled),
         "the end of an epoch answers all calls"
     );
-    rig.table
+    fixture.table
 }
 
-impl Rig {
+impl ConsumerFuzzHarness {
     fn commit(&self) -> OperationIndex {
         OperationIndex(self.log.len() as u64)
     }
 
-    fn handle(&mut self, chunk: &Chunk) -> Option<()> {
+    fn handle(&mut self, chunk: &FuzzInputChunk) -> Option<()> {
         let bytes = &chunk.bytes;
         match chunk.kind & 0x07 {
             kind::CONTROL => {
@@ -180,7 +180,7 @@ impl Rig {
     }
 
     fn call(&mut self, call: v1::ConsumerCall) -> Option<()> {
-        // The replicator's service refuses a higher index.
+        // The replicator's service rejects a higher index.
         let mut request = call.request.filter(|_| call.commit_index <= u64::MAX / 2)?;
         if let Request::Acknowledge(request) = &mut request {
             for ack in &mut request.acks {
@@ -191,7 +191,7 @@ impl Rig {
             }
         }
         self.last_call.0 += 1;
-        self.unanswered.insert(self.last_call);
+        self.pending_calls.insert(self.last_call);
         let call = ConsumerApiCall {
             caller: call.caller.unwrap_or_default(),
             request,
@@ -206,9 +206,9 @@ impl Rig {
     fn poll(&mut self) {
         for effect in self.core.poll(self.now, self.commit()) {
             match effect {
-                ConsumerEffect::Respond(id, answer) => {
-                    assert!(self.unanswered.remove(&id), "a call has one answer");
-                    if let Ok(Response::Pull(pulled)) = answer {
+                ConsumerEffect::Respond(id, response) => {
+                    assert!(self.pending_calls.remove(&id), "a call has one answer");
+                    if let Ok(Response::Pull(pulled)) = response {
                         self.tokens
                             .extend(pulled.leases.into_iter().map(|lease| lease.token));
                     }
@@ -234,8 +234,8 @@ impl Rig {
         }
     }
 
-    /// Answers the first read that does not wait for a commit. Returns whether there was one.
-    fn answer_read(&mut self, fails: bool) -> bool {
+    /// Completes the first read that does not wait for a commit. Returns whether there was one.
+    fn complete_read(&mut self, fails: bool) -> bool {
         let mut reads = self.reads.iter().enumerate();
         let Some((at, found)) = reads.find_map(|(at, read)| Some((at, self.find(read)?))) else {
             return false;

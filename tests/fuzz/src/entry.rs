@@ -16,7 +16,7 @@ use raftlog_storage::WalRecord;
 /// The log index of replicated states.
 pub const REPLICATED_STATE_INDEX: u64 = 6;
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn entry(data: &[u8]) {
     decoded(Bytes::copy_from_slice(data));
 }

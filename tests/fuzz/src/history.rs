@@ -13,7 +13,7 @@ const HEAD_CRC: usize = 98;
 const PAGE: Range<usize> = 102..182;
 const BLOCK_CRC: usize = 146;
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn history(data: &[u8]) {
     check(data.to_vec());
     if data.len() >= PAGE.end {
@@ -50,7 +50,7 @@ fn check(chunk: Vec<u8>) {
     assert_eq!(again.map(|(_, operations)| operations), Ok(operations));
 }
 
-/// A valid chunk of one operation with these data, and a stub.
+/// A valid chunk of one operation with these data, and a tombstone.
 pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
     let before = OperationPosition::default();
     let mut attributes = OperationAttributes {
@@ -67,7 +67,7 @@ pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
         is_erased: false,
     };
     operation.running_hash = operation.expected_hash(before);
-    let stub = LogOperation {
+    let tombstone = LogOperation {
         index: operation.index + 1,
         data: TOMBSTONE_DATA.into(),
         is_erased: true,
@@ -75,7 +75,7 @@ pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
     };
     let mut builder = ChunkBuilder::after(before);
     builder.push(operation).expect("it continues the log");
-    builder.push(stub).expect("it continues the log");
+    builder.push(tombstone).expect("it continues the log");
     let chunk = builder.finish(1).expect("it is valid").to_vec();
     assert_eq!(with_valid_crcs(chunk.clone()), chunk, "the layout is up to date");
     chunk

@@ -9,7 +9,7 @@ use raftlog_storage::{DataFileName, DiskBackend};
 const FILE: DataFileName = DataFileName::named("identity");
 const VOLUME_BYTES: u64 = 1 << 20;
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn identity(data: &[u8]) {
     check_identity(data);
     let mut with_crc = data.to_vec();

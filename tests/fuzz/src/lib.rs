@@ -23,14 +23,14 @@ use bytes::Bytes;
 
 /// An event of an input: its kind, and its bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Chunk {
+pub struct FuzzInputChunk {
     /// The kind of event, which each target defines.
     pub kind: u8,
     /// The data of the event.
     pub bytes: Bytes,
 }
 
-impl Chunk {
+impl FuzzInputChunk {
     /// Makes a chunk.
     pub fn new(kind: u8, bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
@@ -40,20 +40,20 @@ impl Chunk {
 
 /// Splits an input into chunks: a byte for the kind, two bytes for the length (little-endian), and the data.
 /// The last chunk may be incomplete.
-pub fn chunks(data: &[u8]) -> Vec<Chunk> {
+pub fn chunks(data: &[u8]) -> Vec<FuzzInputChunk> {
     let mut chunks = Vec::new();
     let mut rest = data;
     while let [kind, low, high, after @ ..] = rest {
         let length = usize::from(u16::from_le_bytes([*low, *high])).min(after.len());
         let (bytes, behind) = after.split_at(length);
-        chunks.push(Chunk::new(*kind, Bytes::copy_from_slice(bytes)));
+        chunks.push(FuzzInputChunk::new(*kind, Bytes::copy_from_slice(bytes)));
         rest = behind;
     }
     chunks
 }
 
 /// Joins chunks to an input. Data that is too long for its length field is truncated.
-pub fn input(chunks: &[Chunk]) -> Vec<u8> {
+pub fn input(chunks: &[FuzzInputChunk]) -> Vec<u8> {
     let mut data = Vec::new();
     for chunk in chunks {
         let length = u16::try_from(chunk.bytes.len()).unwrap_or(u16::MAX);
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn chunks_survive_encoding_and_decoding() {
-        let list = [(7, "one"), (0, ""), (255, "three")].map(|(kind, text)| Chunk::new(kind, text));
+        let list = [(7, "one"), (0, ""), (255, "three")].map(|(kind, text)| FuzzInputChunk::new(kind, text));
         let data = input(&list);
         assert_eq!(chunks(&data), list);
         for length in 0..data.len() {

@@ -32,7 +32,7 @@ use rand_chacha::rand_core::SeedableRng;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::{Chunk, chunks};
+use crate::{FuzzInputChunk, chunks};
 
 /// The kinds of chunks, by their lower five bits.
 pub mod kind {
@@ -73,9 +73,9 @@ pub mod kind {
     /// end, and the rest is the replicator's state. With 0x80 the rest is all of its data, without the
     /// replicated state.
     pub const SNAPSHOT: u8 = 16;
-    /// An `Entry` from the leader, whose position is changed to follow the log. All entries before it are
+    /// An `LogEntry` from the leader, whose position is changed to follow the log. All entries before it are
     /// committed. With 0x80 it has the encoding of the disk, and is sent in `packed_entries`.
-    pub const FOLLOWS: u8 = 17;
+    pub const NEXT_ENTRY: u8 = 17;
     /// `ChangeMembershipRequest`.
     pub const CHANGE_MEMBERSHIP: u8 = 18;
     /// `AppendEntriesRequest` to a node that belongs to no cluster.
@@ -114,14 +114,14 @@ const MEMBER_ME: u32 = 1;
 const CLIENT_STREAM: u64 = 1;
 
 /// A node, its disk, and the disk's pending work.
-struct Rig {
+struct NodeFuzzHarness {
     node: NodeCore,
     disk: MemoryDisk,
     disk_queue: VecDeque<(DiskOpId, DiskIoOp)>,
     now: MonotonicTime,
     next_id: u64,
     /// The snapshot that the node requested last from its replicator.
-    order: Option<u64>,
+    snapshot_request: Option<u64>,
     /// The snapshot that the node offered last to another member.
     offered: Option<SnapshotId>,
     /// The last lookup of subjects.
@@ -131,7 +131,7 @@ struct Rig {
     stopped: bool,
 }
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn node(data: &[u8]) {
     run(data);
 }
@@ -139,14 +139,14 @@ pub fn node(data: &[u8]) {
 /// Returns the node after a last restart.
 pub(crate) fn run(data: &[u8]) -> Option<NodeCore> {
     let (first, rest) = data.split_first()?;
-    let mut rig = Rig::start(u32::from(first % 3) + 1, first & 0x80 == 0, first & 0x40 != 0)?;
+    let mut fixture = NodeFuzzHarness::start(u32::from(first % 3) + 1, first & 0x80 == 0, first & 0x40 != 0)?;
     for chunk in chunks(rest) {
-        rig.handle(&chunk);
-        rig.carry_out(chunk.kind & 0x40 == 0);
+        fixture.handle(&chunk);
+        fixture.handle_outputs(chunk.kind & 0x40 == 0);
     }
-    rig.carry_out(true);
-    rig.restart();
-    Some(rig.node)
+    fixture.handle_outputs(true);
+    fixture.restart();
+    Some(fixture.node)
 }
 
 /// The field `packed_entries`.
@@ -171,7 +171,7 @@ fn id(node: u32) -> MemberId {
 
 /// The node's own member ID, which is the same in every run because of the fixed seed.
 pub fn own_id() -> u64 {
-    Rig::start(1, false, false).map_or(0, |rig| rig.node.member_id().get())
+    NodeFuzzHarness::start(1, false, false).map_or(0, |fixture| fixture.node.member_id().get())
 }
 
 fn address(node: u32) -> String {
@@ -205,26 +205,26 @@ fn config(retain_all: bool) -> NodeConfig {
     }
 }
 
-impl Rig {
+impl NodeFuzzHarness {
     /// Starts a node; with `formed`, in a cluster with this many voters.
     fn start(voters: u32, formed: bool, retain_all: bool) -> Option<Self> {
         let now = MonotonicTime(1_000_000);
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let node = NodeCore::open(config(retain_all), &mut disk, now, ChaCha8Rng::seed_from_u64(1)).ok()?;
-        let mut rig = Self {
+        let mut fixture = Self {
             node,
             disk,
             disk_queue: VecDeque::new(),
             now,
             next_id: 0,
-            order: None,
+            snapshot_request: None,
             offered: None,
             lookup: 0,
             retain_all,
             stopped: false,
         };
         if formed {
-            let me = rig.node.member_id();
+            let me = fixture.node.member_id();
             let member = |node| RaftMember {
                 id: if node == MEMBER_ME { me } else { id(node) },
                 node,
@@ -238,13 +238,13 @@ impl Rig {
                 to_member: me,
                 members: (1..=voters).map(member).collect(),
             };
-            rig.node.handle(now, bootstrap);
-            rig.carry_out(true);
+            fixture.node.handle(now, bootstrap);
+            fixture.handle_outputs(true);
         }
-        Some(rig)
+        Some(fixture)
     }
 
-    fn handle(&mut self, chunk: &Chunk) {
+    fn handle(&mut self, chunk: &FuzzInputChunk) {
         match chunk.kind & 0x1f {
             kind::DEADLINE => {
                 self.now = self
@@ -267,7 +267,7 @@ impl Rig {
         }
     }
 
-    fn input(&mut self, chunk: &Chunk) -> Option<NodeInput> {
+    fn input(&mut self, chunk: &FuzzInputChunk) -> Option<NodeInput> {
         let from = sender(chunk);
         let bytes = chunk.bytes.clone();
         // Each submission of a request has an ID.
@@ -348,10 +348,16 @@ impl Rig {
                 from,
                 self.about_offered(chunk)?,
             )?,
-            kind::FOLLOWS if chunk.kind & 0x80 != 0 => {
-                self.message(PeerMessageKind::AppendEntries, from, self.follows_packed(bytes)?)?
-            }
-            kind::FOLLOWS => self.message(PeerMessageKind::AppendEntries, from, self.follows(bytes)?)?,
+            kind::NEXT_ENTRY if chunk.kind & 0x80 != 0 => self.message(
+                PeerMessageKind::AppendEntries,
+                from,
+                self.next_packed_entry_request(bytes)?,
+            )?,
+            kind::NEXT_ENTRY => self.message(
+                PeerMessageKind::AppendEntries,
+                from,
+                self.next_entry_request(bytes)?,
+            )?,
             kind::CHANGE_MEMBERSHIP => NodeInput::ChangeMembership(fuzzing::change_membership(id, bytes)?),
             kind::INVITATION => fuzzing::invitation(self.node.member_id(), bytes)?,
             kind::REMOVED => NodeInput::Removed {
@@ -364,12 +370,12 @@ impl Rig {
     }
 
     fn message(&self, kind: PeerMessageKind, from: MemberId, bytes: Bytes) -> Option<NodeInput> {
-        // A node that belongs to no cluster refuses every header.
+        // A node that belongs to no cluster rejects every header.
         self.node.cluster_id()?;
         fuzzing::peer_message(kind, from, self.node.member_id(), bytes)
     }
 
-    fn about_offered(&self, chunk: &Chunk) -> Option<Bytes> {
+    fn about_offered(&self, chunk: &FuzzInputChunk) -> Option<Bytes> {
         let mut response = v1::InstallSnapshotResponse::decode(chunk.bytes.clone()).ok()?;
         if let Some(offered) = self.offered.filter(|_| chunk.kind & 0x80 == 0) {
             response.last_log_index = offered.index.0;
@@ -385,7 +391,7 @@ impl Rig {
     }
 
     /// An `AppendEntriesRequest` with an entry that follows the log.
-    fn follows(&self, entry: Bytes) -> Option<Bytes> {
+    fn next_entry_request(&self, entry: Bytes) -> Option<Bytes> {
         use v1::entry::Kind;
         let raft = self.node.raft()?;
         let last = raft.log().last();
@@ -419,7 +425,7 @@ impl Rig {
         Some(request.encode_to_vec().into())
     }
 
-    fn follows_packed(&self, entry: Bytes) -> Option<Bytes> {
+    fn next_packed_entry_request(&self, entry: Bytes) -> Option<Bytes> {
         let raft = self.node.raft()?;
         let payload = LogEntry::decode(entry).ok()?.payload;
         let log_index = raft.log().last().index.checked_add(1)?;
@@ -446,18 +452,18 @@ impl Rig {
     }
 
     /// Offers and sends a leader's snapshot to the node.
-    fn receive_snapshot(&mut self, chunk: &Chunk) {
+    fn receive_snapshot(&mut self, chunk: &FuzzInputChunk) {
         let from = sender(chunk);
         for request in self.snapshot(chunk).into_iter().flatten() {
             let bytes = request.encode_to_vec().into();
             if let Some(input) = self.message(PeerMessageKind::InstallSnapshot, from, bytes) {
                 self.node.handle(self.now, input);
-                self.carry_out(chunk.kind & 0x40 == 0);
+                self.handle_outputs(chunk.kind & 0x40 == 0);
             }
         }
     }
 
-    fn snapshot(&self, chunk: &Chunk) -> Option<[v1::InstallSnapshotRequest; 2]> {
+    fn snapshot(&self, chunk: &FuzzInputChunk) -> Option<[v1::InstallSnapshotRequest; 2]> {
         use v1::install_snapshot_request::Part;
         let raft = self.node.raft()?;
         let term = self.leaders_term(raft);
@@ -511,7 +517,7 @@ impl Rig {
             let bytes = v1::ReplicateLogResponse { message }.encode_to_vec();
             if let Some(input) = fuzzing::from_replicator(bytes.into()) {
                 self.node.handle(self.now, input);
-                self.carry_out(true);
+                self.handle_outputs(true);
             }
         }
     }
@@ -531,7 +537,7 @@ impl Rig {
             ..Default::default()
         })];
         let at = log.log_index_of(index);
-        if let (Some(id), Some(at)) = (self.order, at) {
+        if let (Some(id), Some(at)) = (self.snapshot_request, at) {
             let mut operations = Vec::new();
             LogOperation::extend_from(&mut operations, log.entry(at)?);
             let place = operations.last()?.position().into();
@@ -549,12 +555,14 @@ impl Rig {
     }
 
     /// Carries out the outputs of the node; without `disk`, the disk does nothing.
-    fn carry_out(&mut self, disk: bool) {
+    fn handle_outputs(&mut self, disk: bool) {
         loop {
             for output in self.node.outputs(self.now) {
                 match output {
                     NodeOutput::Disk(id, op) => self.disk_queue.push_back((id, op)),
-                    NodeOutput::Replicator(ToReplicator::TakeSnapshot { id }) => self.order = Some(id),
+                    NodeOutput::Replicator(ToReplicator::TakeSnapshot { id }) => {
+                        self.snapshot_request = Some(id)
+                    }
                     NodeOutput::InstallSnapshot(InstallSnapshot {
                         part: SnapshotPart::Offer(manifest),
                         ..
@@ -588,7 +596,7 @@ impl Rig {
     }
 }
 
-fn sender(chunk: &Chunk) -> MemberId {
+fn sender(chunk: &FuzzInputChunk) -> MemberId {
     id(2 + u32::from(chunk.kind >> 5 & 1))
 }
 
@@ -600,6 +608,6 @@ fn number(bytes: &Bytes) -> u64 {
     u64::from_le_bytes(number)
 }
 
-fn first_byte(chunk: &Chunk) -> u8 {
+fn first_byte(chunk: &FuzzInputChunk) -> u8 {
     chunk.bytes.first().copied().unwrap_or_default()
 }

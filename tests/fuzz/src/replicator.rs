@@ -23,7 +23,7 @@ use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpId, Wal, WalAppend, WalOption
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-use crate::{Chunk, changed, chunks};
+use crate::{FuzzInputChunk, changed, chunks};
 
 /// The kinds of chunks, by their lower four bits.
 pub mod kind {
@@ -33,7 +33,7 @@ pub mod kind {
     pub const REQUEST: u8 = 1;
     /// An operation with this data that follows the log, with a valid running hash, which a fuzzer cannot
     /// guess. All operations are committed then.
-    pub const FOLLOWS: u8 = 2;
+    pub const NEXT_OPERATION: u8 = 2;
     /// The stream ends.
     pub const CLOSED: u8 = 3;
     /// The wake-up time that the replicator asked for has passed.
@@ -48,27 +48,27 @@ pub mod kind {
     pub const TICK: u8 = 8;
     /// The replicator is restarted, and executes on the leader only from then on.
     pub const REOPEN_ON_LEADER: u8 = 9;
-    /// Like `FOLLOWS`, with encoded attributes before the data. They get a valid hash.
-    pub const FOLLOWS_WITH_ATTRIBUTES: u8 = 10;
-    /// The state in the log is changed by an exclusive or with these bytes, and the replicator is restarted. It may refuse
-    /// its directory. This ends the input.
+    /// Like `NEXT_OPERATION`, with encoded attributes before the data. They get a valid hash.
+    pub const NEXT_WITH_ATTRIBUTES: u8 = 10;
+    /// The state in the log is changed by an exclusive or with these bytes, and the replicator is restarted. It may reject its directory.
+    /// This ends the input.
     pub const STATE: u8 = 11;
 }
 
 const VOLUME_BYTES: u64 = 64 << 20;
 
-struct Rig {
+struct ReplicatorFuzzHarness {
     core: ReplicatorCore,
     disk: MemoryDisk,
     disk_queue: VecDeque<(DiskOpId, DiskIoOp)>,
     executing: VecDeque<Vec<LogOperation>>,
     /// The executor has to release its operations.
-    taken_back: bool,
+    is_revoked: bool,
     streams: u64,
     next_id: u64,
 }
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn replicator(data: &[u8]) {
     run(data);
 }
@@ -76,32 +76,35 @@ pub fn replicator(data: &[u8]) {
 /// Returns the replicator, unless it has stopped.
 pub(crate) fn run(data: &[u8]) -> Option<ReplicatorCore> {
     let disk = MemoryDisk::new(VOLUME_BYTES);
-    let mut rig = Rig::open(disk, ExecuteOn::EveryNode).expect("an empty directory can be opened");
+    let mut fixture =
+        ReplicatorFuzzHarness::open(disk, ExecuteOn::EveryNode).expect("an empty directory can be opened");
     for chunk in chunks(data) {
         let execute_on = match chunk.kind & 0x0f {
             kind::REOPEN => Some(ExecuteOn::EveryNode),
             kind::REOPEN_ON_LEADER => Some(ExecuteOn::Leader),
             kind::STATE => {
-                change_state(&mut rig.disk, &chunk.bytes)?;
-                return Rig::open(rig.disk, ExecuteOn::EveryNode).ok().map(|rig| rig.core);
+                change_state(&mut fixture.disk, &chunk.bytes)?;
+                return ReplicatorFuzzHarness::open(fixture.disk, ExecuteOn::EveryNode)
+                    .ok()
+                    .map(|fixture| fixture.core);
             }
             _ => None,
         };
         if let Some(execute_on) = execute_on {
-            match Rig::open(rig.disk, execute_on) {
-                Ok(opened) => rig = opened,
+            match ReplicatorFuzzHarness::open(fixture.disk, execute_on) {
+                Ok(opened) => fixture = opened,
                 Err(error) => panic!("a replicator can open its own directory again: {error}"),
             }
             continue;
         }
-        if let Some(event) = rig.event(&chunk) {
-            rig.core.handle(event);
+        if let Some(event) = fixture.event(&chunk) {
+            fixture.core.handle(event);
         }
-        if !rig.carry_out(chunk.kind & 0x40 == 0) {
+        if !fixture.handle_effects(chunk.kind & 0x40 == 0) {
             return None;
         }
     }
-    Some(rig.core)
+    Some(fixture.core)
 }
 
 fn change_state(disk: &mut MemoryDisk, change: &[u8]) -> Option<()> {
@@ -137,7 +140,7 @@ fn config(execute_on: ExecuteOn) -> ReplicatorCoreConfig {
     }
 }
 
-impl Rig {
+impl ReplicatorFuzzHarness {
     fn open(mut disk: MemoryDisk, execute_on: ExecuteOn) -> Result<Self, String> {
         let mut random = ChaCha8Rng::seed_from_u64(1);
         let core = ReplicatorCore::open(config(execute_on), &mut disk, &mut random)
@@ -147,13 +150,13 @@ impl Rig {
             disk,
             disk_queue: VecDeque::new(),
             executing: VecDeque::new(),
-            taken_back: false,
+            is_revoked: false,
             streams: 0,
             next_id: 0,
         })
     }
 
-    fn event(&mut self, chunk: &Chunk) -> Option<ReplicatorCoreEvent> {
+    fn event(&mut self, chunk: &FuzzInputChunk) -> Option<ReplicatorCoreEvent> {
         let stream = ReplicatorStreamId(self.streams.saturating_sub(u64::from(chunk.kind >> 7)));
         let mut bytes = chunk.bytes.clone();
         self.next_id += 1;
@@ -163,9 +166,9 @@ impl Rig {
                 fuzzing::opened(ReplicatorStreamId(self.streams), bytes)
             }
             kind::REQUEST => fuzzing::received(stream, bytes),
-            kind::FOLLOWS => self.follows(stream, None, bytes),
-            kind::FOLLOWS_WITH_ATTRIBUTES => {
-                self.follows(stream, Some(OperationAttributes::decode(&mut bytes).ok()?), bytes)
+            kind::NEXT_OPERATION => self.next_operation_event(stream, None, bytes),
+            kind::NEXT_WITH_ATTRIBUTES => {
+                self.next_operation_event(stream, Some(OperationAttributes::decode(&mut bytes).ok()?), bytes)
             }
             kind::CLOSED => Some(ReplicatorCoreEvent::NodeClosed { stream }),
             kind::WAKE => Some(ReplicatorCoreEvent::Wake),
@@ -194,7 +197,7 @@ impl Rig {
         }
     }
 
-    fn follows(
+    fn next_operation_event(
         &self,
         stream: ReplicatorStreamId,
         attributes: Option<OperationAttributes>,
@@ -226,7 +229,7 @@ impl Rig {
 
     /// Carries out the effects of the core; without `all`, disk and executor do nothing. Returns whether the
     /// replicator still runs.
-    fn carry_out(&mut self, all: bool) -> bool {
+    fn handle_effects(&mut self, all: bool) -> bool {
         loop {
             let effects = self.core.effects();
             let nothing = effects.is_empty();
@@ -236,7 +239,7 @@ impl Rig {
                     ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => {
                         self.executing.push_back(run.operations)
                     }
-                    ReplicatorCoreEffect::Executor(ExecutorRequest::Revoke) => self.taken_back = true,
+                    ReplicatorCoreEffect::Executor(ExecutorRequest::Revoke) => self.is_revoked = true,
                     ReplicatorCoreEffect::Fatal(_)
                     | ReplicatorCoreEffect::Quarantine { .. }
                     | ReplicatorCoreEffect::Stopped => return false,
@@ -249,7 +252,7 @@ impl Rig {
             if let Some((id, op)) = self.disk_queue.pop_front() {
                 let result = self.disk.execute(&op);
                 self.core.handle(ReplicatorCoreEvent::Disk(id, result));
-            } else if std::mem::take(&mut self.taken_back) {
+            } else if std::mem::take(&mut self.is_revoked) {
                 self.executing.clear();
                 self.core
                     .handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Released));

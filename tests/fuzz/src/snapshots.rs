@@ -21,7 +21,7 @@ use crate::chunks;
 
 const VOLUME_BYTES: u64 = 16 << 20;
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn snapshots(data: &[u8]) {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     for chunk in chunks(data) {

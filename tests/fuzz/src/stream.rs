@@ -7,10 +7,10 @@
 
 use raftlog_server::fuzzing::FuzzSubmitStream;
 
-use crate::{Chunk, chunks};
+use crate::{FuzzInputChunk, chunks};
 
 /// A stream, and the expected acknowledgements.
-struct Rig {
+struct SubmitStreamFuzzHarness {
     stream: FuzzSubmitStream,
     /// Positions of operations that are not committed yet.
     waiting: Vec<u64>,
@@ -19,41 +19,41 @@ struct Rig {
     next_index: u64,
 }
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn stream(data: &[u8]) {
-    let mut rig: Option<Rig> = None;
+    let mut fixture: Option<SubmitStreamFuzzHarness> = None;
     for chunk in chunks(data) {
-        match &mut rig {
-            None => rig = Rig::begin(&chunk),
-            Some(rig) => rig.handle(&chunk),
+        match &mut fixture {
+            None => fixture = SubmitStreamFuzzHarness::begin(&chunk),
+            Some(fixture) => fixture.handle(&chunk),
         }
     }
-    if let Some(mut rig) = rig {
-        while !rig.waiting.is_empty() {
-            rig.commit(0, None);
+    if let Some(mut fixture) = fixture {
+        while !fixture.waiting.is_empty() {
+            fixture.commit(0, None);
         }
         assert_eq!(
-            rig.acknowledged, rig.accepted,
+            fixture.acknowledged, fixture.accepted,
             "all committed operations are acknowledged"
         );
     }
 }
 
-impl Rig {
-    fn begin(chunk: &Chunk) -> Option<Self> {
+impl SubmitStreamFuzzHarness {
+    fn begin(chunk: &FuzzInputChunk) -> Option<Self> {
         let (stream, taken) = FuzzSubmitStream::begin(chunk.bytes.clone())?;
-        let mut rig = Self {
+        let mut fixture = Self {
             stream,
             waiting: Vec::new(),
             accepted: 0,
             acknowledged: 0,
             next_index: 1 << 32,
         };
-        rig.accept(taken.into_iter().map(|(position, _)| position));
-        Some(rig)
+        fixture.accept(taken.into_iter().map(|(position, _)| position));
+        Some(fixture)
     }
 
-    fn handle(&mut self, chunk: &Chunk) {
+    fn handle(&mut self, chunk: &FuzzInputChunk) {
         if chunk.kind.is_multiple_of(2) {
             let taken = self.stream.request(chunk.bytes.clone()).unwrap_or_default();
             self.accept(taken.into_iter().map(|(position, _)| position));

@@ -21,7 +21,7 @@ const VOLUME_BYTES: u64 = 16 << 20;
 /// The record of an operation has 63 bits for its index.
 const OPERATION_INDEX_MAX: u64 = u64::MAX >> 1;
 
-/// The target.
+/// The entry point of this fuzz target.
 pub fn wal(data: &[u8]) {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut payloads = Vec::new();

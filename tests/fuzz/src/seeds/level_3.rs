@@ -20,9 +20,9 @@ use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_time::UnixMicros;
 
-use super::{encoded, member, node_hello, replicator_says, start, submit, wal_batch};
+use super::{encode_replicate_request, encoded, member, node_hello, start, submit, wal_batch};
 use crate::archive::CLUSTER;
-use crate::{Chunk, input, node, replicator};
+use crate::{FuzzInputChunk, input, node, replicator};
 
 /// Target, name, input.
 pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
@@ -37,7 +37,11 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
         ("entry", "submission", encoded(&entries[2])),
         ("entry", "replicated-state-with-keys", state),
         ("entry", "replicated-with-attributes", record),
-        ("wal", "submissions", input(&[Chunk::new(4, wal_batch(&entries))])),
+        (
+            "wal",
+            "submissions",
+            input(&[FuzzInputChunk::new(4, wal_batch(&entries))]),
+        ),
         ("node", "appending", node_appending()),
         ("node", "submissions", node_submissions()),
         ("replicator", "submissions", replicator_submissions()),
@@ -130,7 +134,7 @@ fn node_appending() -> Vec<u8> {
             client_id: if sequence > 0 { "writer" } else { "" }.to_owned(),
             ..Default::default()
         };
-        Chunk::new(kind::APPEND, request.encode_to_vec())
+        FuzzInputChunk::new(kind::APPEND, request.encode_to_vec())
     };
     let found = v1::LookUpSubjectsResponse {
         last_indexes: vec![0],
@@ -139,21 +143,21 @@ fn node_appending() -> Vec<u8> {
     };
     let mut data = vec![0];
     data.extend(input(&[
-        Chunk::new(
+        FuzzInputChunk::new(
             kind::TIME | 0x80,
             1_800_000_000_000_000_u64.to_le_bytes().to_vec(),
         ),
-        Chunk::new(kind::DEADLINE, ""),
-        Chunk::new(kind::REPLICATOR_STREAM, ""),
-        Chunk::new(kind::REPLICATOR, position.encode_to_vec()),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(kind::REPLICATOR_STREAM, ""),
+        FuzzInputChunk::new(kind::REPLICATOR, position.encode_to_vec()),
         append("a", 1, ""),
         append("b", 0, "key"),
         append("c", 0, ""),
-        Chunk::new(kind::APPEND | 0x80, found.encode_to_vec()),
+        FuzzInputChunk::new(kind::APPEND | 0x80, found.encode_to_vec()),
         append("c", 0, "key"),
-        Chunk::new(kind::SUBMIT, submit(1)),
-        Chunk::new(kind::REPLICATOR_SNAPSHOT, vec![1, 1]),
-        Chunk::new(kind::RESTART, ""),
+        FuzzInputChunk::new(kind::SUBMIT, submit(1)),
+        FuzzInputChunk::new(kind::REPLICATOR_SNAPSHOT, vec![1, 1]),
+        FuzzInputChunk::new(kind::RESTART, ""),
     ]));
     data
 }
@@ -169,18 +173,18 @@ fn node_submissions() -> Vec<u8> {
     };
     let mut data = vec![2];
     data.extend(input(&[
-        Chunk::new(kind::APPEND_ENTRIES, request.encode_to_vec()),
-        Chunk::new(kind::FOLLOWS | 0x80, encoded(&entries[2])),
-        Chunk::new(kind::SNAPSHOT, vec![20, 1, 1]),
-        Chunk::new(kind::RESTART, ""),
-        Chunk::new(kind::FOLLOWS | 0x80, encoded(&entries[1])),
+        FuzzInputChunk::new(kind::APPEND_ENTRIES, request.encode_to_vec()),
+        FuzzInputChunk::new(kind::NEXT_ENTRY | 0x80, encoded(&entries[2])),
+        FuzzInputChunk::new(kind::SNAPSHOT, vec![20, 1, 1]),
+        FuzzInputChunk::new(kind::RESTART, ""),
+        FuzzInputChunk::new(kind::NEXT_ENTRY | 0x80, encoded(&entries[1])),
     ]));
     data
 }
 
 fn replicator_submissions() -> Vec<u8> {
     use replicator::kind;
-    let feed = replicator_says(Message::Feed(v1::Feed {
+    let feed = encode_replicate_request(Message::Feed(v1::Feed {
         operations: operations().into_iter().map(Into::into).collect(),
         commit_index: 3,
         traces: Vec::new(),
@@ -190,19 +194,19 @@ fn replicator_submissions() -> Vec<u8> {
     operation.attributes.expect("it has some").encode(&mut follows);
     follows.extend(operation.data);
     input(&[
-        Chunk::new(kind::OPENED, node_hello()),
-        Chunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
-        Chunk::new(kind::REQUEST, feed),
-        Chunk::new(kind::FOLLOWS_WITH_ATTRIBUTES, follows),
-        Chunk::new(kind::WAKE, ""),
-        Chunk::new(
+        FuzzInputChunk::new(kind::OPENED, node_hello()),
+        FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
+        FuzzInputChunk::new(kind::REQUEST, feed),
+        FuzzInputChunk::new(kind::NEXT_WITH_ATTRIBUTES, follows),
+        FuzzInputChunk::new(kind::WAKE, ""),
+        FuzzInputChunk::new(
             kind::REQUEST,
-            replicator_says(Message::TakeSnapshot(v1::TakeSnapshot { id: 1 })),
+            encode_replicate_request(Message::TakeSnapshot(v1::TakeSnapshot { id: 1 })),
         ),
-        Chunk::new(kind::WAKE, ""),
-        Chunk::new(kind::REOPEN, ""),
-        Chunk::new(kind::FETCH, vec![2, 4, 255]),
-        Chunk::new(kind::STATE, vec![0; 128]),
+        FuzzInputChunk::new(kind::WAKE, ""),
+        FuzzInputChunk::new(kind::REOPEN, ""),
+        FuzzInputChunk::new(kind::FETCH, vec![2, 4, 255]),
+        FuzzInputChunk::new(kind::STATE, vec![0; 128]),
     ])
 }
 
@@ -215,11 +219,11 @@ fn replicator_packed() -> Vec<u8> {
             operations: PackedOperations::new(entries.iter(), OperationIndex(first)),
             commit: OperationIndex(commit),
         };
-        Chunk::new(kind::REQUEST, feed.encode().encode_to_vec())
+        FuzzInputChunk::new(kind::REQUEST, feed.encode().encode_to_vec())
     };
     input(&[
-        Chunk::new(kind::OPENED, node_hello()),
-        Chunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
+        FuzzInputChunk::new(kind::OPENED, node_hello()),
+        FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
         feed(&entries[..2], 1, 1),
         feed(&entries, 2, 3),
     ])
@@ -274,7 +278,7 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
     ]
 }
 
-/// A seed that its decoder refuses leaves the fuzzer outside.
+/// Checks that the seeds are valid. A rejected seed would not get the fuzzer past the decoder.
 #[cfg(test)]
 mod tests {
     use raftlog_history::subjects::fuzzing::subject_file;

@@ -15,9 +15,9 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
 
-use super::{encoded, member, replicator_says};
+use super::{encode_replicate_request, encoded, member};
 use crate::consumers::{self, NAME, kind};
-use crate::{Chunk, input};
+use crate::{FuzzInputChunk, input};
 
 /// Target, name, input.
 pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
@@ -45,12 +45,15 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     ]
 }
 
-pub(super) fn control(event: Event) -> Chunk {
+pub(super) fn control(event: Event) -> FuzzInputChunk {
     let control = v1::ConsumersControl { event: Some(event) };
-    Chunk::new(kind::CONTROL, replicator_says(Message::Consumers(control)))
+    FuzzInputChunk::new(
+        kind::CONTROL,
+        encode_replicate_request(Message::Consumers(control)),
+    )
 }
 
-pub(super) fn call(request: Request) -> Chunk {
+pub(super) fn call(request: Request) -> FuzzInputChunk {
     let call = v1::ConsumerCall {
         caller: Some(v1::ConsumerCaller {
             admin: true,
@@ -59,10 +62,10 @@ pub(super) fn call(request: Request) -> Chunk {
         request: Some(request),
         ..Default::default()
     };
-    Chunk::new(kind::CALL, call.encode_to_vec())
+    FuzzInputChunk::new(kind::CALL, call.encode_to_vec())
 }
 
-fn pull() -> Chunk {
+fn pull() -> FuzzInputChunk {
     call(Request::Pull(v1::PullRequest {
         name: NAME.into(),
         leases: 4,
@@ -72,7 +75,7 @@ fn pull() -> Chunk {
 }
 
 /// Ends the leases of an input, from its first on.
-pub(super) fn acknowledge(actions: &[LeaseAction]) -> Chunk {
+pub(super) fn acknowledge(actions: &[LeaseAction]) -> FuzzInputChunk {
     let acks = actions
         .iter()
         .enumerate()
@@ -88,13 +91,16 @@ pub(super) fn acknowledge(actions: &[LeaseAction]) -> Chunk {
     }))
 }
 
-pub(super) fn operations() -> [Chunk; 4] {
-    ["s/1", "s/2", "s/1", "s/3"].map(|subject| Chunk::new(kind::APPEND, subject))
+pub(super) fn operations() -> [FuzzInputChunk; 4] {
+    ["s/1", "s/2", "s/1", "s/3"].map(|subject| FuzzInputChunk::new(kind::APPEND, subject))
 }
 
 /// The checkpoint that is uncommitted is committed, and the next is due.
-pub(super) fn next_checkpoint() -> [Chunk; 2] {
-    [control(Event::Committed(true)), Chunk::new(kind::TIME, vec![2])]
+pub(super) fn next_checkpoint() -> [FuzzInputChunk; 2] {
+    [
+        control(Event::Committed(true)),
+        FuzzInputChunk::new(kind::TIME, vec![2]),
+    ]
 }
 
 pub(super) fn start() -> Option<v1::ConsumerStart> {
@@ -136,7 +142,7 @@ fn table() -> ReplicatedTableDelta {
     ReplicatedTableDelta(consumers::run(&declared()).groups_after("").collect())
 }
 
-/// The next leader gets that table. The owner drops the parked operation, a worker finishes the other, and the leader hands over.
+/// The next leader gets that table. The owner drops the parked operation, a worker finishes the other, and leadership is transferred.
 fn loaded() -> Vec<u8> {
     let mut part = Vec::new();
     let name = || NAME.to_owned();
@@ -175,11 +181,11 @@ fn loaded() -> Vec<u8> {
 }
 
 /// The chunks that load a table value by value.
-pub(super) fn single_values(table: ReplicatedTableDelta) -> Vec<Chunk> {
+pub(super) fn single_values(table: ReplicatedTableDelta) -> Vec<FuzzInputChunk> {
     let values = table.0.into_iter().flat_map(|change| change.values);
     let values = values.map(|(key, value)| {
         let length = u8::try_from(key.len()).expect("the key is short");
-        Chunk::new(
+        FuzzInputChunk::new(
             kind::VALUE,
             [&[length], &key[..], &value.unwrap_or_default()].concat(),
         )
@@ -198,8 +204,11 @@ fn values() -> Vec<u8> {
         &[
             &operations()[..],
             &single_values(table()),
-            &[control(Event::Begin(2)), Chunk::new(kind::RETAIN, vec![5])],
-            &[pull(), Chunk::new(kind::CANCEL, ""), reset],
+            &[
+                control(Event::Begin(2)),
+                FuzzInputChunk::new(kind::RETAIN, vec![5]),
+            ],
+            &[pull(), FuzzInputChunk::new(kind::CANCEL, ""), reset],
             &next_checkpoint(),
             &[control(Event::Full(false)), delete],
             &next_checkpoint(),
@@ -208,7 +217,7 @@ fn values() -> Vec<u8> {
     )
 }
 
-/// A seed that its decoder refuses leaves the fuzzer outside.
+/// Checks that the seeds are valid. A rejected seed would not get the fuzzer past the decoder.
 #[cfg(test)]
 mod tests {
     use raftlog_consumers::stored;

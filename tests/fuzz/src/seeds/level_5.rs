@@ -12,7 +12,7 @@ use super::level_3::archived;
 use super::level_4::{acknowledge, call, control, next_checkpoint, operations, single_values, start};
 use crate::archive::CLUSTER;
 use crate::consumers::{self, NAME};
-use crate::{Chunk, history, input};
+use crate::{FuzzInputChunk, history, input};
 
 /// Long enough for a wait to be stored.
 const MINUTE_MILLISECONDS: u64 = 60_000;
@@ -28,7 +28,7 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     ]
 }
 
-/// A segment with a stub is always compressed.
+/// A segment with a tombstone is always compressed.
 fn compressed_segment() -> Vec<u8> {
     let has_attributes = true;
     let mut operations = archived(has_attributes);
@@ -38,7 +38,7 @@ fn compressed_segment() -> Vec<u8> {
     segment::encode_compressed(CLUSTER, ArchivePosition::at(0), &operations).expect("there are operations")
 }
 
-fn begin(epoch: u64) -> [Chunk; 2] {
+fn begin(epoch: u64) -> [FuzzInputChunk; 2] {
     [control(Event::LogTimeMicros(1)), control(Event::Begin(epoch))]
 }
 
@@ -49,7 +49,7 @@ fn filter(prefixes: &[&str]) -> v1::ConsumerFilter {
     }
 }
 
-fn declare(worker: &str, prefixes: &[&str]) -> Chunk {
+fn declare(worker: &str, prefixes: &[&str]) -> FuzzInputChunk {
     let settings = v1::ConsumerSettings {
         filter: Some(filter(prefixes)),
         start: start(),
@@ -65,7 +65,7 @@ fn declare(worker: &str, prefixes: &[&str]) -> Chunk {
     }))
 }
 
-/// The second of two workers has fewer prefixes. It finishes `s/1`, fails at `s/2`, and still has `s/3` when the leader hands over.
+/// The second of two workers has fewer prefixes. It finishes `s/1`, fails at `s/2`, and still has `s/3` at the leadership transfer.
 fn handed_over() -> Vec<u8> {
     let pull = call(Request::Pull(v1::PullRequest {
         name: NAME.into(),
@@ -129,7 +129,7 @@ fn inherited() -> Vec<u8> {
     )
 }
 
-/// A seed that its decoder refuses leaves the fuzzer outside.
+/// Checks that the seeds are valid. A rejected seed would not get the fuzzer past the decoder.
 #[cfg(test)]
 mod tests {
     use raftlog_consumers::stored;

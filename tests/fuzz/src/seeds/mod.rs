@@ -20,7 +20,7 @@ use raftlog_replicator::core::LogOperation;
 use raftlog_storage::WalRecord;
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 
-use crate::{Chunk, input, node, replicator, wal};
+use crate::{FuzzInputChunk, input, node, replicator, wal};
 
 /// The environment variable that gives a directory: a target that is started with it writes its seeds there, and
 /// exits.
@@ -49,7 +49,7 @@ fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
         ("checkpoint", "unchanged", vec![0; 160]),
         ("wal", "records", wal_payloads()),
         ("wal", "segments", wal_segments()),
-        ("replicator", "story", replicator_story()),
+        ("replicator", "story", replicator_seed()),
         ("replicator", "restored", replicator_restored()),
         ("replicator", "on-leader", replicator_on_leader()),
         ("node", "follower", node_follower()),
@@ -61,7 +61,7 @@ fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
         ("node", "snapshots", node_snapshots()),
         ("node", "installing", node_installing()),
         ("snapshots", "whole", snapshot_files()),
-        ("stream", "story", stream_story()),
+        ("stream", "story", stream_seed()),
     ];
     seeds.extend(entries());
     seeds.extend(level_3::seeds());
@@ -219,21 +219,24 @@ fn wal_batch(entries: &[LogEntry]) -> Vec<u8> {
 fn wal_payloads() -> Vec<u8> {
     let mut truncation = vec![2];
     truncation.extend_from_slice(&4_u64.to_le_bytes());
-    input(&[Chunk::new(4, wal_batch(&log())), Chunk::new(4, truncation)])
+    input(&[
+        FuzzInputChunk::new(4, wal_batch(&log())),
+        FuzzInputChunk::new(4, truncation),
+    ])
 }
 
 fn wal_segments() -> Vec<u8> {
     let segment = raftlog_storage::fuzzing::segment(wal::OWNER, &[wal_batch(&log()).into()]);
-    input(&[Chunk::new(0, segment)])
+    input(&[FuzzInputChunk::new(0, segment)])
 }
 
-fn replicator_says(message: v1::replicate_log_request::Message) -> Vec<u8> {
+fn encode_replicate_request(message: v1::replicate_log_request::Message) -> Vec<u8> {
     let message = Some(message);
     v1::ReplicateLogRequest { message }.encode_to_vec()
 }
 
 fn node_hello() -> Vec<u8> {
-    replicator_says(Message::Hello(v1::NodeHello {
+    encode_replicate_request(Message::Hello(v1::NodeHello {
         cluster_id: 9,
         member_id: 101,
         node: 1,
@@ -248,7 +251,7 @@ fn node_hello() -> Vec<u8> {
 
 fn start(action: v1::start::Action, commit_index: u64) -> Vec<u8> {
     let action = Some(action);
-    replicator_says(Message::Start(v1::Start {
+    encode_replicate_request(Message::Start(v1::Start {
         action,
         commit_index,
         attributes_from: 0,
@@ -256,31 +259,31 @@ fn start(action: v1::start::Action, commit_index: u64) -> Vec<u8> {
     }))
 }
 
-fn replicator_story() -> Vec<u8> {
+fn replicator_seed() -> Vec<u8> {
     use replicator::kind;
-    let feed = replicator_says(Message::Feed(v1::Feed {
+    let feed = encode_replicate_request(Message::Feed(v1::Feed {
         operations: vec![first_operation().into()],
         commit_index: 1,
         traces: Vec::new(),
     }));
-    let read_index = replicator_says(Message::ReadIndex(v1::ReadIndexAnswer {
+    let read_index = encode_replicate_request(Message::ReadIndex(v1::ReadIndexAnswer {
         id: 5,
         index: 2,
         refused: false,
     }));
     input(&[
-        Chunk::new(kind::OPENED, node_hello()),
-        Chunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
-        Chunk::new(kind::REQUEST, feed),
-        Chunk::new(kind::FOLLOWS, "operation-2"),
-        Chunk::new(kind::READ_INDEX, ""),
-        Chunk::new(kind::REQUEST, read_index),
-        Chunk::new(kind::FETCH, vec![1, 2, 255]),
-        Chunk::new(kind::WAKE, ""),
-        Chunk::new(kind::REOPEN, ""),
-        Chunk::new(kind::OPENED, node_hello()),
-        Chunk::new(kind::REQUEST, start(v1::start::Action::CutTo(2), 2)),
-        Chunk::new(kind::CLOSED, ""),
+        FuzzInputChunk::new(kind::OPENED, node_hello()),
+        FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
+        FuzzInputChunk::new(kind::REQUEST, feed),
+        FuzzInputChunk::new(kind::NEXT_OPERATION, "operation-2"),
+        FuzzInputChunk::new(kind::READ_INDEX, ""),
+        FuzzInputChunk::new(kind::REQUEST, read_index),
+        FuzzInputChunk::new(kind::FETCH, vec![1, 2, 255]),
+        FuzzInputChunk::new(kind::WAKE, ""),
+        FuzzInputChunk::new(kind::REOPEN, ""),
+        FuzzInputChunk::new(kind::OPENED, node_hello()),
+        FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::CutTo(2), 2)),
+        FuzzInputChunk::new(kind::CLOSED, ""),
     ])
 }
 
@@ -288,29 +291,29 @@ fn replicator_story() -> Vec<u8> {
 fn replicator_on_leader() -> Vec<u8> {
     use replicator::kind;
     let leading = |leads, term, execute_after| {
-        replicator_says(Message::Leading(v1::Leading {
+        encode_replicate_request(Message::Leading(v1::Leading {
             leads,
             term,
             execute_after,
         }))
     };
     input(&[
-        Chunk::new(kind::REOPEN_ON_LEADER, ""),
-        Chunk::new(kind::OPENED, node_hello()),
-        Chunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
-        Chunk::new(kind::FOLLOWS, "operation-1"),
-        Chunk::new(kind::FOLLOWS, "operation-2"),
-        Chunk::new(kind::REQUEST, leading(true, 3, 0)),
-        Chunk::new(kind::FOLLOWS, "operation-3"),
-        Chunk::new(kind::WAKE, ""),
-        Chunk::new(kind::REQUEST, leading(true, 3, 2)),
-        Chunk::new(kind::FOLLOWS | 0x40, "operation-4"),
-        Chunk::new(kind::REQUEST, leading(false, 0, 2)),
-        Chunk::new(kind::REQUEST, leading(true, 5, 2)),
-        Chunk::new(kind::WAKE, ""),
-        Chunk::new(kind::REOPEN_ON_LEADER, ""),
-        Chunk::new(kind::OPENED, node_hello()),
-        Chunk::new(kind::REQUEST, leading(true, 7, 3)),
+        FuzzInputChunk::new(kind::REOPEN_ON_LEADER, ""),
+        FuzzInputChunk::new(kind::OPENED, node_hello()),
+        FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
+        FuzzInputChunk::new(kind::NEXT_OPERATION, "operation-1"),
+        FuzzInputChunk::new(kind::NEXT_OPERATION, "operation-2"),
+        FuzzInputChunk::new(kind::REQUEST, leading(true, 3, 0)),
+        FuzzInputChunk::new(kind::NEXT_OPERATION, "operation-3"),
+        FuzzInputChunk::new(kind::WAKE, ""),
+        FuzzInputChunk::new(kind::REQUEST, leading(true, 3, 2)),
+        FuzzInputChunk::new(kind::NEXT_OPERATION | 0x40, "operation-4"),
+        FuzzInputChunk::new(kind::REQUEST, leading(false, 0, 2)),
+        FuzzInputChunk::new(kind::REQUEST, leading(true, 5, 2)),
+        FuzzInputChunk::new(kind::WAKE, ""),
+        FuzzInputChunk::new(kind::REOPEN_ON_LEADER, ""),
+        FuzzInputChunk::new(kind::OPENED, node_hello()),
+        FuzzInputChunk::new(kind::REQUEST, leading(true, 7, 3)),
     ])
 }
 
@@ -328,28 +331,28 @@ fn replicator_restored() -> Vec<u8> {
         }),
         size: 2,
     };
-    let piece = replicator_says(Message::Restore(v1::SnapshotChunk {
+    let piece = encode_replicate_request(Message::Restore(v1::SnapshotChunk {
         data: state.into(),
         ..Default::default()
     }));
     input(&[
-        Chunk::new(kind::OPENED, node_hello()),
-        Chunk::new(kind::REQUEST, start(v1::start::Action::Restore(snapshot), 40)),
-        Chunk::new(kind::REQUEST, piece),
-        Chunk::new(kind::FOLLOWS, "operation-41"),
-        Chunk::new(kind::WAKE, ""),
-        Chunk::new(
+        FuzzInputChunk::new(kind::OPENED, node_hello()),
+        FuzzInputChunk::new(kind::REQUEST, start(v1::start::Action::Restore(snapshot), 40)),
+        FuzzInputChunk::new(kind::REQUEST, piece),
+        FuzzInputChunk::new(kind::NEXT_OPERATION, "operation-41"),
+        FuzzInputChunk::new(kind::WAKE, ""),
+        FuzzInputChunk::new(
             kind::REQUEST,
-            replicator_says(Message::TakeSnapshot(v1::TakeSnapshot { id: 1 })),
+            encode_replicate_request(Message::TakeSnapshot(v1::TakeSnapshot { id: 1 })),
         ),
-        Chunk::new(
+        FuzzInputChunk::new(
             kind::REQUEST,
-            replicator_says(Message::SnapshotKept(v1::SnapshotKept { index: 41 })),
+            encode_replicate_request(Message::SnapshotKept(v1::SnapshotKept { index: 41 })),
         ),
-        Chunk::new(kind::WAKE, ""),
-        Chunk::new(kind::REOPEN, ""),
-        Chunk::new(kind::OPENED, node_hello()),
-        Chunk::new(kind::FETCH, vec![40, 41, 255]),
+        FuzzInputChunk::new(kind::WAKE, ""),
+        FuzzInputChunk::new(kind::REOPEN, ""),
+        FuzzInputChunk::new(kind::OPENED, node_hello()),
+        FuzzInputChunk::new(kind::FETCH, vec![40, 41, 255]),
     ])
 }
 
@@ -456,20 +459,20 @@ fn node_follower() -> Vec<u8> {
         ..Default::default()
     };
     let mut data = vec![2];
-    let follows = |entry: LogEntry| Chunk::new(kind::FOLLOWS, wire_entry(entry).encode_to_vec());
-    let mut more: Vec<Chunk> = log().into_iter().map(follows).collect();
-    more.push(Chunk::new(kind::RESTART, ""));
+    let follows = |entry: LogEntry| FuzzInputChunk::new(kind::NEXT_ENTRY, wire_entry(entry).encode_to_vec());
+    let mut more: Vec<FuzzInputChunk> = log().into_iter().map(follows).collect();
+    more.push(FuzzInputChunk::new(kind::RESTART, ""));
     more.extend(comparison());
     data.extend(input(&[
-        Chunk::new(
+        FuzzInputChunk::new(
             from(kind::APPEND_ENTRIES, 0),
             append(1, (0, 0), entries.clone(), 0),
         ),
-        Chunk::new(from(kind::APPEND_ENTRIES, 0), append(1, (4, 1), vec![], 4)),
-        Chunk::new(from(kind::REQUEST_VOTE, 1), vote.encode_to_vec()),
-        Chunk::new(from(kind::APPEND_ENTRIES, 1), append(2, (9, 1), vec![], 4)),
-        Chunk::new(kind::QUERY, ""),
-        Chunk::new(
+        FuzzInputChunk::new(from(kind::APPEND_ENTRIES, 0), append(1, (4, 1), vec![], 4)),
+        FuzzInputChunk::new(from(kind::REQUEST_VOTE, 1), vote.encode_to_vec()),
+        FuzzInputChunk::new(from(kind::APPEND_ENTRIES, 1), append(2, (9, 1), vec![], 4)),
+        FuzzInputChunk::new(kind::QUERY, ""),
+        FuzzInputChunk::new(
             from(kind::TIMEOUT_NOW, 1),
             v1::TimeoutNowRequest {
                 term: 2,
@@ -477,14 +480,14 @@ fn node_follower() -> Vec<u8> {
             }
             .encode_to_vec(),
         ),
-        Chunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
     ]));
     data.extend(input(&more));
     data
 }
 
 /// The leader sends a different running hash for the second to last entry, and another member confirms it.
-fn comparison() -> Vec<Chunk> {
+fn comparison() -> Vec<FuzzInputChunk> {
     use node::kind;
     let log_index = 5;
     let log_term = 3;
@@ -510,10 +513,10 @@ fn comparison() -> Vec<Chunk> {
         ..Default::default()
     };
     vec![
-        Chunk::new(kind::COMPARE_HASH, request.encode_to_vec()),
-        Chunk::new(kind::APPEND_ENTRIES, append.encode_to_vec()),
-        Chunk::new(from(kind::COMPARED, 0), response.encode_to_vec()),
-        Chunk::new(from(kind::COMPARED, 1), response.encode_to_vec()),
+        FuzzInputChunk::new(kind::COMPARE_HASH, request.encode_to_vec()),
+        FuzzInputChunk::new(kind::APPEND_ENTRIES, append.encode_to_vec()),
+        FuzzInputChunk::new(from(kind::COMPARED, 0), response.encode_to_vec()),
+        FuzzInputChunk::new(from(kind::COMPARED, 1), response.encode_to_vec()),
     ]
 }
 
@@ -562,19 +565,19 @@ fn node_leader() -> Vec<u8> {
     };
     let mut data = vec![2];
     data.extend(input(&[
-        Chunk::new(kind::DEADLINE, ""),
-        Chunk::new(kind::DEADLINE, ""),
-        Chunk::new(from(kind::VOTE, 0), vote(true)),
-        Chunk::new(from(kind::VOTE, 0), vote(false)),
-        Chunk::new(kind::SUBMIT, submit(1)),
-        Chunk::new(from(kind::APPEND_ENTRIES_RESPONSE, 0), response(1, 1)),
-        Chunk::new(from(kind::APPEND_ENTRIES_RESPONSE, 1), conflict.encode_to_vec()),
-        Chunk::new(kind::QUERY, ""),
-        Chunk::new(from(kind::APPEND_ENTRIES_RESPONSE, 0), response(2, 2)),
-        Chunk::new(kind::SESSION_OR_TRANSFER, ""),
-        Chunk::new(from(kind::STREAM_BROKEN, 0), ""),
-        Chunk::new(kind::SESSION_OR_TRANSFER, vec![2]),
-        Chunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(from(kind::VOTE, 0), vote(true)),
+        FuzzInputChunk::new(from(kind::VOTE, 0), vote(false)),
+        FuzzInputChunk::new(kind::SUBMIT, submit(1)),
+        FuzzInputChunk::new(from(kind::APPEND_ENTRIES_RESPONSE, 0), response(1, 1)),
+        FuzzInputChunk::new(from(kind::APPEND_ENTRIES_RESPONSE, 1), conflict.encode_to_vec()),
+        FuzzInputChunk::new(kind::QUERY, ""),
+        FuzzInputChunk::new(from(kind::APPEND_ENTRIES_RESPONSE, 0), response(2, 2)),
+        FuzzInputChunk::new(kind::SESSION_OR_TRANSFER, ""),
+        FuzzInputChunk::new(from(kind::STREAM_BROKEN, 0), ""),
+        FuzzInputChunk::new(kind::SESSION_OR_TRANSFER, vec![2]),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
     ]));
     data
 }
@@ -599,17 +602,17 @@ fn node_alone() -> Vec<u8> {
     let read = response(Message::ReadIndex(v1::ReadIndexRequest { id: 3 }));
     let mut data = vec![0];
     data.extend(input(&[
-        Chunk::new(kind::DEADLINE, ""),
-        Chunk::new(kind::REPLICATOR_STREAM, ""),
-        Chunk::new(kind::REPLICATOR, position),
-        Chunk::new(kind::SUBMIT, submit(1)),
-        Chunk::new(kind::SUBMIT | 0x80, submit(2)),
-        Chunk::new(kind::SUBMIT, submit(1)),
-        Chunk::new(kind::SESSION_OR_TRANSFER, ""),
-        Chunk::new(kind::REPLICATOR, progress),
-        Chunk::new(kind::REPLICATOR, read),
-        Chunk::new(kind::QUERY, ""),
-        Chunk::new(kind::REPLICATOR_STREAM, "x"),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(kind::REPLICATOR_STREAM, ""),
+        FuzzInputChunk::new(kind::REPLICATOR, position),
+        FuzzInputChunk::new(kind::SUBMIT, submit(1)),
+        FuzzInputChunk::new(kind::SUBMIT | 0x80, submit(2)),
+        FuzzInputChunk::new(kind::SUBMIT, submit(1)),
+        FuzzInputChunk::new(kind::SESSION_OR_TRANSFER, ""),
+        FuzzInputChunk::new(kind::REPLICATOR, progress),
+        FuzzInputChunk::new(kind::REPLICATOR, read),
+        FuzzInputChunk::new(kind::QUERY, ""),
+        FuzzInputChunk::new(kind::REPLICATOR_STREAM, "x"),
     ]));
     data
 }
@@ -648,11 +651,11 @@ fn node_unformed() -> Vec<u8> {
     };
     let mut data = vec![0x80];
     data.extend(input(&[
-        Chunk::new(kind::DEADLINE, ""),
-        Chunk::new(kind::PEER_REPORT, report.encode_to_vec()),
-        Chunk::new(kind::PEER_REPORT, formed.encode_to_vec()),
-        Chunk::new(kind::BOOTSTRAP, bootstrap.encode_to_vec()),
-        Chunk::new(kind::SUBMIT, submit(1)),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(kind::PEER_REPORT, report.encode_to_vec()),
+        FuzzInputChunk::new(kind::PEER_REPORT, formed.encode_to_vec()),
+        FuzzInputChunk::new(kind::BOOTSTRAP, bootstrap.encode_to_vec()),
+        FuzzInputChunk::new(kind::SUBMIT, submit(1)),
     ]));
     data
 }
@@ -677,11 +680,11 @@ fn node_invited() -> Vec<u8> {
     let entries = log().into_iter().map(wire_entry).take(1).collect();
     let mut data = vec![0x80];
     data.extend(input(&[
-        Chunk::new(kind::INVITATION, request.encode_to_vec()),
-        Chunk::new(kind::APPEND_ENTRIES, append(1, (0, 0), entries, 0)),
-        Chunk::new(kind::SNAPSHOT, vec![3, 1, 1]),
-        Chunk::new(kind::REMOVED, vec![9]),
-        Chunk::new(kind::RESTART, ""),
+        FuzzInputChunk::new(kind::INVITATION, request.encode_to_vec()),
+        FuzzInputChunk::new(kind::APPEND_ENTRIES, append(1, (0, 0), entries, 0)),
+        FuzzInputChunk::new(kind::SNAPSHOT, vec![3, 1, 1]),
+        FuzzInputChunk::new(kind::REMOVED, vec![9]),
+        FuzzInputChunk::new(kind::RESTART, ""),
     ]));
     data
 }
@@ -697,9 +700,9 @@ fn node_members() -> Vec<u8> {
             force,
             dry_run: false,
         };
-        Chunk::new(kind::CHANGE_MEMBERSHIP, request.encode_to_vec())
+        FuzzInputChunk::new(kind::CHANGE_MEMBERSHIP, request.encode_to_vec())
     };
-    let answers = |matched| {
+    let responses = |matched| {
         let response = v1::AppendEntriesResponse {
             term: 1,
             round: matched,
@@ -707,21 +710,21 @@ fn node_members() -> Vec<u8> {
             received_log_index: matched,
             ..Default::default()
         };
-        Chunk::new(kind::APPEND_ENTRIES_RESPONSE, response.encode_to_vec())
+        FuzzInputChunk::new(kind::APPEND_ENTRIES_RESPONSE, response.encode_to_vec())
     };
     let mut data = vec![0];
     data.extend(input(&[
-        Chunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
         change(0, Change::AddLearner(wire_member(&member(2))), false),
-        answers(2),
+        responses(2),
         change(2, Change::Promote(102), true),
-        answers(3),
-        answers(4),
+        responses(3),
+        responses(4),
         change(4, Change::Remove(node::own_id()), true),
-        answers(5),
-        answers(6),
-        Chunk::new(kind::RESTART, ""),
-        Chunk::new(kind::REMOVED, vec![9]),
+        responses(5),
+        responses(6),
+        FuzzInputChunk::new(kind::RESTART, ""),
+        FuzzInputChunk::new(kind::REMOVED, vec![9]),
     ]));
     data
 }
@@ -736,14 +739,14 @@ fn node_snapshots() -> Vec<u8> {
         message: Some(Message::Position(v1::Position::default())),
     };
     let mut chunks = vec![
-        Chunk::new(kind::DEADLINE, ""),
-        Chunk::new(kind::REPLICATOR_STREAM, ""),
-        Chunk::new(kind::REPLICATOR, position.encode_to_vec()),
+        FuzzInputChunk::new(kind::DEADLINE, ""),
+        FuzzInputChunk::new(kind::REPLICATOR_STREAM, ""),
+        FuzzInputChunk::new(kind::REPLICATOR, position.encode_to_vec()),
     ];
     for sequence in 1..=8 {
-        chunks.push(Chunk::new(kind::SUBMIT | 0x80, submit(sequence)));
-        chunks.push(Chunk::new(kind::REPLICATOR_SNAPSHOT, vec![1, 1]));
-        chunks.push(Chunk::new(kind::DEADLINE, ""));
+        chunks.push(FuzzInputChunk::new(kind::SUBMIT | 0x80, submit(sequence)));
+        chunks.push(FuzzInputChunk::new(kind::REPLICATOR_SNAPSHOT, vec![1, 1]));
+        chunks.push(FuzzInputChunk::new(kind::DEADLINE, ""));
     }
     let add = v1::ChangeMembershipRequest {
         changes: vec![v1::MembershipChange {
@@ -751,7 +754,7 @@ fn node_snapshots() -> Vec<u8> {
         }],
         ..Default::default()
     };
-    chunks.push(Chunk::new(kind::CHANGE_MEMBERSHIP, add.encode_to_vec()));
+    chunks.push(FuzzInputChunk::new(kind::CHANGE_MEMBERSHIP, add.encode_to_vec()));
     for previous_log_index in [9, 10] {
         let conflict = v1::AppendEntriesResponse {
             term: 1,
@@ -762,12 +765,12 @@ fn node_snapshots() -> Vec<u8> {
             }),
             ..Default::default()
         };
-        chunks.push(Chunk::new(
+        chunks.push(FuzzInputChunk::new(
             kind::APPEND_ENTRIES_RESPONSE,
             conflict.encode_to_vec(),
         ));
     }
-    chunks.push(Chunk::new(kind::DEADLINE, ""));
+    chunks.push(FuzzInputChunk::new(kind::DEADLINE, ""));
     let answer = |answer| {
         let response = v1::InstallSnapshotResponse {
             term: 1,
@@ -776,7 +779,7 @@ fn node_snapshots() -> Vec<u8> {
             answer: Some(answer),
             ..Default::default()
         };
-        Chunk::new(kind::INSTALL_SNAPSHOT_RESPONSE, response.encode_to_vec())
+        FuzzInputChunk::new(kind::INSTALL_SNAPSHOT_RESPONSE, response.encode_to_vec())
     };
     chunks.push(answer(Answer::GoOnAt(0)));
     chunks.push(answer(Answer::Received(4)));
@@ -786,12 +789,15 @@ fn node_snapshots() -> Vec<u8> {
         last_log_index: 9,
         ..Default::default()
     };
-    chunks.push(Chunk::new(kind::TAKE_SNAPSHOT, vec![200]));
-    chunks.push(Chunk::new(kind::DOWNLOAD_SNAPSHOT, download.encode_to_vec()));
-    chunks.push(Chunk::new(kind::SNAPSHOT_STREAM_BROKEN, ""));
-    chunks.push(Chunk::new(kind::STREAM_CLOSED, ""));
-    chunks.push(Chunk::new(kind::RESTART, ""));
-    chunks.push(Chunk::new(kind::DEADLINE, ""));
+    chunks.push(FuzzInputChunk::new(kind::TAKE_SNAPSHOT, vec![200]));
+    chunks.push(FuzzInputChunk::new(
+        kind::DOWNLOAD_SNAPSHOT,
+        download.encode_to_vec(),
+    ));
+    chunks.push(FuzzInputChunk::new(kind::SNAPSHOT_STREAM_BROKEN, ""));
+    chunks.push(FuzzInputChunk::new(kind::STREAM_CLOSED, ""));
+    chunks.push(FuzzInputChunk::new(kind::RESTART, ""));
+    chunks.push(FuzzInputChunk::new(kind::DEADLINE, ""));
     let mut data = vec![0];
     data.extend(input(&chunks));
     data
@@ -809,7 +815,7 @@ fn node_installing() -> Vec<u8> {
             kind: Some(v1::entry::Kind::Operation(operation)),
             ..Default::default()
         };
-        Chunk::new(kind::FOLLOWS, entry.encode_to_vec())
+        FuzzInputChunk::new(kind::NEXT_ENTRY, entry.encode_to_vec())
     };
     let offer = v1::InstallSnapshotRequest {
         term: 1,
@@ -826,15 +832,15 @@ fn node_installing() -> Vec<u8> {
     data.extend(input(&[
         entry(1),
         entry(2),
-        Chunk::new(kind::INSTALL_SNAPSHOT, offer.encode_to_vec()),
-        Chunk::new(kind::SNAPSHOT | 0x40, vec![20, 1, 1]),
-        Chunk::new(kind::SNAPSHOT, vec![20, 1, 1]),
-        Chunk::new(kind::RESTART, ""),
+        FuzzInputChunk::new(kind::INSTALL_SNAPSHOT, offer.encode_to_vec()),
+        FuzzInputChunk::new(kind::SNAPSHOT | 0x40, vec![20, 1, 1]),
+        FuzzInputChunk::new(kind::SNAPSHOT, vec![20, 1, 1]),
+        FuzzInputChunk::new(kind::RESTART, ""),
         entry(23),
         entry(24),
-        Chunk::new(kind::SNAPSHOT, vec![5, 1, 1]),
+        FuzzInputChunk::new(kind::SNAPSHOT, vec![5, 1, 1]),
         entry(31),
-        Chunk::new(kind::QUERY, ""),
+        FuzzInputChunk::new(kind::QUERY, ""),
     ]));
     data
 }
@@ -847,13 +853,13 @@ fn snapshot_files() -> Vec<u8> {
         bytes
     };
     input(&[
-        Chunk::new(4, good(1, 2)),
-        Chunk::new(5, good(2, 2)),
-        Chunk::new(6, good(3, 0)),
+        FuzzInputChunk::new(4, good(1, 2)),
+        FuzzInputChunk::new(5, good(2, 2)),
+        FuzzInputChunk::new(6, good(3, 0)),
     ])
 }
 
-fn stream_story() -> Vec<u8> {
+fn stream_seed() -> Vec<u8> {
     let request = |header, operations: &[&str]| {
         let operations = operations.iter().map(|data| (*data).to_owned().into());
         let request = v1::SubmitStreamRequest {
@@ -861,7 +867,7 @@ fn stream_story() -> Vec<u8> {
             operations: operations.collect(),
             acknowledged_through: 0,
         };
-        Chunk::new(0, request.encode_to_vec())
+        FuzzInputChunk::new(0, request.encode_to_vec())
     };
     let header = v1::SubmitStreamHeader {
         client_id: "client".to_owned(),
@@ -870,10 +876,10 @@ fn stream_story() -> Vec<u8> {
     };
     input(&[
         request(Some(header), &["one", "two"]),
-        Chunk::new(1, vec![1]),
-        Chunk::new(1, vec![0]),
+        FuzzInputChunk::new(1, vec![1]),
+        FuzzInputChunk::new(1, vec![0]),
         request(None, &["three", "four", "five"]),
-        Chunk::new(1, vec![2, 4]),
-        Chunk::new(1, vec![0]),
+        FuzzInputChunk::new(1, vec![2, 4]),
+        FuzzInputChunk::new(1, vec![0]),
     ])
 }
