@@ -12,7 +12,7 @@ pub fn root() -> PathBuf {
 /// Runs a command in the checkout, and returns its stdout, or all its output if it fails.
 pub fn try_run(binary: &str, arguments: &[&str]) -> Result<String, String> {
     let output = in_checkout(binary, arguments).stdin(Stdio::null()).output();
-    judge(binary, arguments, output)
+    check_output(binary, arguments, output)
 }
 
 /// Like [`try_run`], with `input` on stdin.
@@ -29,7 +29,7 @@ pub fn try_run_with(binary: &str, arguments: &[&str], input: &str) -> Result<Str
         }
         child.wait_with_output()
     });
-    judge(binary, arguments, output)
+    check_output(binary, arguments, output)
 }
 
 /// Prepares a command with a time limit, because `kubectl delete` may wait forever for a pod that was created again at
@@ -40,7 +40,7 @@ fn in_checkout(binary: &str, arguments: &[&str]) -> Command {
     command
 }
 
-fn judge(binary: &str, arguments: &[&str], output: std::io::Result<Output>) -> Result<String, String> {
+fn check_output(binary: &str, arguments: &[&str], output: std::io::Result<Output>) -> Result<String, String> {
     let output = output.map_err(|error| format!("cannot run {binary}: {error}"))?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {

@@ -25,7 +25,7 @@ fn has(process: u32, variables: &[&str]) -> bool {
 }
 
 /// Returns the processes with a name in the pod of another process. The containers of a pod share a network.
-pub fn beside(process: u32, name: &str) -> Vec<u32> {
+pub fn in_same_pod(process: u32, name: &str) -> Vec<u32> {
     let network = |process: u32| fs::read_link(format!("/proc/{process}/ns/net")).ok();
     let own = network(process);
     let named =
@@ -65,8 +65,8 @@ mod tests {
         let ours = format!("CONTAINERS_TEST_A={unique}");
         assert_eq!(processes(&[&ours, "CONTAINERS_TEST_B=b"]), [child.id()]);
         assert!(processes(&[&ours, "CONTAINERS_TEST_B=c"]).is_empty());
-        assert!(beside(std::process::id(), "cat").contains(&child.id()));
-        assert!(!beside(std::process::id(), "cats").contains(&child.id()));
+        assert!(in_same_pod(std::process::id(), "cat").contains(&child.id()));
+        assert!(!in_same_pod(std::process::id(), "cats").contains(&child.id()));
         kill(child.id()).unwrap();
         assert!(!child.wait().unwrap().success());
     }

@@ -1,22 +1,25 @@
 //! Keeps new pods off Kubernetes nodes for a while.
 
-use crate::installation::Installation;
+use crate::installation::OperatorInstallation;
 
 /// Cordoned Kubernetes nodes, which accept new pods again when this is dropped.
 #[derive(Debug)]
-pub struct Cordon<'a> {
-    installed: &'a Installation,
-    machines: Vec<String>,
+pub struct CordonGuard<'a> {
+    installed: &'a OperatorInstallation,
+    kube_nodes: Vec<String>,
 }
 
-impl<'a> Cordon<'a> {
+impl<'a> CordonGuard<'a> {
     /// Cordons these Kubernetes nodes.
     ///
     /// # Panics
     /// When kubectl fails.
-    pub fn of(installed: &'a Installation, machines: Vec<String>) -> Self {
-        let cordon = Self { installed, machines };
-        for machine in &cordon.machines {
+    pub fn of(installed: &'a OperatorInstallation, kube_nodes: Vec<String>) -> Self {
+        let cordon = Self {
+            installed,
+            kube_nodes,
+        };
+        for machine in &cordon.kube_nodes {
             installed.kubectl(&["cordon", machine]);
         }
         cordon
@@ -26,16 +29,16 @@ impl<'a> Cordon<'a> {
     ///
     /// # Panics
     /// When kubectl fails.
-    pub fn of_all(installed: &'a Installation) -> Self {
+    pub fn of_all(installed: &'a OperatorInstallation) -> Self {
         let all = installed.kubectl(&["get", "nodes", "--output=name"]);
         let name = |line: &str| line.trim_start_matches("node/").to_owned();
         Self::of(installed, all.lines().map(name).collect())
     }
 }
 
-impl Drop for Cordon<'_> {
+impl Drop for CordonGuard<'_> {
     fn drop(&mut self) {
-        for machine in &self.machines {
+        for machine in &self.kube_nodes {
             if let Err(why) = self.installed.try_kubectl(&["uncordon", machine]) {
                 println!("{machine} stays cordoned: {why}");
             }

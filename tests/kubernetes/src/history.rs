@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// An acknowledgement that a client printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acknowledgement {
+pub struct WriterAck {
     /// The number of the client. Several clients submit the same operations, each in its own session.
     pub client: u32,
     /// The operation: `operation-N`.
@@ -19,7 +19,7 @@ pub struct Acknowledgement {
 
 /// Returns the differences between the operations of a replicator, given with their indexes, and the acknowledgements.
 /// Each of `clients` clients submits every operation once.
-pub fn faults(clients: u32, acknowledged: &[Acknowledgement], held: &[(u64, String)]) -> Vec<String> {
+pub fn violations(clients: u32, acknowledged: &[WriterAck], held: &[(u64, String)]) -> Vec<String> {
     let mut at: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (index, operation) in held {
         at.entry(operation).or_default().push(*index);
@@ -63,7 +63,7 @@ pub fn faults(clients: u32, acknowledged: &[Acknowledgement], held: &[(u64, Stri
 
 /// Returns the longest time in milliseconds between two consecutive acknowledgements, to any client, of which the later
 /// came after `since`.
-pub fn longest_gap_ms(acknowledged: &[Acknowledgement], since: i64) -> i64 {
+pub fn longest_gap_ms(acknowledged: &[WriterAck], since: i64) -> i64 {
     let mut times: Vec<i64> = acknowledged.iter().map(|one| one.at_ms).collect();
     times.sort_unstable();
     let pairs = times.iter().zip(times.iter().skip(1));
@@ -77,8 +77,8 @@ pub fn longest_gap_ms(acknowledged: &[Acknowledgement], since: i64) -> i64 {
 mod tests {
     use super::*;
 
-    fn told(operation: &str, index: u64, at_ms: i64) -> Acknowledgement {
-        Acknowledgement {
+    fn acknowledgement(operation: &str, index: u64, at_ms: i64) -> WriterAck {
+        WriterAck {
             client: 0,
             operation: operation.to_owned(),
             index,
@@ -95,8 +95,11 @@ mod tests {
 
     #[test]
     fn lost_moved_and_repeated_operations_are_found() {
-        let clients = [told("operation-1", 1, 0), told("operation-2", 2, 5)];
-        assert!(faults(1, &clients, &held(&["operation-1", "operation-2", "operation-3"])).is_empty());
+        let clients = [
+            acknowledgement("operation-1", 1, 0),
+            acknowledgement("operation-2", 2, 5),
+        ];
+        assert!(violations(1, &clients, &held(&["operation-1", "operation-2", "operation-3"])).is_empty());
         for (operations, expected) in [
             (&["operation-1"][..], "operation-2 was acknowledged at 2"),
             (
@@ -108,13 +111,13 @@ mod tests {
                 "operation-1 occurs more often than it was submitted",
             ),
         ] {
-            let found = faults(1, &clients, &held(operations)).join("; ");
+            let found = violations(1, &clients, &held(operations)).join("; ");
             assert!(found.contains(expected), "{found}");
         }
         let mut gap = held(&["operation-1", "operation-2", "x"]);
         gap.remove(1);
         assert!(
-            faults(1, &clients[..1], &gap)
+            violations(1, &clients[..1], &gap)
                 .join("")
                 .contains("index 2 is missing")
         );
@@ -122,29 +125,29 @@ mod tests {
 
     #[test]
     fn several_clients_may_submit_the_same_operation() {
-        let other = |operation: &str, index| Acknowledgement {
+        let other = |operation: &str, index| WriterAck {
             client: 1,
-            ..told(operation, index, 0)
+            ..acknowledgement(operation, index, 0)
         };
         let clients = [
-            told("operation-1", 1, 0),
+            acknowledgement("operation-1", 1, 0),
             other("operation-1", 2),
-            told("operation-2", 3, 0),
+            acknowledgement("operation-2", 3, 0),
         ];
         let fine = ["operation-1", "operation-1", "operation-2", "operation-2"];
         assert!(
-            faults(2, &clients, &held(&fine)).is_empty(),
+            violations(2, &clients, &held(&fine)).is_empty(),
             "the last operation is not acknowledged yet"
         );
-        let found = faults(
+        let found = violations(
             2,
             &clients,
             &held(&["operation-1", "operation-1", "operation-2", "operation-1"]),
         );
         assert_eq!(found.len(), 1, "{found:?}");
-        let both = [told("operation-1", 1, 0), other("operation-1", 1)];
+        let both = [acknowledgement("operation-1", 1, 0), other("operation-1", 1)];
         assert!(
-            faults(2, &both, &held(&["operation-1"]))
+            violations(2, &both, &held(&["operation-1"]))
                 .join("")
                 .contains("both have an acknowledgement for index 1")
         );
@@ -153,10 +156,10 @@ mod tests {
     #[test]
     fn the_longest_gap_is_between_two_acknowledgements() {
         let clients = [
-            told("a", 1, 0),
-            told("b", 2, 500),
-            told("c", 3, 510),
-            told("d", 4, 530),
+            acknowledgement("a", 1, 0),
+            acknowledgement("b", 2, 500),
+            acknowledgement("c", 3, 510),
+            acknowledgement("d", 4, 530),
         ];
         assert_eq!(longest_gap_ms(&clients, 0), 500);
         assert_eq!(longest_gap_ms(&clients, 501), 20);

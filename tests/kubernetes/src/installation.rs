@@ -5,8 +5,8 @@ use std::thread;
 use serde_json::Value;
 
 use crate::command::{run, try_run, try_run_with};
-use crate::requirements::Images;
-use crate::sharing::{DEFINITION, DEFINITIONS, Share};
+use crate::requirements::ImagesUnderTest;
+use crate::sharing::{CRD_FILE, CRD_NAME, KubeClusterPermit};
 
 /// The name of the Helm release.
 pub const RELEASE: &str = "raft-operator";
@@ -15,21 +15,21 @@ pub const OPERATOR: &str = "app.kubernetes.io/name=raft-operator,app.kubernetes.
 
 /// An installed operator, which only manages its own namespace. All of it is removed when this is dropped.
 #[derive(Debug)]
-pub struct Installation {
+pub struct OperatorInstallation {
     namespace: String,
-    images: Images,
-    owns_definition: bool,
-    // Given back last. A neighbour has none.
-    _share: Option<Share>,
+    images: ImagesUnderTest,
+    owns_crd: bool,
+    // The permit to use the cluster, which is released last. A neighbour namespace has none.
+    _permit: Option<KubeClusterPermit>,
 }
 
-impl Installation {
+impl OperatorInstallation {
     /// Installs the operator while other tests run, and waits until it is ready.
     ///
     /// # Panics
     /// When the installation fails.
-    pub fn new(test: &str, images: &Images) -> Self {
-        Self::install(test, images, Share::with_others())
+    pub fn new(test: &str, images: &ImagesUnderTest) -> Self {
+        Self::install(test, images, KubeClusterPermit::shared())
     }
 
     /// Installs the operator while no other test runs, for tests that break or cordon Kubernetes nodes, measure times, or
@@ -37,32 +37,32 @@ impl Installation {
     ///
     /// # Panics
     /// When the installation fails.
-    pub fn alone(test: &str, images: &Images) -> Self {
-        Self::install(test, images, Share::alone())
+    pub fn exclusive(test: &str, images: &ImagesUnderTest) -> Self {
+        Self::install(test, images, KubeClusterPermit::exclusive())
     }
 
     /// Installs the operator by a `helm install` that a shell runs, with the namespace and the values that every test needs.
     ///
     /// # Panics
     /// When the command fails.
-    pub fn by_command(test: &str, images: &Images, command: &str) -> Self {
-        let installation = Self::prepare(test, images, Share::with_others());
+    pub fn by_command(test: &str, images: &ImagesUnderTest, command: &str) -> Self {
+        let installation = Self::prepare(test, images, KubeClusterPermit::shared());
         let script = format!("{command} \"$@\"");
         installation.run_helm("bash", &["-c", &script, "bash"], &[]);
         installation
     }
 
-    /// Installs the chart of an earlier commit with other values, while no other test runs. [`Installation::set`] upgrades it.
+    /// Installs the chart of an earlier commit with other values, while no other test runs. [`OperatorInstallation::set`] upgrades it.
     ///
     /// # Panics
     /// When the checkout lacks the commit, or the installation fails.
-    pub fn of_commit(test: &str, images: &Images, commit: &str, values: &[&str]) -> Self {
-        let installation = Self::prepare(test, images, Share::alone());
+    pub fn of_commit(test: &str, images: &ImagesUnderTest, commit: &str, values: &[&str]) -> Self {
+        let installation = Self::prepare(test, images, KubeClusterPermit::exclusive());
         installation.set_commit(commit, values);
         installation
     }
 
-    /// Like [`Installation::set`], with the chart of an earlier commit.
+    /// Like [`OperatorInstallation::set`], with the chart of an earlier commit.
     ///
     /// # Panics
     /// When the checkout lacks the commit, or helm fails.
@@ -80,20 +80,20 @@ impl Installation {
         );
     }
 
-    /// Creates a second namespace for the same test, which drops it first. It has no operator before [`Installation::set`].
+    /// Creates a second namespace for the same test, which drops it first. It has no operator before [`OperatorInstallation::set`].
     #[must_use]
     pub fn neighbour(&self, name: &str) -> Self {
         Self::prepare(name, &self.images, None)
     }
 
-    fn install(test: &str, images: &Images, share: Share) -> Self {
+    fn install(test: &str, images: &ImagesUnderTest, share: KubeClusterPermit) -> Self {
         let installation = Self::prepare(test, images, share);
         installation.set(&[]);
         installation
     }
 
     /// Creates the namespace.
-    fn prepare(test: &str, images: &Images, share: impl Into<Option<Share>>) -> Self {
+    fn prepare(test: &str, images: &ImagesUnderTest, share: impl Into<Option<KubeClusterPermit>>) -> Self {
         let namespace = format!("raft-test-{test}-{}", std::process::id());
         run("kubectl", &["create", "namespace", &namespace]);
         // From here on, the namespace is removed in any case.
@@ -101,8 +101,8 @@ impl Installation {
             namespace,
             images: images.clone(),
             // A CRD that existed before is not removed.
-            owns_definition: try_run("kubectl", &["get", "customresourcedefinition", DEFINITION]).is_err(),
-            _share: share.into(),
+            owns_crd: try_run("kubectl", &["get", "customresourcedefinition", CRD_NAME]).is_err(),
+            _permit: share.into(),
         };
         let restricted = "pod-security.kubernetes.io/enforce=restricted";
         run(
@@ -148,7 +148,7 @@ impl Installation {
             format!("defaultImages.node={}", images.node),
             format!("defaultImages.replicator={}", images.replicator),
             format!("watchNamespaces={{{namespace}}}"),
-            format!("crds.install={}", self.owns_definition),
+            format!("crds.install={}", self.owns_crd),
             "crds.keep=false".to_owned(),
         ];
         let mut arguments = [arguments, &["--namespace", namespace]].concat();
@@ -159,13 +159,13 @@ impl Installation {
     }
 
     /// The images under test.
-    pub fn images(&self) -> &Images {
+    pub fn images(&self) -> &ImagesUnderTest {
         &self.images
     }
 
     /// Whether this installation created the CRD of RaftClusters, so that the test may change it.
-    pub fn owns_definition(&self) -> bool {
-        self.owns_definition
+    pub fn owns_crd(&self) -> bool {
+        self.owns_crd
     }
 
     /// The namespace of the operator and of its RaftClusters.
@@ -181,7 +181,7 @@ impl Installation {
         self.try_kubectl(arguments).unwrap_or_else(|why| panic!("{why}"))
     }
 
-    /// Like [`Installation::kubectl`], but returns all output if it fails.
+    /// Like [`OperatorInstallation::kubectl`], but returns all output if it fails.
     pub fn try_kubectl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut all = vec!["--namespace", self.namespace.as_str()];
         all.extend(arguments);
@@ -222,7 +222,7 @@ impl Installation {
     }
 }
 
-impl Drop for Installation {
+impl Drop for OperatorInstallation {
     fn drop(&mut self) {
         if thread::panicking() {
             self.print_state();
@@ -244,10 +244,10 @@ impl Drop for Installation {
             }
         }
         // Helm leaves the CRDs if the test has set `crds.keep`.
-        if self.owns_definition
+        if self.owns_crd
             && let Err(why) = try_run(
                 "kubectl",
-                &["delete", DEFINITIONS, "--ignore-not-found", "--timeout=1m"],
+                &["delete", CRD_FILE, "--ignore-not-found", "--timeout=1m"],
             )
         {
             println!("cannot clean up: {why}");

@@ -9,21 +9,21 @@
 //! - [`team`] is another namespace with a RaftConsumer and its endpoint.
 //! - [`terminal`] runs the commands of the manual, and [`printed`] finds those of messages and samples.
 //! - [`writer`] runs clients that write continuously. [`history`] checks their acknowledgements.
-//! - [`cordon`] keeps new pods off Kubernetes nodes. [`machines`] breaks them, by a given command. [`observer`] observes the
-//!   status of nodes meanwhile. [`gather`] collects the output of processes.
+//! - [`cordon`] keeps new pods off Kubernetes nodes. [`kube_node_faults`] breaks them, by a given command. [`observer`] observes the
+//!   status of nodes meanwhile. [`output_collector`] collects the output of processes.
 //! - [`logs`] collects the logs of containers, and [`lines`] has the documented lines. [`report`] prints measurements.
 
 pub mod command;
 pub mod containers;
 pub mod cordon;
-pub mod gather;
 pub mod history;
 pub mod installation;
+pub mod kube_node_faults;
 pub mod lines;
 pub mod logs;
-pub mod machines;
 pub mod namespace_backup;
 pub mod observer;
+pub mod output_collector;
 pub mod printed;
 pub mod raft_cluster;
 pub mod receiver;

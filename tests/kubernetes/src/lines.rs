@@ -35,12 +35,12 @@ pub fn missing<'a>(wanted: &[&'a str], lines: &BTreeSet<String>) -> Vec<&'a str>
     wanted
         .iter()
         .copied()
-        .filter(|pattern| !lines.iter().any(|line| is(pattern, line)))
+        .filter(|pattern| !lines.iter().any(|line| matches_pattern(pattern, line)))
         .collect()
 }
 
 /// Whether `pattern` matches the complete `line`.
-fn is(pattern: &str, line: &str) -> bool {
+fn matches_pattern(pattern: &str, line: &str) -> bool {
     let mut parts = pattern.split('#');
     let rest = line.strip_prefix(parts.next().unwrap_or_default());
     rest.is_some_and(|rest| {
@@ -68,10 +68,10 @@ mod tests {
             ("> Node 2 executes op=operation-10 at index=11", false),
             ("Node 2 executes", false),
         ] {
-            assert_eq!(is(pattern, line), expected, "{line}");
+            assert_eq!(matches_pattern(pattern, line), expected, "{line}");
         }
         let client = "Client sends RPC SubmitClientRequest to Node Cluster Leader.";
-        assert!(is(client, client) && !is(client, "Client"));
+        assert!(matches_pattern(client, client) && !matches_pattern(client, "Client"));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::command::{run, try_run_with};
-use crate::installation::Installation;
+use crate::installation::OperatorInstallation;
 use crate::toolbox;
 use crate::wait::eventually;
 
@@ -28,7 +28,7 @@ impl NamespaceBackup {
     ///
     /// # Panics
     /// When something cannot be read.
-    pub fn take(installed: &Installation, image: &str) -> Self {
+    pub fn take(installed: &OperatorInstallation, image: &str) -> Self {
         let saved = |kinds: &str, selector: &str| -> Vec<Value> {
             let objects = eventually(kinds, || installed.objects(kinds, selector));
             objects.into_iter().map(portable).collect()
@@ -48,19 +48,19 @@ impl NamespaceBackup {
     }
 
     /// Creates and fills the PVCs.
-    pub fn restore_volumes(&self, installed: &Installation) {
+    pub fn restore_volumes(&self, installed: &OperatorInstallation) {
         create(installed, &self.claims);
         self.on_volumes(installed, r#"tar --extract --directory /tmp <"$file""#);
     }
 
     /// Restores the volumes, and then all other objects.
-    pub fn restore(&self, installed: &Installation) {
+    pub fn restore(&self, installed: &OperatorInstallation) {
         self.restore_volumes(installed);
         create(installed, &self.objects);
     }
 
     /// Runs a command for each PVC, in a pod that has it at `/tmp`. Redirections may use `$file`, the backup of that PVC on this host.
-    fn on_volumes(&self, installed: &Installation, command: &str) {
+    fn on_volumes(&self, installed: &OperatorInstallation, command: &str) {
         for (number, claim) in self.claims.iter().enumerate() {
             let mut pod = toolbox::pod(&format!("files-{number}"), &self.image, None, &[]);
             pod["metadata"]["labels"] = json!({"app": "files"});
@@ -68,7 +68,7 @@ impl NamespaceBackup {
             pod["spec"]["containers"][0]["args"] = json!(["infinity"]);
             pod["spec"]["volumes"] =
                 json!([{"name": "tmp", "persistentVolumeClaim": {"claimName": claim["metadata"]["name"]}}]);
-            // A new namespace refuses pods until it has its default ServiceAccount.
+            // A new namespace rejects pods until it has its default ServiceAccount.
             eventually("a pod for a volume", || installed.apply(&pod));
         }
         installed.kubectl(&[
@@ -90,7 +90,7 @@ impl NamespaceBackup {
     }
 }
 
-fn create(installed: &Installation, objects: &[Value]) {
+fn create(installed: &OperatorInstallation, objects: &[Value]) {
     let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
     let arguments = ["--namespace", installed.namespace(), "create", "--filename=-"];
     try_run_with("kubectl", &arguments, &list.to_string()).unwrap_or_else(|why| panic!("{why}"));

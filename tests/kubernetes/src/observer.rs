@@ -2,17 +2,17 @@
 
 use std::process::{Child, Stdio};
 
-use crate::gather::Gathered;
-use crate::machines::Machines;
+use crate::kube_node_faults::KubeNodeFaultInjector;
+use crate::output_collector::OutputCollector;
 
 /// A change of the status of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct NodeStatusChange {
     /// In milliseconds of the Unix epoch.
     pub at_ms: i64,
     /// The pod.
     pub pod: String,
-    /// The status code of `/readyz`; 0 without an answer.
+    /// The status code of `/readyz`; 0 without a response.
     pub code: u16,
     /// The role, such as leader or follower.
     pub role: String,
@@ -22,47 +22,51 @@ pub struct Seen {
 
 /// A running observation, which ends when this is dropped.
 #[derive(Debug)]
-pub struct Observer {
+pub struct NodeStatusRecorder {
     child: Child,
-    seen: Gathered<Seen>,
+    changes: OutputCollector<NodeStatusChange>,
 }
 
-impl Observer {
+impl NodeStatusRecorder {
     /// Observes pods, each given as `NAME=IP:PORT`, with `binary`, which is poll-nodes.
     ///
     /// # Panics
     /// When the binary cannot be run.
-    pub fn new(machines: &Machines, machine: &str, binary: &str, pods: &[String]) -> Self {
+    pub fn new(machines: &KubeNodeFaultInjector, machine: &str, binary: &str, pods: &[String]) -> Self {
         let mut child = machines
-            .inside(machine, binary)
+            .command_in_network(machine, binary)
             .args(pods)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap_or_else(|error| panic!("cannot run {binary}: {error}"));
-        let seen = Gathered::default();
-        seen.gather(child.stdout.take(), parse);
-        Self { child, seen }
+        let seen = OutputCollector::default();
+        seen.collect_from(child.stdout.take(), parse);
+        Self { child, changes: seen }
     }
 
     /// Returns the first change since a time that `is` accepts.
-    pub fn first(&self, since: i64, is: impl Fn(&Seen) -> bool) -> Result<Seen, String> {
-        let seen = self.seen.so_far();
+    pub fn first(
+        &self,
+        since: i64,
+        is: impl Fn(&NodeStatusChange) -> bool,
+    ) -> Result<NodeStatusChange, String> {
+        let seen = self.changes.so_far();
         let found = seen.iter().find(|seen| seen.at_ms >= since && is(seen)).cloned();
         found.ok_or_else(|| format!("seen so far: {seen:#?}"))
     }
 }
 
-impl Drop for Observer {
+impl Drop for NodeStatusRecorder {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-fn parse(line: &str) -> Option<Seen> {
+fn parse(line: &str) -> Option<NodeStatusChange> {
     let mut words = line.split(' ');
-    Some(Seen {
+    Some(NodeStatusChange {
         at_ms: words.next()?.parse().ok()?,
         pod: words.next()?.to_owned(),
         code: words.next()?.parse().ok()?,
@@ -77,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_line_is_parsed() {
-        let expected = Seen {
+        let expected = NodeStatusChange {
             at_ms: 1_000,
             pod: "demo-0".into(),
             code: 503,

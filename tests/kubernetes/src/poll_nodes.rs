@@ -2,7 +2,7 @@
 //! ports.
 //!
 //! Each line is `MILLISECONDS NAME CODE ROLE TERM`: the time since the Unix epoch, the status code of `/readyz` (0
-//! without an answer), and the role and the term in `/status`. It runs until it is killed, in the network of a Kubernetes node
+//! without a response), and the role and the term in `/status`. It runs until it is killed, in the network of a Kubernetes node
 //! that may be cut off, so its output goes through a pipe.
 
 use std::io::{self, Read as _, Write as _};
@@ -15,11 +15,11 @@ use serde_json::Value;
 
 /// The interval between two polls of a node.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// The time limit for an answer.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// The time limit for a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The status code, the role and the term of a node.
-type Observation = (u16, String, u64);
+type PolledNodeStatus = (u16, String, u64);
 
 fn main() -> Result<(), String> {
     let nodes = std::env::args().skip(1).map(|argument| {
@@ -56,7 +56,7 @@ fn watch(name: &str, address: SocketAddr, stdout: &Mutex<io::Stdout>) {
     }
 }
 
-fn poll(address: SocketAddr) -> Observation {
+fn poll(address: SocketAddr) -> PolledNodeStatus {
     let nothing = || (0, "-".to_owned(), 0);
     let (Ok((code, _)), Ok((_, body))) = (get(address, "/readyz"), get(address, "/status")) else {
         return nothing();
@@ -67,13 +67,13 @@ fn poll(address: SocketAddr) -> Observation {
 }
 
 fn get(address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT)?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: node\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let unexpected = || io::Error::other(format!("unexpected answer: {answer}"));
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(unexpected)?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let unexpected = || io::Error::other(format!("unexpected answer: {response}"));
+    let (head, body) = response.split_once("\r\n\r\n").ok_or_else(unexpected)?;
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok());
     Ok((code.ok_or_else(unexpected)?, body.to_owned()))
 }

@@ -90,7 +90,7 @@ fn fill(word: &str, kind: &str) -> String {
     let word = word
         .replace("{object}", "Service/demo")
         .replace("{force}", "")
-        // With a destination, `raftctl deliver` would never end. It still refuses unknown flags before this one.
+        // With a destination, `raftctl deliver` would never end. It still rejects unknown flags before this one.
         .replace("{destination}", "--help")
         .replace("{CONFIRM_REWIND}", "raftlog.io/confirm-rewind")
         .replace("{labels}", "team=blue")

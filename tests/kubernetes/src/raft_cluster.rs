@@ -2,22 +2,22 @@
 
 use serde_json::{Value, json};
 
-use crate::installation::Installation;
+use crate::installation::OperatorInstallation;
 use crate::report::now_ms;
 use crate::wait::eventually;
 
 /// A RaftCluster in the namespace of a test.
 #[derive(Debug)]
-pub struct RaftCluster<'a> {
-    installed: &'a Installation,
+pub struct RaftClusterHandle<'a> {
+    installed: &'a OperatorInstallation,
     name: String,
 }
 
 /// The latest state of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Condition {
+pub struct KubeStatusCondition {
     /// Whether it is true.
-    pub is: bool,
+    pub is_true: bool,
     /// The reason, which is one word.
     pub reason: String,
     /// The message for people.
@@ -26,7 +26,7 @@ pub struct Condition {
 
 /// A spec for tests. Volumes are deleted with the RaftCluster, and are large enough for all operations, because no
 /// snapshot is taken.
-pub fn small(replicas: u32) -> Value {
+pub fn small_spec(replicas: u32) -> Value {
     json!({
         "replicas": replicas,
         "storage": {"size": "256Mi", "retention": {"whenDeleted": "Delete"}},
@@ -34,17 +34,17 @@ pub fn small(replicas: u32) -> Value {
     })
 }
 
-impl<'a> RaftCluster<'a> {
+impl<'a> RaftClusterHandle<'a> {
     /// Creates a RaftCluster with a spec.
     ///
     /// # Panics
     /// When it is rejected.
-    pub fn create(installed: &'a Installation, name: &str, spec: &Value) -> Self {
+    pub fn create(installed: &'a OperatorInstallation, name: &str, spec: &Value) -> Self {
         Self::try_create(installed, name, spec).unwrap_or_else(|why| panic!("{why}"))
     }
 
     /// Creates a RaftCluster with a spec, or returns why it is rejected.
-    pub fn try_create(installed: &'a Installation, name: &str, spec: &Value) -> Result<Self, String> {
+    pub fn try_create(installed: &'a OperatorInstallation, name: &str, spec: &Value) -> Result<Self, String> {
         installed.apply(&json!({
             "apiVersion": "raftlog.io/v1alpha1",
             "kind": "RaftCluster",
@@ -55,7 +55,7 @@ impl<'a> RaftCluster<'a> {
     }
 
     /// A RaftCluster that was created in another way.
-    pub fn existing(installed: &'a Installation, name: &str) -> Self {
+    pub fn existing(installed: &'a OperatorInstallation, name: &str) -> Self {
         Self {
             installed,
             name: name.to_owned(),
@@ -63,7 +63,7 @@ impl<'a> RaftCluster<'a> {
     }
 
     /// The installation that manages it.
-    pub fn installation(&self) -> &'a Installation {
+    pub fn installation(&self) -> &'a OperatorInstallation {
         self.installed
     }
 
@@ -100,7 +100,7 @@ impl<'a> RaftCluster<'a> {
         self.try_patch(spec).unwrap_or_else(|why| panic!("{why}"));
     }
 
-    /// Like [`RaftCluster::patch`], but returns why the patch is rejected.
+    /// Like [`RaftClusterHandle::patch`], but returns why the patch is rejected.
     pub fn try_patch(&self, spec: &Value) -> Result<String, String> {
         let patch = json!({ "spec": spec }).to_string();
         self.installed
@@ -113,7 +113,7 @@ impl<'a> RaftCluster<'a> {
     }
 
     /// Returns a condition, if it is about the current spec.
-    pub fn condition(&self, kind: &str) -> Result<Condition, String> {
+    pub fn condition(&self, kind: &str) -> Result<KubeStatusCondition, String> {
         condition(&self.object()?, kind)
     }
 
@@ -144,7 +144,7 @@ impl<'a> RaftCluster<'a> {
     ///
     /// # Panics
     /// When they cannot be deleted.
-    pub fn lose_volumes(&self, nodes: impl Iterator<Item = u32>, reason: &str) -> Condition {
+    pub fn lose_volumes(&self, nodes: impl Iterator<Item = u32>, reason: &str) -> KubeStatusCondition {
         self.delete_volumes(nodes);
         self.until_degraded(reason)
     }
@@ -163,25 +163,25 @@ impl<'a> RaftCluster<'a> {
     }
 
     /// Waits until `Degraded` has that reason.
-    pub fn until_degraded(&self, reason: &str) -> Condition {
+    pub fn until_degraded(&self, reason: &str) -> KubeStatusCondition {
         self.until_reason("Degraded", true, reason)
     }
 
     /// Waits until a condition has a value for that reason. It may have the value for other reasons before, as during an election.
-    pub fn until_reason(&self, kind: &str, is: bool, reason: &str) -> Condition {
+    pub fn until_reason(&self, kind: &str, is: bool, reason: &str) -> KubeStatusCondition {
         eventually(&format!("{kind} {is} with reason {reason}"), || {
             let condition = self.condition(kind)?;
-            (condition.is == is && condition.reason == reason)
+            (condition.is_true == is && condition.reason == reason)
                 .then_some(condition.clone())
                 .ok_or_else(|| format!("{condition:?}"))
         })
     }
 
     /// Waits until a condition has a value, and returns the condition.
-    pub fn until(&self, kind: &str, is: bool) -> Condition {
+    pub fn until(&self, kind: &str, is: bool) -> KubeStatusCondition {
         eventually(&format!("{kind} {is} of {}", self.name), || {
             let condition = self.condition(kind)?;
-            (condition.is == is)
+            (condition.is_true == is)
                 .then_some(condition.clone())
                 .ok_or_else(|| format!("{condition:?}"))
         })
@@ -219,7 +219,7 @@ impl<'a> RaftCluster<'a> {
             let ready = condition(&object, "Ready")?;
             let progressing = condition(&object, "Progressing")?;
             let pods = object.pointer("/status/replicas").and_then(Value::as_u64);
-            let settled = ready.is && !progressing.is && pods == Some(u64::from(replicas));
+            let settled = ready.is_true && !progressing.is_true && pods == Some(u64::from(replicas));
             settled
                 .then_some(())
                 .ok_or_else(|| format!("{pods:?} pods, {ready:?}, {progressing:?}"))
@@ -372,15 +372,15 @@ fn find<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     all.into_iter().flatten().find(|one| one["type"] == kind)
 }
 
-pub(crate) fn condition(object: &Value, kind: &str) -> Result<Condition, String> {
+pub(crate) fn condition(object: &Value, kind: &str) -> Result<KubeStatusCondition, String> {
     let generation = object.pointer("/metadata/generation");
     let one = find(object, kind).ok_or_else(|| format!("there is no condition {kind}"))?;
     if one.get("observedGeneration") != generation {
         return Err(format!("{kind} is about an earlier spec"));
     }
     let text = |field: &str| one[field].as_str().unwrap_or_default().to_owned();
-    Ok(Condition {
-        is: one["status"] == "True",
+    Ok(KubeStatusCondition {
+        is_true: one["status"] == "True",
         reason: text("reason"),
         message: text("message"),
     })
@@ -401,7 +401,7 @@ mod tests {
             })
         };
         let told = condition(&object(2), "Ready").unwrap();
-        assert!(told.is && told.reason == "A" && told.message == "b");
+        assert!(told.is_true && told.reason == "A" && told.message == "b");
         assert!(
             condition(&object(1), "Ready")
                 .unwrap_err()

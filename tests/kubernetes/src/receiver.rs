@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::installation::Installation;
+use crate::installation::OperatorInstallation;
 
 /// The name of the pod, the container and the Service.
 const NAME: &str = "receiver";
 
-/// Writes `CLIENT KEY OPERATION` of each accepted operation into a file, because Kubernetes may drop log lines. If it
-/// hangs, it answers no request.
+/// Writes `CLIENT KEY OPERATION` of each accepted operation into a file, because Kubernetes may drop log lines. If it hangs, it responds to
+/// no request.
 const PROGRAM: &str = r#"
 import os, threading, time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -42,29 +42,29 @@ server.serve_forever()
 
 /// The endpoint, which is removed with its namespace.
 #[derive(Debug)]
-pub struct Receiver<'a> {
-    installed: &'a Installation,
+pub struct WebhookReceiverPod<'a> {
+    installed: &'a OperatorInstallation,
     image: String,
 }
 
-impl<'a> Receiver<'a> {
+impl<'a> WebhookReceiverPod<'a> {
     /// Starts an endpoint that hangs. `image` has `python3` on its PATH.
     ///
     /// # Panics
     /// When it is rejected.
-    pub fn hanging(installed: &'a Installation, image: &str) -> Self {
+    pub fn hanging(installed: &'a OperatorInstallation, image: &str) -> Self {
         Self::with_fault(installed, image, "hang")
     }
 
-    /// Starts an endpoint that rejects the operations with these data for good.
+    /// Starts an endpoint that rejects the operations with these data permanently.
     ///
     /// # Panics
     /// When it is rejected.
-    pub fn rejecting(installed: &'a Installation, image: &str, data: &str) -> Self {
+    pub fn rejecting(installed: &'a OperatorInstallation, image: &str, data: &str) -> Self {
         Self::with_fault(installed, image, &format!("reject {data}"))
     }
 
-    fn with_fault(installed: &'a Installation, image: &str, fault: &str) -> Self {
+    fn with_fault(installed: &'a OperatorInstallation, image: &str, fault: &str) -> Self {
         let service = json!({
             "apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME},
             "spec": {"selector": {"app": NAME}, "ports": [{"port": 8080}]},
@@ -94,7 +94,7 @@ impl<'a> Receiver<'a> {
     }
 
     /// Returns the accepted operations of each client in order, as pairs of key and operation.
-    pub fn taken(&self) -> Result<BTreeMap<String, Vec<(String, String)>>, String> {
+    pub fn accepted(&self) -> Result<BTreeMap<String, Vec<(String, String)>>, String> {
         let read = ["exec", NAME, "--", "cat", "/taken/operations"];
         let said = self.installed.try_kubectl(&read)?;
         let mut taken: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();

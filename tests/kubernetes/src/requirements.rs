@@ -15,7 +15,7 @@ const IMAGES_EXAMPLE: &str =
 
 /// The images under test.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Images {
+pub struct ImagesUnderTest {
     /// The image of the operator.
     pub operator: String,
     /// The image with raft-node and raftctl.
@@ -29,13 +29,13 @@ pub struct Images {
     /// The image with raft-replicator of the first release, if any.
     pub replicator_released: Option<String>,
     /// The images of the second release, 0.1.0 (93444da), if any.
-    pub second: Option<Release>,
+    pub second: Option<ReleaseImages>,
     /// The images of the third release, 0.2.0, if any.
-    pub third: Option<Release>,
+    pub third: Option<ReleaseImages>,
     /// The images of the fourth release, 0.3.0, if any.
-    pub fourth: Option<Release>,
+    pub fourth: Option<ReleaseImages>,
     /// The images of the previous release, if any.
-    pub previous: Option<Release>,
+    pub previous: Option<ReleaseImages>,
     /// The image with the key-value store, if any.
     pub key_value: Option<String>,
     /// The image with the ledger and `python3`, if any.
@@ -44,7 +44,7 @@ pub struct Images {
 
 /// The images of a release.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Release {
+pub struct ReleaseImages {
     /// The image of the operator.
     pub operator: String,
     /// The image with raft-node and raftctl.
@@ -53,7 +53,7 @@ pub struct Release {
     pub replicator: String,
 }
 
-impl Release {
+impl ReleaseImages {
     /// The values of the chart that select these images.
     pub fn values(&self) -> String {
         let Self {
@@ -68,7 +68,7 @@ impl Release {
     }
 }
 
-impl Images {
+impl ImagesUnderTest {
     fn parse(text: &str) -> Result<Self, String> {
         let given = |wanted: &str| {
             text.split(',')
@@ -81,7 +81,7 @@ impl Images {
             })
         };
         let release = |suffix: &str| {
-            Some(Release {
+            Some(ReleaseImages {
                 operator: given(&format!("operator-{suffix}"))?,
                 node: given(&format!("node-{suffix}"))?,
                 replicator: given(&format!("replicator-{suffix}"))?,
@@ -108,12 +108,12 @@ impl Images {
 ///
 /// # Panics
 /// When `RAFT_TEST_IMAGES` cannot be understood.
-pub fn cluster() -> Images {
+pub fn cluster() -> ImagesUnderTest {
     variable(KUBECONFIG);
     let given = variable(IMAGES);
     binary("kubectl");
     binary("helm");
-    Images::parse(&given).unwrap_or_else(|why| panic!("{why}"))
+    ImagesUnderTest::parse(&given).unwrap_or_else(|why| panic!("{why}"))
 }
 
 /// Returns an image that only some tests need, or skips the test.
@@ -122,7 +122,7 @@ pub fn image<'a>(name: &str, given: Option<&'a str>) -> &'a str {
 }
 
 /// Returns the images of a release, or skips the test.
-pub fn release<'a>(suffix: &str, given: Option<&'a Release>) -> &'a Release {
+pub fn release<'a>(suffix: &str, given: Option<&'a ReleaseImages>) -> &'a ReleaseImages {
     given.unwrap_or_else(|| {
         skip(&format!(
             "{IMAGES} lacks operator-{suffix}, node-{suffix} or replicator-{suffix}"
@@ -150,17 +150,17 @@ mod tests {
 
     #[test]
     fn images_are_given_by_name() {
-        let images = Images::parse(IMAGES_EXAMPLE).unwrap();
+        let images = ImagesUnderTest::parse(IMAGES_EXAMPLE).unwrap();
         assert_eq!(images.node, "raft-node:0.5.0-dev");
         assert_eq!(images.replicator, "raft-replicator:0.5.0-dev");
         assert_eq!(images.node_next, None);
-        let images = Images::parse(&format!("{IMAGES_EXAMPLE},node-next=a:2")).unwrap();
+        let images = ImagesUnderTest::parse(&format!("{IMAGES_EXAMPLE},node-next=a:2")).unwrap();
         assert_eq!(images.node_next.as_deref(), Some("a:2"));
         assert_eq!((images.key_value, images.ledger), (None, None));
-        let images = Images::parse(&format!("{IMAGES_EXAMPLE},key-value=kv:1,ledger=l:1")).unwrap();
+        let images = ImagesUnderTest::parse(&format!("{IMAGES_EXAMPLE},key-value=kv:1,ledger=l:1")).unwrap();
         assert_eq!(images.key_value.as_deref(), Some("kv:1"));
         assert_eq!(images.ledger.as_deref(), Some("l:1"));
-        let error = Images::parse("operator=a,node=b,replicator=").unwrap_err();
+        let error = ImagesUnderTest::parse("operator=a,node=b,replicator=").unwrap_err();
         assert!(error.contains("no image for replicator"), "{error}");
     }
 }

@@ -6,19 +6,19 @@ use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use crate::command::{run, try_run};
 
 /// The name of the CRD of `RaftCluster`.
-pub const DEFINITION: &str = "raftclusters.raftlog.io";
+pub const CRD_NAME: &str = "raftclusters.raftlog.io";
 /// The file with all CRDs.
-pub const DEFINITIONS: &str = "--filename=operator/crd.yaml";
+pub const CRD_FILE: &str = "--filename=operator/crd.yaml";
 
 static CLUSTER: RwLock<()> = RwLock::new(());
-static USERS: Mutex<Users> = Mutex::new(Users {
+static USERS: Mutex<SharedCrdUsers> = Mutex::new(SharedCrdUsers {
     count: 0,
     created: false,
 });
 
 /// The tests that use the shared CRD.
 #[derive(Debug)]
-struct Users {
+struct SharedCrdUsers {
     count: usize,
     /// Whether the CRD was created for them, so that the last of them deletes it.
     created: bool,
@@ -26,55 +26,55 @@ struct Users {
 
 /// The permission to use the cluster, until this is dropped.
 #[derive(Debug)]
-pub struct Share {
-    shares_definition: bool,
-    _beside_others: Option<RwLockReadGuard<'static, ()>>,
-    _alone: Option<RwLockWriteGuard<'static, ()>>,
+pub struct KubeClusterPermit {
+    shares_crd: bool,
+    _shared: Option<RwLockReadGuard<'static, ()>>,
+    _exclusive: Option<RwLockWriteGuard<'static, ()>>,
 }
 
-impl Share {
+impl KubeClusterPermit {
     /// Waits for tests that run alone, and creates the CRD if there is none.
     ///
     /// # Panics
     /// When the CRD cannot be created.
-    pub fn with_others() -> Self {
+    pub fn shared() -> Self {
         let beside_others = CLUSTER.read().unwrap_or_else(PoisonError::into_inner);
         let mut users = USERS.lock().unwrap_or_else(PoisonError::into_inner);
-        if users.count == 0 && try_run("kubectl", &["get", "customresourcedefinition", DEFINITION]).is_err() {
-            run("kubectl", &["create", DEFINITIONS]);
+        if users.count == 0 && try_run("kubectl", &["get", "customresourcedefinition", CRD_NAME]).is_err() {
+            run("kubectl", &["create", CRD_FILE]);
             run(
                 "kubectl",
-                &["wait", "--for=condition=Established", "--timeout=1m", DEFINITIONS],
+                &["wait", "--for=condition=Established", "--timeout=1m", CRD_FILE],
             );
             users.created = true;
         }
         users.count += 1;
         Self {
-            shares_definition: true,
-            _beside_others: Some(beside_others),
-            _alone: None,
+            shares_crd: true,
+            _shared: Some(beside_others),
+            _exclusive: None,
         }
     }
 
     /// Waits until no other test runs. The CRD is then that of the chart, or existed before.
-    pub fn alone() -> Self {
+    pub fn exclusive() -> Self {
         Self {
-            shares_definition: false,
-            _beside_others: None,
-            _alone: Some(CLUSTER.write().unwrap_or_else(PoisonError::into_inner)),
+            shares_crd: false,
+            _shared: None,
+            _exclusive: Some(CLUSTER.write().unwrap_or_else(PoisonError::into_inner)),
         }
     }
 }
 
-impl Drop for Share {
+impl Drop for KubeClusterPermit {
     fn drop(&mut self) {
-        if !self.shares_definition {
+        if !self.shares_crd {
             return;
         }
         let mut users = USERS.lock().unwrap_or_else(PoisonError::into_inner);
         users.count -= 1;
         if users.count == 0 && std::mem::take(&mut users.created) {
-            let deleted = try_run("kubectl", &["delete", DEFINITIONS, "--timeout=1m"]);
+            let deleted = try_run("kubectl", &["delete", CRD_FILE, "--timeout=1m"]);
             if let Err(why) = deleted {
                 println!("cannot clean up: {why}");
             }

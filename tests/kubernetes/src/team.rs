@@ -7,8 +7,8 @@ use std::thread;
 use serde_json::{Value, json};
 
 use crate::command::{run, try_run, try_run_with};
-use crate::installation::Installation;
-use crate::raft_cluster::{Condition, condition};
+use crate::installation::OperatorInstallation;
+use crate::raft_cluster::{KubeStatusCondition, condition};
 use crate::requirements;
 use crate::wait::eventually;
 
@@ -17,14 +17,14 @@ const NAME: &str = "hook";
 
 /// The namespace is removed when this is dropped.
 #[derive(Debug)]
-pub struct Team {
+pub struct TeamNamespace {
     namespace: String,
     secret: String,
 }
 
 /// A request that the endpoint has got.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Request {
+pub struct TeamWebhookRequest {
     /// `taken`, `rejected`, `forged` or `down`.
     pub outcome: String,
     /// When it came.
@@ -40,9 +40,9 @@ pub fn require_library() -> PathBuf {
     requirements::installed("webhook_libraries/python/standardwebhooks")
 }
 
-impl Team {
+impl TeamNamespace {
     /// Creates the namespace. `letter` makes its signing secret differ from those of other teams.
-    pub fn new(installed: &Installation, letter: char) -> Self {
+    pub fn new(installed: &OperatorInstallation, letter: char) -> Self {
         let namespace = format!("{}-{letter}", installed.namespace());
         run("kubectl", &["create", "namespace", &namespace]);
         let team = Self {
@@ -78,7 +78,7 @@ impl Team {
         self.try_kubectl(arguments).unwrap_or_else(|why| panic!("{why}"))
     }
 
-    /// Like [`Team::kubectl`], but returns all output if it fails.
+    /// Like [`TeamNamespace::kubectl`], but returns all output if it fails.
     pub fn try_kubectl(&self, arguments: &[&str]) -> Result<String, String> {
         try_run(
             "kubectl",
@@ -136,7 +136,7 @@ impl Team {
     }
 
     /// A condition of its RaftConsumer, if that is about the current spec.
-    pub fn condition(&self, kind: &str) -> Result<Condition, String> {
+    pub fn condition(&self, kind: &str) -> Result<KubeStatusCondition, String> {
         condition(&self.object()?, kind)
     }
 
@@ -146,7 +146,7 @@ impl Team {
             &format!("{kind} {is} with reason {reason} in {}", self.namespace),
             || {
                 let found = self.condition(kind)?;
-                (found.is == is && found.reason == reason)
+                (found.is_true == is && found.reason == reason)
                     .then(|| found.message.clone())
                     .ok_or_else(|| format!("{found:?}"))
             },
@@ -194,7 +194,7 @@ impl Team {
             ("REJECTED", rejected),
             ("PYTHONPATH", "/library"),
         ];
-        // A pod is refused until Kubernetes has created this account.
+        // A pod is rejected until Kubernetes has created this account.
         eventually("the default ServiceAccount", || {
             self.try_kubectl(&["get", "serviceaccount", "default"])
         });
@@ -228,10 +228,10 @@ impl Team {
     }
 
     /// All requests to its endpoint, in the order of their arrival.
-    pub fn requests(&self) -> Result<Vec<Request>, String> {
+    pub fn requests(&self) -> Result<Vec<TeamWebhookRequest>, String> {
         let request = |line: &str| {
             let mut words = line.split(' ');
-            Some(Request {
+            Some(TeamWebhookRequest {
                 outcome: words.next()?.to_owned(),
                 at_ms: words.next()?.parse().ok()?,
                 subject: words.next()?.to_owned(),
@@ -245,8 +245,8 @@ impl Team {
             .collect()
     }
 
-    /// The data that its endpoint has taken, by subject, in the order of their first arrival.
-    pub fn taken(&self) -> Result<BTreeMap<String, Vec<String>>, String> {
+    /// The data that its endpoint has accepted, by subject, in the order of their first arrival.
+    pub fn accepted(&self) -> Result<BTreeMap<String, Vec<String>>, String> {
         let mut taken: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for request in self
             .requests()?
@@ -262,7 +262,7 @@ impl Team {
     }
 }
 
-impl Drop for Team {
+impl Drop for TeamNamespace {
     fn drop(&mut self) {
         if thread::panicking() {
             for arguments in [

@@ -10,24 +10,24 @@ use tempfile::TempDir;
 use test_support::cargo;
 
 use crate::command::{root, run};
-use crate::installation::Installation;
+use crate::installation::OperatorInstallation;
 
 /// The beginning and the end of commands in a page.
 const FENCES: (&str, &str) = ("```shell", "```");
 
 /// A terminal whose current namespace is that of a test. Files that commands write are removed when it is dropped.
 #[derive(Debug)]
-pub struct Terminal {
+pub struct DocsCommandRunner {
     directory: TempDir,
     variables: Vec<(&'static str, String)>,
 }
 
-impl Terminal {
+impl DocsCommandRunner {
     /// Opens a terminal in a directory with `deploy` of the checkout, and with these environment variables.
     ///
     /// # Panics
     /// When the directory or raftctl cannot be made.
-    pub fn open(installed: &Installation, variables: &[(&'static str, &str)]) -> Self {
+    pub fn open(installed: &OperatorInstallation, variables: &[(&'static str, &str)]) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let config = directory.path().join("config");
         let access = run("kubectl", &["config", "view", "--raw", "--flatten"]);

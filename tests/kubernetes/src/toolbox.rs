@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::command::root;
-use crate::installation::Installation;
-use crate::raft_cluster::RaftCluster;
+use crate::installation::OperatorInstallation;
+use crate::raft_cluster::RaftClusterHandle;
 use crate::wait::eventually;
 
 /// The name of the pod and of its container.
@@ -14,16 +14,16 @@ const NAME: &str = "toolbox";
 
 /// The pod, which is removed with its namespace.
 #[derive(Debug)]
-pub struct Toolbox<'a> {
-    installed: &'a Installation,
+pub struct ToolboxPod<'a> {
+    installed: &'a OperatorInstallation,
 }
 
-impl<'a> Toolbox<'a> {
+impl<'a> ToolboxPod<'a> {
     /// Starts the pod, on a certain Kubernetes node if `machine` is given, and waits until it is ready.
     ///
     /// # Panics
     /// When it does not start.
-    pub fn new(installed: &'a Installation, machine: Option<&str>) -> Self {
+    pub fn new(installed: &'a OperatorInstallation, machine: Option<&str>) -> Self {
         Self::start(
             installed,
             &pod(NAME, &installed.images().node, machine, &["--id", "9"]),
@@ -34,19 +34,19 @@ impl<'a> Toolbox<'a> {
     ///
     /// # Panics
     /// When it does not start.
-    pub fn with_token(installed: &'a Installation, cluster: &str) -> Self {
+    pub fn with_token(installed: &'a OperatorInstallation, cluster: &str) -> Self {
         let pod = pod(NAME, &installed.images().node, None, &["--id", "9"]);
         Self::start(installed, &with_access(pod, installed.namespace(), cluster))
     }
 
-    fn start(installed: &'a Installation, pod: &Value) -> Self {
+    fn start(installed: &'a OperatorInstallation, pod: &Value) -> Self {
         installed.apply(pod).unwrap_or_else(|why| panic!("{why}"));
         installed.kubectl(&["wait", "pod/toolbox", "--for=condition=Ready", "--timeout=2m"]);
         Self { installed }
     }
 
     /// The installation that it belongs to.
-    pub fn installation(&self) -> &'a Installation {
+    pub fn installation(&self) -> &'a OperatorInstallation {
         self.installed
     }
 
@@ -66,7 +66,7 @@ impl<'a> Toolbox<'a> {
     }
 
     /// Returns the pod of the leader, according to the first `nodes` nodes.
-    pub fn leader(&self, cluster: &RaftCluster<'_>, nodes: u32) -> Result<String, String> {
+    pub fn leader(&self, cluster: &RaftClusterHandle<'_>, nodes: u32) -> Result<String, String> {
         let endpoints = cluster.endpoints(nodes);
         let text = self.raftctl(&["--endpoints", &endpoints, "--output", "json", "status"])?;
         let status: Value = serde_json::from_str(&text).map_err(|error| format!("{text}: {error}"))?;
@@ -81,7 +81,7 @@ impl<'a> Toolbox<'a> {
     }
 
     /// Returns the operations of a node's replicator, with their indexes.
-    pub fn held(&self, cluster: &RaftCluster<'_>, node: u32) -> Vec<(u64, String)> {
+    pub fn stored_operations(&self, cluster: &RaftClusterHandle<'_>, node: u32) -> Vec<(u64, String)> {
         let pod = cluster.pod(node);
         let name = cluster.name();
         let address = format!("{pod}.{name}-peers:6001");
@@ -91,7 +91,7 @@ impl<'a> Toolbox<'a> {
     }
 
     /// Waits until the first `nodes` replicas have the same operations.
-    pub fn until_verified(&self, cluster: &RaftCluster<'_>, nodes: u32) {
+    pub fn until_verified(&self, cluster: &RaftClusterHandle<'_>, nodes: u32) {
         let endpoints = cluster.endpoints(nodes);
         let replicators = cluster.replicators(nodes);
         let flags = ["--endpoints", &endpoints, "--replicators", &replicators];

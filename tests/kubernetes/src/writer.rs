@@ -5,10 +5,10 @@ use std::process::{Child, Command, Stdio};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::gather::Gathered;
-use crate::history::{Acknowledgement, faults, longest_gap_ms};
-use crate::raft_cluster::RaftCluster;
-use crate::toolbox::Toolbox;
+use crate::history::{WriterAck, longest_gap_ms, violations};
+use crate::output_collector::OutputCollector;
+use crate::raft_cluster::RaftClusterHandle;
+use crate::toolbox::ToolboxPod;
 use crate::wait::eventually;
 
 /// The time between an acknowledgement and the next operation of a client.
@@ -19,26 +19,26 @@ pub const CLIENTS: u32 = 4;
 
 /// Several test clients of raftctl in a toolbox, each in its own session. They end when this is dropped.
 #[derive(Debug)]
-pub struct Writer<'a> {
-    toolbox: &'a Toolbox<'a>,
-    cluster: &'a RaftCluster<'a>,
+pub struct ToolboxWriteLoad<'a> {
+    toolbox: &'a ToolboxPod<'a>,
+    cluster: &'a RaftClusterHandle<'a>,
     children: Vec<Child>,
-    told: Gathered<Acknowledgement>,
-    errors: Gathered<String>,
+    acknowledgements: OutputCollector<WriterAck>,
+    errors: OutputCollector<String>,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> ToolboxWriteLoad<'a> {
     /// Starts the clients, and waits until operations are acknowledged.
     ///
     /// # Panics
     /// When none is acknowledged.
-    pub fn start(toolbox: &'a Toolbox<'a>, cluster: &'a RaftCluster<'a>) -> Self {
+    pub fn start(toolbox: &'a ToolboxPod<'a>, cluster: &'a RaftClusterHandle<'a>) -> Self {
         let mut writer = Self {
             toolbox,
             cluster,
             children: Vec::new(),
-            told: Gathered::default(),
-            errors: Gathered::default(),
+            acknowledgements: OutputCollector::default(),
+            errors: OutputCollector::default(),
         };
         for client in 1..=CLIENTS {
             let mut child = writer
@@ -48,11 +48,11 @@ impl<'a> Writer<'a> {
                 .spawn()
                 .unwrap_or_else(|error| panic!("cannot run kubectl: {error}"));
             writer
-                .told
-                .gather(child.stdout.take(), move |line| parse(client, line));
+                .acknowledgements
+                .collect_from(child.stdout.take(), move |line| parse(client, line));
             writer
                 .errors
-                .gather(child.stderr.take(), |line| Some(line.to_owned()));
+                .collect_from(child.stderr.take(), |line| Some(line.to_owned()));
             writer.children.push(child);
         }
         writer.wait_for_progress();
@@ -77,17 +77,17 @@ impl<'a> Writer<'a> {
     }
 
     /// The acknowledgements so far.
-    pub fn told(&self) -> Vec<Acknowledgement> {
-        self.told.so_far().clone()
+    pub fn acknowledgements(&self) -> Vec<WriterAck> {
+        self.acknowledgements.so_far().clone()
     }
 
     /// Waits for the acknowledgement of an operation that is submitted after this call.
     pub fn wait_for_progress(&self) {
-        let before = self.told().len();
+        let before = self.acknowledgements().len();
         eventually("an acknowledgement", || {
             let errors = self.errors.so_far();
             // Each client may have had a pending operation at the call.
-            let news = self.told().len() > before.saturating_add(self.children.len());
+            let news = self.acknowledgements().len() > before.saturating_add(self.children.len());
             news.then_some(())
                 .ok_or_else(|| format!("the last error is {:?}", errors.last()))
         });
@@ -96,7 +96,7 @@ impl<'a> Writer<'a> {
     /// The longest time without an acknowledgement since then, in milliseconds.
     pub fn longest_gap_ms(&self, since: i64) -> i64 {
         self.wait_for_progress();
-        longest_gap_ms(&self.told(), since)
+        longest_gap_ms(&self.acknowledgements(), since)
     }
 
     /// Stops the clients, and compares their acknowledgements, and those of `earlier` clients, with the operations of
@@ -104,13 +104,13 @@ impl<'a> Writer<'a> {
     ///
     /// # Panics
     /// When there are differences.
-    pub fn check(mut self, earlier: &[Acknowledgement], nodes: u32) -> Vec<Acknowledgement> {
+    pub fn check(mut self, earlier: &[WriterAck], nodes: u32) -> Vec<WriterAck> {
         self.end();
-        let told = [earlier, &self.told()].concat();
+        let told = [earlier, &self.acknowledgements()].concat();
         self.toolbox.until_verified(self.cluster, nodes);
         for node in 1..=nodes {
-            let held = self.toolbox.held(self.cluster, node);
-            let faults = faults(CLIENTS, &told, &held);
+            let held = self.toolbox.stored_operations(self.cluster, node);
+            let faults = violations(CLIENTS, &told, &held);
             let shown = faults.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
             assert!(
                 faults.is_empty(),
@@ -131,7 +131,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-impl Drop for Writer<'_> {
+impl Drop for ToolboxWriteLoad<'_> {
     fn drop(&mut self) {
         self.end();
     }
@@ -139,7 +139,7 @@ impl Drop for Writer<'_> {
 
 /// Parses a line such as `{"timestamp": ..., "message": "[CLIENT] Leader node1:5001 accepted → Operation 'operation-1'
 /// committed at index 1"}`.
-fn parse(client: u32, line: &str) -> Option<Acknowledgement> {
+fn parse(client: u32, line: &str) -> Option<WriterAck> {
     let line: Value = serde_json::from_str(line).ok()?;
     let at: Timestamp = line.get("timestamp")?.as_str()?.parse().ok()?;
     let rest = line
@@ -149,7 +149,7 @@ fn parse(client: u32, line: &str) -> Option<Acknowledgement> {
     let (leader, rest) = rest.split_once(':')?;
     let (_, rest) = rest.split_once("Operation '")?;
     let (operation, index) = rest.split_once("' committed at index ")?;
-    Some(Acknowledgement {
+    Some(WriterAck {
         client,
         operation: operation.to_owned(),
         index: index.parse().ok()?,
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn the_line_of_a_client_is_parsed() {
         let line = r#"{"timestamp":"2001-09-09T01:46:40.250Z","level":"INFO","message":"[CLIENT] Leader node3:5001 accepted → Operation 'operation-7' committed at index 9"}"#;
-        let expected = Acknowledgement {
+        let expected = WriterAck {
             client: 2,
             operation: "operation-7".into(),
             index: 9,

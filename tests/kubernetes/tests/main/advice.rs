@@ -1,27 +1,27 @@
-//! What the operator and `explain` advise when pods do not run.
+//! Troubleshooting advice from the operator and `explain` when pods do not run.
 
 use std::time::{Duration, Instant};
 
-use kubernetes_tests::cordon::Cordon;
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::Images;
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::cordon::CordonGuard;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::ImagesUnderTest;
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
 
-use crate::plugin::Shell;
+use crate::plugin::KubectlPluginShell;
 
 /// Any other pod that does not start is reported within this time.
 const MAINTENANCE: Duration = Duration::from_secs(35);
 
-pub(crate) fn a_drain_is_told_from_a_loss(images: &Images) {
-    let installed = Installation::alone("drain", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+pub(crate) fn a_drain_is_told_from_a_loss(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::exclusive("drain", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(3));
     cluster.until_ready(3);
-    let shell = Shell::new(&installed);
+    let shell = KubectlPluginShell::new(&installed);
     let machine = installed.kubectl(&["get", "pod/demo-2", "--output=jsonpath={.spec.nodeName}"]);
-    let cordon = Cordon::of(&installed, vec![machine.clone()]);
+    let cordon = CordonGuard::of(&installed, vec![machine.clone()]);
     let only_pod = "--pod-selector=statefulset.kubernetes.io/pod-name=demo-2";
     installed.kubectl(&[
         "drain",
@@ -36,7 +36,7 @@ pub(crate) fn a_drain_is_told_from_a_loss(images: &Images) {
     eventually("the end of the maintenance", || {
         let degraded = cluster.condition("Degraded")?;
         assert!(
-            !degraded.is && !degraded.message.contains("delete"),
+            !degraded.is_true && !degraded.message.contains("delete"),
             "{degraded:?}"
         );
         (drained.elapsed() >= MAINTENANCE)
@@ -62,12 +62,12 @@ pub(crate) fn a_drain_is_told_from_a_loss(images: &Images) {
     );
 }
 
-pub(crate) fn a_container_that_lacks_memory_is_named(images: &Images) {
-    let installed = Installation::new("memory", images);
-    let mut spec = small(1);
+pub(crate) fn a_container_that_lacks_memory_is_named(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("memory", images);
+    let mut spec = small_spec(1);
     spec["resources"] = json!({"node": {"limits": {"memory": "24Mi"}}});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
-    let toolbox = Toolbox::new(&installed, None);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
+    let toolbox = ToolboxPod::new(&installed, None);
     let endpoints = format!("--endpoints={}", cluster.endpoints(1));
     let load = [
         &endpoints,
@@ -86,7 +86,7 @@ pub(crate) fn a_container_that_lacks_memory_is_named(images: &Images) {
     cluster.until_event("OOMKilled", "container node of pod demo-0");
     eventually("the remedy", || {
         let degraded = cluster.condition("Degraded")?;
-        let is_named = degraded.is && degraded.message.contains("spec.resources.node");
+        let is_named = degraded.is_true && degraded.message.contains("spec.resources.node");
         is_named.then_some(()).ok_or(degraded.message)
     });
     cluster.patch(&json!({"resources": {"node": {"limits": {"memory": "512Mi"}}}}));

@@ -1,32 +1,32 @@
-//! What an application on a `RaftCluster` uses: the HTTP API, and delivery that parks a failing subject.
+//! The features that an application on a `RaftClusterHandle` uses: the HTTP API, and delivery that parks a failing subject.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use kubernetes_tests::command::try_run;
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::receiver::Receiver;
-use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::receiver::WebhookReceiverPod;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
 
-use crate::plugin::Shell;
+use crate::plugin::KubectlPluginShell;
 
-pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &Images) {
+pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &ImagesUnderTest) {
     let python = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("applications", images);
-    let receiver = Receiver::rejecting(&installed, python, "bad");
+    let installed = OperatorInstallation::new("applications", images);
+    let receiver = WebhookReceiverPod::rejecting(&installed, python, "bad");
     let secret = "--from-literal=secret=whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
     installed.kubectl(&["create", "secret", "generic", "webhook", secret]);
-    let mut spec = small(3);
+    let mut spec = small_spec(3);
     spec["httpApi"] = json!({"hosts": ["events.example.org"], "corsOrigins": ["https://shop.example.org"]});
     let http = json!({
-        "url": Receiver::url(), "parallel": 4, "signingSecretName": "webhook",
+        "url": WebhookReceiverPod::url(), "parallel": 4, "signingSecretName": "webhook",
         "retry": {"onFailure": "Park", "parkedMax": "2Mi", "backoff": {"max": "1s"}},
     });
     spec["replicator"] = json!({"executeOn": "leader", "executor": {"http": http}});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);
 
     let forward = PortForward::open(&installed);
@@ -36,21 +36,21 @@ pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &
         ("bad", "Host: events.example.org"),
         ("good", "Origin: https://shop.example.org"),
     ] {
-        let answer = forward.curl(
+        let response = forward.curl(
             &format!("?subject={subject}"),
             &["--header", header, "--data", subject],
         );
-        assert!(answer.contains("\"index\""), "{header}: {answer}");
+        assert!(response.contains("\"index\""), "{header}: {response}");
     }
     for header in ["Host: other.example.org", "Origin: https://other.example.org"] {
-        let answer = forward.curl("", &["--header", header, "--data", "refused"]);
-        assert!(answer.contains("\"reason\""), "{header}: {answer}");
+        let response = forward.curl("", &["--header", header, "--data", "refused"]);
+        assert!(response.contains("\"reason\""), "{header}: {response}");
     }
     assert_eq!(forward.curl("", &[]).lines().count(), 3);
 
     let until_taken = |expected: &[&str]| {
         eventually(&format!("{expected:?} at the endpoint"), || {
-            let taken = receiver.taken()?;
+            let taken = receiver.accepted()?;
             let operations = taken.values().flatten().map(|(_, operation)| operation);
             operations
                 .eq(expected)
@@ -61,8 +61,8 @@ pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &
     until_taken(&["good"]);
     let parked = cluster.until("OperationsParked", true);
     assert_eq!(parked.reason, "GivenUp");
-    assert!(cluster.condition("Ready").unwrap().is);
-    let shell = Shell::new(&installed);
+    assert!(cluster.condition("Ready").unwrap().is_true);
+    let shell = KubectlPluginShell::new(&installed);
     let (_, printed) = parked.message.split_once("kubectl raft ").unwrap();
     shell.expect(printed, 0, "given-up");
     shell.expect("executor demo resume", 3, "execution has not stopped");
@@ -79,7 +79,7 @@ pub(crate) struct PortForward {
 }
 
 impl PortForward {
-    pub(crate) fn open(installed: &Installation) -> Self {
+    pub(crate) fn open(installed: &OperatorInstallation) -> Self {
         let mut process = Command::new("kubectl")
             .args(["--namespace", installed.namespace()])
             .args(["port-forward", "--address=127.0.0.1", "service/demo", ":5001"])

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::machines::Machines;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::Images;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::ImagesUnderTest;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 use test_support::requirements;
@@ -22,10 +22,10 @@ pub(crate) const OWN_REPLICATOR: &str = "--replicators=localhost:6001";
 /// The data of an operation that is erased.
 const LEAKED: &str = "a-leaked-password";
 
-pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
-    let machines = Machines::given();
+pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &ImagesUnderTest) {
+    let machines = KubeNodeFaultInjector::from_env();
     let binary = requirements::go_binary(BINARY);
-    let installed = Installation::new("archive", images);
+    let installed = OperatorInstallation::new("archive", images);
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("backups")).unwrap();
     let nodes = installed.kubectl(&["get", "nodes", "--output", "json"]);
@@ -34,7 +34,7 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     let addresses = nodes["items"][0]["status"]["addresses"].as_array().unwrap();
     let internal = addresses.iter().find(|address| address["type"] == "InternalIP");
     let address = internal.unwrap()["address"].as_str().unwrap();
-    let start = || Server::start(&machines, machine, &binary, directory.path());
+    let start = || S3ServerProcess::start(&machines, machine, &binary, directory.path());
     let server = start();
     let variables = [
         format!("AWS_ACCESS_KEY_ID={KEY}"),
@@ -56,12 +56,12 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
         "limits",
         "--hard=limits.cpu=50,limits.memory=50Gi",
     ]);
-    let mut spec = limited();
+    let mut spec = spec_with_limits();
     spec["tls"] = json!({"clients": "Require"});
     spec["console"] = json!({"enabled": true});
     spec["archive"] = archive.clone();
     spec["archive"]["flushInterval"] = json!("1s");
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(REPLICAS);
     for number in 1..=5 {
         submit(&cluster, &format!("saved-{number}"));
@@ -84,11 +84,11 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
 
     a_secret_is_erased(&cluster, &archive, &directory.path().join("backups"));
 
-    let mut spec = limited();
+    let mut spec = spec_with_limits();
     spec["storage"]["retention"]["whenDeleted"] = json!("Retain");
     spec["bootstrap"] = json!({"archive": archive});
     spec["bootstrap"]["archive"]["targetIndex"] = json!(99);
-    let copy = RaftCluster::create(&installed, "copy", &spec);
+    let copy = RaftClusterHandle::create(&installed, "copy", &spec);
     a_wrong_target_is_corrected(&copy);
     let next = submit(&copy, "after the restore");
     assert!(next.contains("\"index\":4"), "{next}");
@@ -118,18 +118,18 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     }
 
     copy.delete();
-    let again = RaftCluster::create(&installed, "copy", &spec);
+    let again = RaftClusterHandle::create(&installed, "copy", &spec);
     let skipped = again.until_degraded("RestoreSkipped");
     assert!(skipped.message.contains("PVCs data-copy-N"), "{skipped:?}");
     again.until_event("RestoreSkipped", "was skipped");
     again.until_ready(REPLICAS);
-    assert!(!again.condition("Restored").unwrap().is);
+    assert!(!again.condition("Restored").unwrap().is_true);
     again.patch(&json!({"bootstrap": null}));
     again.until("Degraded", false);
 }
 
 /// Follows "Personal data and leaked secrets", which deletes `old`. `bucket` is the directory in which the S3 server keeps its objects.
-fn a_secret_is_erased(old: &RaftCluster<'_>, archive: &Value, bucket: &Path) {
+fn a_secret_is_erased(old: &RaftClusterHandle<'_>, archive: &Value, bucket: &Path) {
     old.raftctl(2, &["submit", "--subject=customers/42", LEAKED])
         .unwrap();
     submit(old, LEAKED);
@@ -148,13 +148,13 @@ fn a_secret_is_erased(old: &RaftCluster<'_>, archive: &Value, bucket: &Path) {
     assert_ne!(is_on_volume(old, 1, LEAKED), Some(false));
     old.delete();
 
-    let mut spec = limited();
+    let mut spec = spec_with_limits();
     spec["bootstrap"] = json!({"archive": archive});
     spec["bootstrap"]["archive"]["erase"] = json!({"subjects": ["customers/42"], "indexes": [8]});
     spec["archive"] = archive.clone();
     spec["archive"]["url"] = json!("s3://backups/erased");
     spec["archive"]["flushInterval"] = json!("1s");
-    let new = RaftCluster::create(old.installation(), "erased", &spec);
+    let new = RaftClusterHandle::create(old.installation(), "erased", &spec);
     let restored = new.until("Restored", true);
     assert!(
         restored
@@ -189,7 +189,7 @@ fn a_secret_is_erased(old: &RaftCluster<'_>, archive: &Value, bucket: &Path) {
 
 /// Searches all files on the volume of a node. `None` without the image of the ledger, the only one with a shell. The search may miss
 /// a text in a chunk, which is compressed, so the caller also reads the operations of each replicator.
-fn is_on_volume(cluster: &RaftCluster<'_>, node: u32, text: &str) -> Option<bool> {
+fn is_on_volume(cluster: &RaftClusterHandle<'_>, node: u32, text: &str) -> Option<bool> {
     let image = cluster.installation().images().ledger.as_ref()?;
     // The first search, for the name of a consumer, shows that the files can be read.
     let script = format!(
@@ -205,13 +205,13 @@ fn is_on_volume(cluster: &RaftCluster<'_>, node: u32, text: &str) -> Option<bool
 }
 
 /// Runs a script in a pod that has the volume of a node at `/data`, next to the node's own pod if that exists. Returns its output.
-pub(crate) fn run_on_volume(cluster: &RaftCluster<'_>, node: u32, image: &str, script: &str) -> String {
+pub(crate) fn run_on_volume(cluster: &RaftClusterHandle<'_>, node: u32, image: &str, script: &str) -> String {
     let installed = cluster.installation();
     let member = cluster.pod(node);
     let name = format!("script-{member}");
     let template = |_| installed.object("statefulset", cluster.name()).unwrap()["spec"]["template"].take();
     let beside = installed.object("pod", &member).unwrap_or_else(template);
-    let resources = &limited()["resources"]["node"];
+    let resources = &spec_with_limits()["resources"]["node"];
     // The container outlives the script, because containerd may lose the end of the output of a container that exits.
     let marker = "\nexit code ";
     let command = format!("({script}) 2>&1; echo \"{marker}$?\"; exec sleep infinity");
@@ -248,8 +248,8 @@ pub(crate) fn run_on_volume(cluster: &RaftCluster<'_>, node: u32, image: &str, s
 }
 
 /// A spec for a namespace with a quota of limits. The cluster keeps all operations.
-fn limited() -> Value {
-    let mut spec = small(REPLICAS);
+fn spec_with_limits() -> Value {
+    let mut spec = small_spec(REPLICAS);
     let resources =
         json!({"requests": {"cpu": "10m", "memory": "32Mi"}, "limits": {"cpu": "1", "memory": "512Mi"}});
     spec["resources"] = json!({"node": resources, "replicator": resources});
@@ -257,7 +257,7 @@ fn limited() -> Value {
     spec
 }
 
-fn a_wrong_target_is_corrected(copy: &RaftCluster<'_>) {
+fn a_wrong_target_is_corrected(copy: &RaftClusterHandle<'_>) {
     let target = |index: u64| json!({"bootstrap": {"archive": {"targetIndex": index}}});
     let account =
         || copy.installation().object("pod", "copy-0").unwrap()["spec"]["serviceAccountName"].clone();
@@ -272,21 +272,21 @@ fn a_wrong_target_is_corrected(copy: &RaftCluster<'_>) {
     copy.until_ready(REPLICAS);
     assert_eq!(account(), "copy");
     copy.expect_no_advice_for_hosts();
-    let refused = copy.try_patch(&target(4)).unwrap_err();
-    assert!(refused.contains("once the cluster is formed"), "{refused}");
+    let rejected = copy.try_patch(&target(4)).unwrap_err();
+    assert!(rejected.contains("once the cluster is formed"), "{rejected}");
 }
 
-fn submit(cluster: &RaftCluster<'_>, operation: &str) -> String {
+fn submit(cluster: &RaftClusterHandle<'_>, operation: &str) -> String {
     cluster
         .raftctl(2, &["--output", "json", "submit", operation])
         .unwrap_or_else(|why| panic!("{why}"))
 }
 
-fn until_verified(cluster: &RaftCluster<'_>) {
+fn until_verified(cluster: &RaftClusterHandle<'_>) {
     eventually("equal replicas", || cluster.raftctl(2, &["verify"]));
 }
 
-pub(crate) fn until_archived(cluster: &RaftCluster<'_>, index: u64) {
+pub(crate) fn until_archived(cluster: &RaftClusterHandle<'_>, index: u64) {
     eventually("operations in the archive", || {
         let object = cluster.object()?;
         let archived = object
@@ -300,33 +300,38 @@ pub(crate) fn until_archived(cluster: &RaftCluster<'_>, index: u64) {
 }
 
 /// Waits until the condition is true for this reason, or false.
-fn until_behind(cluster: &RaftCluster<'_>, reason: Option<&str>) {
+fn until_behind(cluster: &RaftClusterHandle<'_>, reason: Option<&str>) {
     eventually("the condition ArchiveBehind", || {
         let behind = cluster.condition("ArchiveBehind")?;
         let is_expected = match reason {
-            Some(reason) => behind.is && behind.reason == reason,
-            None => !behind.is,
+            Some(reason) => behind.is_true && behind.reason == reason,
+            None => !behind.is_true,
         };
         is_expected.then_some(()).ok_or_else(|| format!("{behind:?}"))
     });
 }
 
 /// An S3 server in the network of a Kubernetes node, where pods reach it. It is killed when this is dropped.
-pub(crate) struct Server(Child);
+pub(crate) struct S3ServerProcess(Child);
 
-impl Server {
-    pub(crate) fn start(machines: &Machines, machine: &str, binary: &Path, directory: &Path) -> Self {
+impl S3ServerProcess {
+    pub(crate) fn start(
+        machines: &KubeNodeFaultInjector,
+        machine: &str,
+        binary: &Path,
+        directory: &Path,
+    ) -> Self {
         Self::start_on_port(machines, machine, binary, directory, PORT)
     }
 
     pub(crate) fn start_on_port(
-        machines: &Machines,
+        machines: &KubeNodeFaultInjector,
         machine: &str,
         binary: &Path,
         directory: &Path,
         port: u16,
     ) -> Self {
-        let mut command = machines.inside(machine, &binary.display().to_string());
+        let mut command = machines.command_in_network(machine, &binary.display().to_string());
         command
             .args(["--port", &format!(":{port}"), "posix"])
             .arg(directory);
@@ -336,7 +341,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for S3ServerProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();

@@ -1,27 +1,27 @@
 //! Backup and restore by the commands in docs/operating/backup.md.
 
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::terminal::{Terminal, blocks, inject_sidecars};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::terminal::{DocsCommandRunner, blocks, inject_sidecars};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
 
 const REPLICAS: u32 = 5;
 
-pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(images: &Images) {
+pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(images: &ImagesUnderTest) {
     let key_value = requirements::image("key-value", images.key_value.as_deref());
     // It has a shell, like the public image in the manifest.
     let shell = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("backup", images);
-    let mut spec = small(REPLICAS);
+    let installed = OperatorInstallation::new("backup", images);
+    let mut spec = small_spec(REPLICAS);
     spec["replicator"] = json!({"executor": {"stateMachine": {"image": key_value}}});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(REPLICAS);
-    let toolbox = Toolbox::new(&installed, None);
+    let toolbox = ToolboxPod::new(&installed, None);
     let before = cluster.text("/status/clusterId").unwrap();
-    let terminal = Terminal::open(&installed, &[("RECOVER_SHELL_IMAGE", shell)]);
+    let terminal = DocsCommandRunner::open(&installed, &[("RECOVER_SHELL_IMAGE", shell)]);
 
     execute(&toolbox, "put greeting saved");
     let saved = terminal.paste("docs/operating/backup.md", "## Take a backup on Kubernetes");
@@ -34,8 +34,8 @@ pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(i
             .then_some(())
             .ok_or_else(|| status.to_string())
     });
-    let refused = terminal.run(&restore).unwrap_err();
-    assert!(refused.contains("may hold operations"), "{refused}");
+    let rejected = terminal.run(&restore).unwrap_err();
+    assert!(rejected.contains("may hold operations"), "{rejected}");
     cluster.lose_volumes(1..=REPLICAS, "DataLost");
 
     let claims = cluster.claim_uids();
@@ -64,15 +64,15 @@ pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(i
             "query",
             "get greeting",
         ];
-        let answer = eventually("an answer", || toolbox.raftctl(&query));
-        assert_eq!(answer.trim(), "value saved", "node {node}");
+        let response = eventually("an answer", || toolbox.raftctl(&query));
+        assert_eq!(response.trim(), "value saved", "node {node}");
     }
     assert!(execute(&toolbox, "put greeting new").contains("\"index\":2"));
     toolbox.until_verified(&cluster, REPLICAS);
 }
 
 /// Submits an operation, and waits until it is executed.
-fn execute(toolbox: &Toolbox<'_>, operation: &str) -> String {
+fn execute(toolbox: &ToolboxPod<'_>, operation: &str) -> String {
     let submit = ["--endpoints", "demo:5001", "--output", "json", "submit"];
     let executed = ["--wait-for", "executed", operation];
     toolbox

@@ -3,16 +3,16 @@
 use std::fs;
 
 use kubernetes_tests::command::try_run_with;
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::machines::Machines;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::terminal::Terminal;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::terminal::DocsCommandRunner;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
-use crate::archives::{self, BINARY, OWN_REPLICATOR, SECRET, Server, run_on_volume, until_archived};
-use crate::majority::{recipe, refuses};
+use crate::archives::{self, BINARY, OWN_REPLICATOR, S3ServerProcess, SECRET, run_on_volume, until_archived};
+use crate::majority::{recovery_commands, rejects};
 use crate::rewinds::create_secret;
 
 const REPLICAS: u32 = 3;
@@ -21,14 +21,14 @@ const VOLUME_BYTES: usize = 64 << 20;
 const PORT: u16 = archives::PORT + 1;
 
 pub(crate) fn a_history_larger_than_its_volumes_survives_replacements_recoveries_and_a_restore(
-    images: &Images,
+    images: &ImagesUnderTest,
 ) {
     let shell = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("chunks", images);
-    let cluster = RaftCluster::create(&installed, "demo", &spec());
+    let installed = OperatorInstallation::new("chunks", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec());
     cluster.until_ready(REPLICAS);
     cluster.until_status("featureLevel", 6);
-    let mut history = History::fill(&cluster);
+    let mut history = AcknowledgedHistory::fill(&cluster);
     for node in 1..=REPLICAS {
         let moved = "ls /data/node/history-start /data/node/log-start /data/replicator/chunk-*";
         run_on_volume(&cluster, node, shell, moved);
@@ -40,8 +40,8 @@ pub(crate) fn a_history_larger_than_its_volumes_survives_replacements_recoveries
     }
     history.check(&cluster, "every member was replaced");
 
-    let terminal = Terminal::open(&installed, &[("RECOVER_SHELL_IMAGE", shell)]);
-    let [inspect, keep] = recipe();
+    let terminal = DocsCommandRunner::open(&installed, &[("RECOVER_SHELL_IMAGE", shell)]);
+    let [inspect, keep] = recovery_commands();
     cluster.lose_volumes(1..=2, "QuorumLost");
     terminal.run(&inspect).unwrap();
     terminal.run(&keep.replace("PVC", "data-demo-2")).unwrap();
@@ -50,7 +50,7 @@ pub(crate) fn a_history_larger_than_its_volumes_survives_replacements_recoveries
     leave_log_and_history_on_two_volumes(&cluster, shell);
     let said = terminal.run(&inspect).unwrap();
     assert!(said.contains("deploy/recover keep demo data-demo-1"), "{said}");
-    refuses(
+    rejects(
         &terminal,
         &cluster,
         &keep.replace("PVC", "data-demo-0"),
@@ -63,7 +63,7 @@ pub(crate) fn a_history_larger_than_its_volumes_survives_replacements_recoveries
 }
 
 fn spec() -> Value {
-    let mut spec = small(REPLICAS);
+    let mut spec = small_spec(REPLICAS);
     spec["storage"]["size"] = json!(format!("{}Mi", VOLUME_BYTES >> 20));
     spec["raft"]["snapshot"] = json!({});
     spec["replicator"] = json!({"retention": {"all": true}, "executor": {"none": {}}});
@@ -71,7 +71,7 @@ fn spec() -> Value {
 }
 
 /// Only node 1 keeps its log, and only node 2 its history.
-fn leave_log_and_history_on_two_volumes(cluster: &RaftCluster<'_>, shell: &str) {
+fn leave_log_and_history_on_two_volumes(cluster: &RaftClusterHandle<'_>, shell: &str) {
     let installed = cluster.installation();
     cluster.patch(&json!({"paused": true}));
     cluster.until("ReconciliationPaused", true);
@@ -91,7 +91,7 @@ fn leave_log_and_history_on_two_volumes(cluster: &RaftCluster<'_>, shell: &str) 
 }
 
 /// The archiver begins late, so it reads the history from chunks.
-fn archive_and_restore(old: &RaftCluster<'_>, history: &mut History) {
+fn archive_and_restore(old: &RaftClusterHandle<'_>, history: &mut AcknowledgedHistory) {
     let installed = old.installation();
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("backups")).unwrap();
@@ -101,7 +101,13 @@ fn archive_and_restore(old: &RaftCluster<'_>, history: &mut History) {
     let internal = addresses.find(|address| address["type"] == "InternalIP").unwrap();
     let endpoint = format!("http://{}:{PORT}", internal["address"].as_str().unwrap());
     let binary = requirements::go_binary(BINARY);
-    let _server = Server::start_on_port(&Machines::given(), name, &binary, directory.path(), PORT);
+    let _server = S3ServerProcess::start_on_port(
+        &KubeNodeFaultInjector::from_env(),
+        name,
+        &binary,
+        directory.path(),
+        PORT,
+    );
     create_secret(installed, "s3", SECRET);
     let archive = json!({"url": "s3://backups/chunks", "endpoint": endpoint, "secretName": "s3"});
     old.patch(&json!({"archive": archive}));
@@ -111,23 +117,23 @@ fn archive_and_restore(old: &RaftCluster<'_>, history: &mut History) {
 
     let mut spec = spec();
     spec["bootstrap"] = json!({"archive": archive});
-    let new = RaftCluster::create(installed, "restored", &spec);
+    let new = RaftClusterHandle::create(installed, "restored", &spec);
     new.until("Restored", true);
     history.check(&new, "the archive was restored");
 }
 
 /// The operations that were acknowledged.
 #[derive(Default)]
-struct History {
+struct AcknowledgedHistory {
     /// A line for each.
     data: String,
     /// The first, with its attributes.
     first: Value,
 }
 
-impl History {
+impl AcknowledgedHistory {
     /// Appends more bytes than a volume has.
-    fn fill(cluster: &RaftCluster<'_>) -> Self {
+    fn fill(cluster: &RaftClusterHandle<'_>) -> Self {
         let mut history = Self::default();
         history.append(cluster, "orders/first", "placed\n");
         history.first = first_order(cluster, 1);
@@ -141,7 +147,7 @@ impl History {
         history
     }
 
-    fn append(&mut self, cluster: &RaftCluster<'_>, subject: &str, lines: &str) {
+    fn append(&mut self, cluster: &RaftClusterHandle<'_>, subject: &str, lines: &str) {
         let namespace = cluster.installation().namespace();
         let pod = cluster.pod(1);
         let exec = [
@@ -166,7 +172,7 @@ impl History {
     }
 
     /// Checks that the cluster takes another operation after this step, and that each replicator then has them all.
-    fn check(&mut self, cluster: &RaftCluster<'_>, step: &str) {
+    fn check(&mut self, cluster: &RaftClusterHandle<'_>, step: &str) {
         cluster.until_ready(REPLICAS);
         cluster.until_reason("HistoryIncomplete", false, "Complete");
         self.append(cluster, "steps", &format!("{step}\n"));
@@ -181,7 +187,7 @@ impl History {
 }
 
 /// Reads by subject. The result has no resume token, which names the cluster.
-fn first_order(cluster: &RaftCluster<'_>, node: u32) -> Value {
+fn first_order(cluster: &RaftClusterHandle<'_>, node: u32) -> Value {
     let watch = ["watch", OWN_REPLICATOR, "--subject=orders/first", "--output=json"];
     let line = eventually("the first order", || cluster.raftctl(node, &watch));
     let mut order: Value = serde_json::from_str(&line).unwrap();

@@ -8,20 +8,20 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kubernetes_tests::cordon::Cordon;
-use kubernetes_tests::installation::{Installation, OPERATOR};
-use kubernetes_tests::machines::{Fault, Machines};
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::cordon::CordonGuard;
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation};
+use kubernetes_tests::kube_node_faults::{KubeNodeFault, KubeNodeFaultInjector};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::report::now_ms;
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::team::{self, Team};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::team::{self, TeamNamespace};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 use test_support::variables;
 
 use crate::archives;
-use crate::plugin::Shell;
+use crate::plugin::KubectlPluginShell;
 
 /// Its chart has neither the CRD of RaftConsumers nor RBAC permissions for them.
 const WITHOUT_CONSUMERS: &str = "5ddadeb2";
@@ -34,24 +34,24 @@ const FAILOVER_MS: i64 = 60_000;
 const HANDLER_MS: [i64; 3] = [5, 200, 5_000];
 /// Writes its argument into the file with those times.
 const SET_TIMES: &str = "import pathlib, sys; pathlib.Path('/state/takes').write_text(sys.argv[1])";
-/// Pulls with the token, the CA and the URL in its arguments, and prints the status of the answer.
+/// Pulls with the token, the CA and the URL in its arguments, and prints the status of the response.
 const PULL: &str = "import http.client, ssl, sys; token, ca, host, path = sys.argv[1:]; \
     connection = http.client.HTTPSConnection(host, context=ssl.create_default_context(cadata=ca)); \
     connection.request('POST', path, headers={'Authorization': 'Bearer ' + token}); print(connection.getresponse().status)";
 
 /// An event store that admits only service accounts: that of the toolbox, and those of these teams.
-fn store(installed: &Installation, replicas: u32, teams: &[&Team]) -> Value {
+fn store(installed: &OperatorInstallation, replicas: u32, teams: &[&TeamNamespace]) -> Value {
     let writer =
         json!({"who": {"serviceAccount": format!("{}/default", installed.namespace())}, "may": ["submit"]});
     let rules: Vec<Value> = teams.iter().map(|team| team.rule()).chain([writer]).collect();
-    let mut spec = small(replicas);
+    let mut spec = small_spec(replicas);
     spec["replicator"] = json!({"executor": {"none": {}}, "retention": {"all": true}});
     spec["tls"] = json!({"clients": "Require"});
     spec["access"] = json!({"rules": rules});
     spec
 }
 
-fn watch(installed: &Installation, teams: &[&Team]) {
+fn watch(installed: &OperatorInstallation, teams: &[&TeamNamespace]) {
     let namespaces: Vec<&str> = teams.iter().map(|team| team.namespace()).collect();
     installed.set(&[&format!(
         "watchNamespaces={{{},{}}}",
@@ -64,26 +64,26 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap().to_owned()
 }
 
-pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Images) {
+pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &ImagesUnderTest) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     let outage = Duration::from_secs(variables::number("RAFT_TEST_OUTAGE_SECONDS").unwrap_or(300));
     team::require_library();
-    let machines = Machines::given();
+    let machines = KubeNodeFaultInjector::from_env();
 
     // The chart of the previous release with this operator serves clusters.
-    let installed = Installation::of_commit("teams", images, WITHOUT_CONSUMERS, &[]);
-    let teams @ [billing, shipping] = &['b', 's'].map(|letter| Team::new(&installed, letter));
+    let installed = OperatorInstallation::of_commit("teams", images, WITHOUT_CONSUMERS, &[]);
+    let teams @ [billing, shipping] = &['b', 's'].map(|letter| TeamNamespace::new(&installed, letter));
     let mut spec = store(&installed, 3, &[]);
     spec["replicator"] = json!({"retention": {"all": true}});
-    let cluster = RaftCluster::create(&installed, "events", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "events", &spec);
     cluster.until_ready(3);
     let members = cluster.pod_uids();
     watch(&installed, &[billing, shipping]);
     cluster.patch(&json!({"access": store(&installed, 3, &[billing, shipping])["access"]}));
 
     let (node, machine) = member_apart_from_the_operator(&cluster);
-    let _cordon = Cordon::of(&installed, vec![machine.clone()]);
-    let toolbox = Toolbox::with_token(&installed, "events");
+    let _cordon = CordonGuard::of(&installed, vec![machine.clone()]);
+    let toolbox = ToolboxPod::with_token(&installed, "events");
     for (team, rejected) in [(billing, REJECTED), (shipping, "none")] {
         team.create_account();
         team.create_secret();
@@ -108,19 +108,21 @@ pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Im
         let down_since = Instant::now();
         billing.until("Degraded", true, "EndpointDown");
         billing.until_event("EndpointDown");
-        assert!(billing.condition("Ready").unwrap().is && !billing.condition("Stalled").unwrap().is);
+        assert!(
+            billing.condition("Ready").unwrap().is_true && !billing.condition("Stalled").unwrap().is_true
+        );
 
-        let crashed = machines.break_it(&machine, Fault::Crash);
+        let crashed = machines.inject(&machine, KubeNodeFault::Crash);
         eventually("another leader", || {
             let leader = cluster.text("/status/leader")?;
             (leader != cluster.pod(node)).then_some(()).ok_or(leader)
         });
-        // The time is the fault, and nothing is awaited.
+        // The elapsed time is itself the injected fault, so there is no condition to wait for.
         thread::sleep((outage / 2).saturating_sub(down_since.elapsed()));
         until_progress(shipping);
         drop(crashed);
         thread::sleep(outage.saturating_sub(down_since.elapsed()));
-        assert!(billing.condition("Ready").unwrap().is);
+        assert!(billing.condition("Ready").unwrap().is_true);
         shipping.until("Degraded", false, "Fine");
         billing.at_endpoint(&["rm", "/state/down"]).unwrap();
         until_progress(billing);
@@ -128,9 +130,9 @@ pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Im
 
     let written: Vec<String> = (0..rounds).map(|round| round.to_string()).collect();
     let mut expected: BTreeMap<_, _> = subjects().map(|subject| (subject, written.clone())).collect();
-    until_taken(shipping, &expected);
+    until_accepted(shipping, &expected);
     expected.remove(REJECTED);
-    until_taken(billing, &expected);
+    until_accepted(billing, &expected);
     for team in teams {
         let forged = team
             .requests()
@@ -172,16 +174,18 @@ pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Im
             "{containers:?}"
         );
     }
-    assert_eq!(teams.each_ref().map(Team::workers), workers);
+    assert_eq!(teams.each_ref().map(TeamNamespace::workers), workers);
 }
 
-pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing(images: &Images) {
+pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing(
+    images: &ImagesUnderTest,
+) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     team::require_library();
-    let installed = Installation::alone("rolling", images);
-    let team = Team::new(&installed, 'b');
+    let installed = OperatorInstallation::exclusive("rolling", images);
+    let team = TeamNamespace::new(&installed, 'b');
     watch(&installed, &[&team]);
-    let cluster = RaftCluster::create(&installed, "events", &store(&installed, 3, &[&team]));
+    let cluster = RaftClusterHandle::create(&installed, "events", &store(&installed, 3, &[&team]));
     team.create_account();
     team.create_secret();
     team.start_endpoint(python, "none");
@@ -189,7 +193,7 @@ pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_noth
     team.at_endpoint(&["python3", "-c", SET_TIMES, &json!(times).to_string()])
         .unwrap();
     cluster.until_ready(3);
-    let toolbox = Toolbox::with_token(&installed, "events");
+    let toolbox = ToolboxPod::with_token(&installed, "events");
     team.apply_consumer(installed.namespace(), "events");
     team.try_patch(&json!({"replicas": 2})).unwrap();
     team.until("Ready", true, "Running");
@@ -226,7 +230,7 @@ pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_noth
 }
 
 /// Waits until the endpoint gets another request for each subject.
-fn until_all_subjects_go_on(team: &Team) {
+fn until_all_subjects_go_on(team: &TeamNamespace) {
     let since = now_ms();
     eventually("another delivery for each subject", || {
         let requests = team.requests()?;
@@ -243,7 +247,7 @@ fn until_all_subjects_go_on(team: &Team) {
 }
 
 /// The number of a node that is alone on its Kubernetes node, and the name of that.
-fn member_apart_from_the_operator(cluster: &RaftCluster<'_>) -> (u32, String) {
+fn member_apart_from_the_operator(cluster: &RaftClusterHandle<'_>) -> (u32, String) {
     let machine_of = |pod: &Value| text(&pod["spec"]["nodeName"]);
     let members: Vec<String> = cluster.pods().unwrap().iter().map(machine_of).collect();
     let operators = cluster.installation().objects("pods", OPERATOR).unwrap();
@@ -261,7 +265,7 @@ fn subjects() -> impl Iterator<Item = String> {
 }
 
 /// Appends 0, 1, 2, ... to each subject during `work`, and returns how many. Every one of them has to be acknowledged.
-fn while_writing(toolbox: &Toolbox<'_>, work: impl FnOnce()) -> u32 {
+fn while_writing(toolbox: &ToolboxPod<'_>, work: impl FnOnce()) -> u32 {
     let writer = |subject: String| {
         let mut command = Command::new("kubectl");
         command.args([
@@ -307,7 +311,7 @@ fn while_writing(toolbox: &Toolbox<'_>, work: impl FnOnce()) -> u32 {
     writing.join().unwrap()
 }
 
-fn until_progress(team: &Team) {
+fn until_progress(team: &TeamNamespace) {
     let since = now_ms();
     eventually("another delivery", || {
         let last = team
@@ -321,16 +325,16 @@ fn until_progress(team: &Team) {
     });
 }
 
-fn until_taken(team: &Team, expected: &BTreeMap<String, Vec<String>>) {
+fn until_accepted(team: &TeamNamespace, expected: &BTreeMap<String, Vec<String>>) {
     eventually("all operations in order", || {
-        let taken = team.taken()?;
+        let taken = team.accepted()?;
         (taken == *expected)
             .then_some(())
             .ok_or_else(|| format!("{taken:?}"))
     });
 }
 
-fn the_rejected_customer_is_parked(installed: &Installation, team: &Team, pending: u32) {
+fn the_rejected_customer_is_parked(installed: &OperatorInstallation, team: &TeamNamespace, pending: u32) {
     team.until("Degraded", true, "QueuesParked");
     eventually("the columns", || {
         let row = team.try_kubectl(&["get", "raftconsumer", "--no-headers"])?;
@@ -349,13 +353,17 @@ fn the_rejected_customer_is_parked(installed: &Installation, team: &Team, pendin
         "{queues}"
     );
     assert!(text(&queue["error"]).contains("422"), "{queues}");
-    let shell = Shell::new(installed);
+    let shell = KubectlPluginShell::new(installed);
     let object = format!("raftconsumer/hook --namespace={}", team.namespace());
     shell.expect(&format!("consumer {object} queues"), 0, REJECTED);
     shell.expect(&format!("logs {object}"), 0, &team.consumer());
 }
 
-fn a_team_cannot_use_the_consumer_of_another(installed: &Installation, team: &Team, other: &Team) {
+fn a_team_cannot_use_the_consumer_of_another(
+    installed: &OperatorInstallation,
+    team: &TeamNamespace,
+    other: &TeamNamespace,
+) {
     let theirs = other.consumer();
     for command in [
         &["add", &theirs, "--update", "--prefix=other/"][..],
@@ -364,8 +372,8 @@ fn a_team_cannot_use_the_consumer_of_another(installed: &Installation, team: &Te
         &["delete", &theirs],
         &["add", &format!("{}.another", other.namespace()), "--start=new"],
     ] {
-        let refusal = team.raftctl(&[&["consumer"], command].concat()).unwrap_err();
-        assert!(refusal.contains("FORBIDDEN"), "{refusal}");
+        let rejection = team.raftctl(&[&["consumer"], command].concat()).unwrap_err();
+        assert!(rejection.contains("FORBIDDEN"), "{rejection}");
     }
     let audience = format!("--audience=raftlog.io/{}/events", installed.namespace());
     let token = team.kubectl(&["create", "token", "hook", &audience]);
@@ -382,18 +390,20 @@ fn a_team_cannot_use_the_consumer_of_another(installed: &Installation, team: &Te
     }
 }
 
-pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_a_restore(images: &Images) {
+pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_a_restore(
+    images: &ImagesUnderTest,
+) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     team::require_library();
-    let machines = Machines::given();
+    let machines = KubeNodeFaultInjector::from_env();
     let s3 = requirements::go_binary(archives::BINARY);
-    let installed = Installation::new("consumer", images);
-    let team = Team::new(&installed, 'b');
+    let installed = OperatorInstallation::new("consumer", images);
+    let team = TeamNamespace::new(&installed, 'b');
     watch(&installed, &[&team]);
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("backups")).unwrap();
     let (machine, archive) = archive(&installed);
-    let _server = archives::Server::start(&machines, &machine, &s3, directory.path());
+    let _server = archives::S3ServerProcess::start(&machines, &machine, &s3, directory.path());
     let expect = |kind: &str, is: bool, reason: &str, part: &str| {
         let message = team.until(kind, is, reason);
         assert!(message.contains(part), "{message}");
@@ -405,7 +415,7 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     spec["networkPolicy"] = json!({"enabled": true});
     spec["archive"] = archive.clone();
     spec["archive"]["flushInterval"] = json!("1s");
-    let cluster = RaftCluster::create(&installed, "events", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "events", &spec);
     team.start_endpoint(python, "none");
     cluster.until_ready(1);
     let members = cluster.pod_uids();
@@ -439,7 +449,7 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     spec["access"] = store(&installed, 1, &[&team])["access"].take();
     cluster.patch(&json!({"access": spec["access"]}));
     team.until("Ready", true, "Running");
-    until_taken(&team, &so_far);
+    until_accepted(&team, &so_far);
     let policy = installed.object("networkpolicy", "events").unwrap().to_string();
     assert!(policy.contains(team.namespace()), "{policy}");
 
@@ -473,17 +483,17 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
         (time > submitted).then_some(()).ok_or(time)
     });
     team.apply_consumer(installed.namespace(), "events");
-    until_taken(&team, &so_far);
+    until_accepted(&team, &so_far);
 
     team.kubectl(&["scale", "raftconsumer/hook", "--replicas=0"]);
     team.until("Ready", true, "Paused");
     submit("orders/1", "paused");
-    let refusal = team.try_patch(&json!({"delay": "401d"})).unwrap_err();
-    assert!(refusal.contains("at most 400d"), "{refusal}");
+    let rejection = team.try_patch(&json!({"delay": "401d"})).unwrap_err();
+    assert!(rejection.contains("at most 400d"), "{rejection}");
     team.try_patch(&json!({"delay": "1s"})).unwrap();
     let reserved = json!({"env": [{"name": "REPLICATOR_HTTP_TOKEN_FILE", "value": "/token"}]});
-    let refusal = team.try_patch(&reserved).unwrap_err();
-    assert!(refusal.contains("use the field"), "{refusal}");
+    let rejection = team.try_patch(&reserved).unwrap_err();
+    assert!(rejection.contains("use the field"), "{rejection}");
     let settings = json!({
         "podLabels": {"team": "blue"},
         "podAnnotations": {"note": "kept"},
@@ -508,7 +518,7 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
         .raftctl(&["consumer", "resume", &team.consumer(), "--output=json"])
         .unwrap();
     assert!(resumed.contains(r#""delay":"1s""#), "{resumed}");
-    until_taken(&team, &submit("refunds/1", "another-prefix"));
+    until_accepted(&team, &submit("refunds/1", "another-prefix"));
     let workers = team.workers();
 
     let ca = || team.kubectl(&["get", "configmap/hook-consumer", "--output=jsonpath={.data}"]);
@@ -524,7 +534,7 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
             .ok_or("the copy has the first CA")?;
         team.raftctl(&["consumer", "show", &team.consumer()])
     });
-    until_taken(&team, &submit("refunds/1", "with-another-ca"));
+    until_accepted(&team, &submit("refunds/1", "with-another-ca"));
     assert_eq!(cluster.pod_uids(), members);
 
     team.at_endpoint(&["touch", "/state/down"]).unwrap();
@@ -534,16 +544,16 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     team.until("Ready", false, "ClusterNotFound");
     spec["bootstrap"] = json!({"archive": archive});
     spec.as_object_mut().unwrap().remove("archive");
-    RaftCluster::create(&installed, "events", &spec).until("Restored", true);
+    RaftClusterHandle::create(&installed, "events", &spec).until("Restored", true);
     team.at_endpoint(&["rm", "/state/down"]).unwrap();
-    until_taken(&team, &submit("orders/1", "after-the-restore"));
+    until_accepted(&team, &submit("orders/1", "after-the-restore"));
     team.until("Ready", true, "Running");
     team.until("Degraded", false, "Fine");
     assert_eq!(team.workers(), workers);
 }
 
 /// The Kubernetes node for an S3 server, and the archive there. The test of archives uses the same port on the first node.
-fn archive(installed: &Installation) -> (String, Value) {
+fn archive(installed: &OperatorInstallation) -> (String, Value) {
     let [id, secret] = [
         ("ACCESS_KEY_ID", archives::KEY),
         ("SECRET_ACCESS_KEY", archives::SECRET),

@@ -1,22 +1,22 @@
 //! Copies of a cluster's objects and volumes, and the steps in docs/operating/copies.md.
 
-use kubernetes_tests::installation::Installation;
+use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::namespace_backup::NamespaceBackup;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::terminal::{Terminal, blocks, inject_sidecars};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::terminal::{DocsCommandRunner, blocks, inject_sidecars};
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
 
-fn id(cluster: &RaftCluster<'_>) -> String {
+fn id(cluster: &RaftClusterHandle<'_>) -> String {
     cluster.text("/status/clusterId").unwrap()
 }
 
-fn submit(cluster: &RaftCluster<'_>, operation: &str) {
+fn submit(cluster: &RaftClusterHandle<'_>, operation: &str) {
     cluster.raftctl(1, &["submit", operation]).unwrap();
 }
 
-fn until_holds(cluster: &RaftCluster<'_>, operations: &[&str]) {
+fn until_holds(cluster: &RaftClusterHandle<'_>, operations: &[&str]) {
     eventually(&format!("exactly {operations:?}"), || {
         let held = cluster.raftctl(1, &["--output", "raw", "watch"])?;
         held.lines()
@@ -26,14 +26,14 @@ fn until_holds(cluster: &RaftCluster<'_>, operations: &[&str]) {
     });
 }
 
-fn until_none(installed: &Installation, kinds: &str, selector: &str) {
+fn until_none(installed: &OperatorInstallation, kinds: &str, selector: &str) {
     eventually(&format!("no {kinds} with {selector}"), || {
         let names = installed.try_kubectl(&["get", kinds, "--selector", selector, "--output=name"])?;
         names.is_empty().then_some(()).ok_or(names)
     });
 }
 
-fn until_stopped(copy: &RaftCluster<'_>, original: &Installation) {
+fn until_stopped(copy: &RaftClusterHandle<'_>, original: &OperatorInstallation) {
     let message = copy.until_reason("Stalled", true, "CopyOfAnotherCluster").message;
     assert!(
         message.contains(&format!("{}/demo", original.namespace())),
@@ -47,7 +47,7 @@ fn until_stopped(copy: &RaftCluster<'_>, original: &Installation) {
 }
 
 /// Runs the commands of the manual, which are those of the condition, in a namespace that injects sidecars.
-fn give_new_id(copy: &RaftCluster<'_>) {
+fn give_new_id(copy: &RaftClusterHandle<'_>) {
     let message = copy.until("Stalled", true).message;
     let steps = blocks("docs/operating/copies.md", "## Make a copy a cluster of its own");
     let [inspect, keep] = [&steps[0], &steps[1]].map(|step| step.replace("demo", copy.name()));
@@ -56,7 +56,7 @@ fn give_new_id(copy: &RaftCluster<'_>) {
         inspect.starts_with(advised[0]) && keep.starts_with(advised[1]),
         "{message}"
     );
-    let terminal = Terminal::open(copy.installation(), &[]);
+    let terminal = DocsCommandRunner::open(copy.installation(), &[]);
     let mesh = inject_sidecars(&copy.installation().images().node);
     let said = terminal.run(&format!("{mesh}{inspect}")).unwrap();
     // The last of the best PVCs, because the first pod is the easy case.
@@ -66,12 +66,12 @@ fn give_new_id(copy: &RaftCluster<'_>) {
 }
 
 /// The copy first runs without an operator. At the end, the same backup replaces the original.
-pub(crate) fn a_restore_drill_leaves_the_original_alone_and_gets_a_new_id(images: &Images) {
+pub(crate) fn a_restore_drill_leaves_the_original_alone_and_gets_a_new_id(images: &ImagesUnderTest) {
     let shell = requirements::image("ledger", images.ledger.as_deref());
-    let production = Installation::new("original", images);
-    let mut spec = small(3);
+    let production = OperatorInstallation::new("original", images);
+    let mut spec = small_spec(3);
     spec["console"] = json!({"enabled": true});
-    let original = RaftCluster::create(&production, "demo", &spec);
+    let original = RaftClusterHandle::create(&production, "demo", &spec);
     let consumer = json!({
         "apiVersion": "raftlog.io/v1alpha1", "kind": "RaftConsumer", "metadata": {"name": "hook"},
         "spec": {
@@ -93,7 +93,7 @@ pub(crate) fn a_restore_drill_leaves_the_original_alone_and_gets_a_new_id(images
 
     let drill = production.neighbour("drill");
     backup.restore(&drill);
-    let copy = RaftCluster::existing(&drill, "demo");
+    let copy = RaftClusterHandle::existing(&drill, "demo");
     for node in 1..=3 {
         eventually("a copied node to refuse its data", || {
             let log = drill.try_kubectl(&["logs", &copy.pod(node), "--container=node"])?;
@@ -147,13 +147,13 @@ pub(crate) fn a_restore_drill_leaves_the_original_alone_and_gets_a_new_id(images
 }
 
 /// The PVCs have no annotations. One copy has the images and the status of the original. The other has only its volume, under another name.
-pub(crate) fn copies_of_the_fourth_release_are_stopped(images: &Images) {
+pub(crate) fn copies_of_the_fourth_release_are_stopped(images: &ImagesUnderTest) {
     let shell = requirements::image("ledger", images.ledger.as_deref());
     let fourth = requirements::release("fourth", images.fourth.as_ref());
-    let production = Installation::new("old-original", images);
-    let mut spec = small(1);
+    let production = OperatorInstallation::new("old-original", images);
+    let mut spec = small_spec(1);
     spec["image"] = json!({"node": fourth.node, "replicator": fourth.replicator});
-    let original = RaftCluster::create(&production, "demo", &spec);
+    let original = RaftClusterHandle::create(&production, "demo", &spec);
     original.until_ready(1);
     submit(&original, "saved");
     let mut backup = NamespaceBackup::take(&production, shell);
@@ -175,9 +175,9 @@ pub(crate) fn copies_of_the_fourth_release_are_stopped(images: &Images) {
     backup.claims[0]["metadata"]["name"] = json!("data-twin-0");
     backup.claims[0]["metadata"]["labels"]["app.kubernetes.io/instance"] = json!("twin");
     backup.restore_volumes(&production);
-    let twin = RaftCluster::create(&production, "twin", &small(1));
+    let twin = RaftClusterHandle::create(&production, "twin", &small_spec(1));
 
-    for copy in [RaftCluster::existing(&drill, "demo"), twin] {
+    for copy in [RaftClusterHandle::existing(&drill, "demo"), twin] {
         until_stopped(&copy, &production);
         give_new_id(&copy);
         assert_ne!(id(&copy), id(&original));

@@ -4,18 +4,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use kubernetes_tests::command::{root, run, try_run_with};
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::machines::Machines;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use processes::secrets::files_with;
 use serde_json::{Value, json};
 
-use crate::archives::{self, BINARY, OWN_REPLICATOR, Server, run_on_volume, until_archived};
-use crate::plugin::Shell;
+use crate::archives::{self, BINARY, OWN_REPLICATOR, S3ServerProcess, run_on_volume, until_archived};
+use crate::plugin::KubectlPluginShell;
 use crate::rewinds::create_secret;
 
 const REPLICAS: u32 = 3;
@@ -29,16 +29,16 @@ const KEPT: &str = "an-order-that-stays";
 /// The number of operations of 100 kB that push earlier ones into a chunk.
 const PADDING: usize = 100;
 
-pub(crate) fn a_secret_leaves_all_volumes_and_the_archive_under_load(images: &Images) {
+pub(crate) fn a_secret_leaves_all_volumes_and_the_archive_under_load(images: &ImagesUnderTest) {
     let tools = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("erasure", images);
-    let shell = Shell::new(&installed);
+    let installed = OperatorInstallation::new("erasure", images);
+    let shell = KubectlPluginShell::new(&installed);
     let store = tempfile::tempdir().unwrap();
     let (_server, endpoint) = start_store(&installed, store.path());
-    let cluster = RaftCluster::create(&installed, "events", &spec(&installed, &endpoint));
+    let cluster = RaftClusterHandle::create(&installed, "events", &spec(&installed, &endpoint));
     cluster.until_ready(REPLICAS);
     cluster.until_status("featureLevel", 6);
-    let before = Before::fill(&cluster);
+    let before = PreErasureState::fill(&cluster);
     until_archived(&cluster, before.last_index);
     assert!(!search(store.path()).is_empty(), "the archive lacks the secret");
     for node in 1..=REPLICAS {
@@ -52,12 +52,12 @@ pub(crate) fn a_secret_leaves_all_volumes_and_the_archive_under_load(images: &Im
         });
     }
 
-    let toolbox = Toolbox::with_token(&installed, "events");
-    let writer = Writer::start(&toolbox, &cluster);
+    let toolbox = ToolboxPod::with_token(&installed, "events");
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     let endpoints = format!("--endpoints={}", cluster.endpoints(REPLICAS));
     let as_admin = toolbox.raftctl(&[&endpoints, "erase", "--subject", CUSTOMER, "--yes"]);
-    let refusal = as_admin.unwrap_err();
-    assert!(refusal.contains("may: [erase"), "{refusal}");
+    let rejection = as_admin.unwrap_err();
+    assert!(rejection.contains("may: [erase"), "{rejection}");
 
     stop_last_member(&cluster);
     shell.expect(&format!("erase events --subject {CUSTOMER} --yes"), 0, "");
@@ -82,9 +82,9 @@ pub(crate) fn a_secret_leaves_all_volumes_and_the_archive_under_load(images: &Im
     run_the_sample(&cluster, &shell);
 }
 
-fn spec(installed: &Installation, endpoint: &str) -> Value {
+fn spec(installed: &OperatorInstallation, endpoint: &str) -> Value {
     let account = |name: &str| json!({"serviceAccount": format!("{}/{name}", installed.namespace())});
-    let mut spec = small(REPLICAS);
+    let mut spec = small_spec(REPLICAS);
     spec["storage"]["size"] = json!("64Mi");
     spec["raft"]["snapshot"] = json!({});
     spec["replicator"] = json!({"retention": {"all": true}, "executor": {"none": {}}});
@@ -101,7 +101,7 @@ fn spec(installed: &Installation, endpoint: &str) -> Value {
 }
 
 /// Starts an S3 server that keeps its objects in `directory`. Returns it with its URL.
-fn start_store(installed: &Installation, directory: &Path) -> (Server, String) {
+fn start_store(installed: &OperatorInstallation, directory: &Path) -> (S3ServerProcess, String) {
     fs::create_dir(directory.join("backups")).unwrap();
     let machine = &installed.objects("nodes", "").unwrap()[0];
     let name = machine["metadata"]["name"].as_str().unwrap();
@@ -109,20 +109,21 @@ fn start_store(installed: &Installation, directory: &Path) -> (Server, String) {
     let internal = addresses.find(|address| address["type"] == "InternalIP").unwrap();
     let endpoint = format!("http://{}:{PORT}", internal["address"].as_str().unwrap());
     let binary = requirements::go_binary(BINARY);
-    let server = Server::start_on_port(&Machines::given(), name, &binary, directory, PORT);
+    let server =
+        S3ServerProcess::start_on_port(&KubeNodeFaultInjector::from_env(), name, &binary, directory, PORT);
     create_secret(installed, "s3", archives::SECRET);
     (server, endpoint)
 }
 
 /// A quota keeps the pod from coming back.
-fn stop_last_member(cluster: &RaftCluster<'_>) {
+fn stop_last_member(cluster: &RaftClusterHandle<'_>) {
     let installed = cluster.installation();
     installed.kubectl(&["create", "quota", "no-pods", "--hard=pods=0"]);
     installed.kubectl(&["wait", "quota/no-pods", "--for=jsonpath={.status.hard.pods}=0"]);
     installed.kubectl(&["delete", "pod", &cluster.pod(REPLICAS)]);
 }
 
-fn start_last_member(cluster: &RaftCluster<'_>) {
+fn start_last_member(cluster: &RaftClusterHandle<'_>) {
     let installed = cluster.installation();
     installed.kubectl(&["delete", "quota", "no-pods"]);
     // A change ends the backoff of the StatefulSet.
@@ -138,7 +139,7 @@ fn search(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Searches a copy of the volume of a node. An error of tar spoils the copy, so no file is left out unnoticed.
-fn search_volume(cluster: &RaftCluster<'_>, node: u32, image: &str) -> Vec<PathBuf> {
+fn search_volume(cluster: &RaftClusterHandle<'_>, node: u32, image: &str) -> Vec<PathBuf> {
     let pack = "tar -cz -C /data --exclude=lost+found --warning=none . | base64";
     let packed = tempfile::NamedTempFile::new().unwrap();
     fs::write(packed.path(), run_on_volume(cluster, node, image, pack)).unwrap();
@@ -153,15 +154,15 @@ fn search_volume(cluster: &RaftCluster<'_>, node: u32, image: &str) -> Vec<PathB
 }
 
 /// The state that clients saw before the erasure.
-struct Before {
+struct PreErasureState {
     operations: Vec<Value>,
     last_index: u64,
     order_index: u64,
 }
 
-impl Before {
+impl PreErasureState {
     /// Appends the secret as the first and as the last operation.
-    fn fill(cluster: &RaftCluster<'_>) -> Self {
+    fn fill(cluster: &RaftClusterHandle<'_>) -> Self {
         submit(cluster, &["--subject", CUSTOMER, LEAKED]);
         let order_index = submit_order(cluster);
         submit(cluster, &["--subject=visits/1", "a-visit"]);
@@ -184,7 +185,7 @@ impl Before {
         }
     }
 
-    fn check_operations(&self, cluster: &RaftCluster<'_>, node: u32) {
+    fn check_operations(&self, cluster: &RaftClusterHandle<'_>, node: u32) {
         let operations = read(cluster, node, self.last_index);
         assert_eq!(operations.len(), self.operations.len(), "node {node}");
         for (old, new) in self.operations.iter().zip(&operations) {
@@ -198,7 +199,7 @@ impl Before {
         }
     }
 
-    fn check_token_key_and_consumer(&self, cluster: &RaftCluster<'_>) {
+    fn check_token_key_and_consumer(&self, cluster: &RaftClusterHandle<'_>) {
         let token = self.operations[0]["resume_token"].as_str().unwrap();
         let resume = format!("--resume={token}");
         let next = cluster.raftctl(1, &["watch", &resume, "--limit=1", "--output=raw"]);
@@ -209,21 +210,21 @@ impl Before {
 }
 
 /// Returns the index of the operation.
-fn submit(cluster: &RaftCluster<'_>, arguments: &[&str]) -> u64 {
+fn submit(cluster: &RaftClusterHandle<'_>, arguments: &[&str]) -> u64 {
     let command = [&["--output=json", "submit"], arguments].concat();
     let text = cluster.raftctl(1, &command).unwrap();
-    let answer: Value = serde_json::from_str(&text).unwrap();
-    answer["index"].as_u64().unwrap()
+    let response: Value = serde_json::from_str(&text).unwrap();
+    response["index"].as_u64().unwrap()
 }
 
-fn submit_order(cluster: &RaftCluster<'_>) -> u64 {
+fn submit_order(cluster: &RaftClusterHandle<'_>) -> u64 {
     submit(
         cluster,
         &["--subject=orders/1", "--idempotency-key=order-1", KEPT],
     )
 }
 
-fn pad(cluster: &RaftCluster<'_>) {
+fn pad(cluster: &RaftClusterHandle<'_>) {
     let line =
         |number: usize| json!({"number": number, "note": "some text ".repeat(10_000)}).to_string() + "\n";
     let lines: String = (0..PADDING).map(line).collect();
@@ -237,7 +238,7 @@ fn pad(cluster: &RaftCluster<'_>) {
 }
 
 /// The operations of one replicator, with their attributes.
-fn read(cluster: &RaftCluster<'_>, node: u32, last_index: u64) -> Vec<Value> {
+fn read(cluster: &RaftClusterHandle<'_>, node: u32, last_index: u64) -> Vec<Value> {
     let to = format!("--to={last_index}");
     let watch = ["watch", OWN_REPLICATOR, "--from=1", &to, "--output=json"];
     let text = eventually("the history", || cluster.raftctl(node, &watch));
@@ -246,7 +247,7 @@ fn read(cluster: &RaftCluster<'_>, node: u32, last_index: u64) -> Vec<Value> {
         .collect()
 }
 
-fn until_the_order_is_pending(cluster: &RaftCluster<'_>) {
+fn until_the_order_is_pending(cluster: &RaftClusterHandle<'_>) {
     eventually("the consumer to have the order", || {
         let text = cluster.raftctl(1, &["--output=json", "consumer", "show", "shipping"])?;
         let consumer: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
@@ -255,7 +256,7 @@ fn until_the_order_is_pending(cluster: &RaftCluster<'_>) {
 }
 
 /// Runs the Job of the sample with its own age, which spares the visit, and with an age that the visit has reached.
-fn run_the_sample(cluster: &RaftCluster<'_>, shell: &Shell<'_>) {
+fn run_the_sample(cluster: &RaftClusterHandle<'_>, shell: &KubectlPluginShell<'_>) {
     let installed = cluster.installation();
     let namespace = installed.namespace();
     let sample = fs::read_to_string(root().join("deploy/samples/erasure.yaml")).unwrap();

@@ -2,11 +2,11 @@
 //! executor continues where it was.
 
 use kubernetes_tests::containers;
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, is_true, small};
-use kubernetes_tests::receiver::Receiver;
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, is_true, small_spec};
+use kubernetes_tests::receiver::WebhookReceiverPod;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
@@ -15,16 +15,16 @@ const REPLICAS: u32 = 3;
 const MARK: &str = "RAFT_TEST_RUN";
 const STATE_MACHINE: &str = "state-machine";
 
-pub(crate) fn a_hanging_endpoint_keeps_pods_in_their_service(images: &Images) {
+pub(crate) fn a_hanging_endpoint_keeps_pods_in_their_service(images: &ImagesUnderTest) {
     let python = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("http", images);
-    let receiver = Receiver::hanging(&installed, python);
+    let installed = OperatorInstallation::new("http", images);
+    let receiver = WebhookReceiverPod::hanging(&installed, python);
     let http = json!({
-        "url": Receiver::url(), "timeout": "1s", "retry": {"backoff": {"min": "100ms", "max": "1s"}},
+        "url": WebhookReceiverPod::url(), "timeout": "1s", "retry": {"backoff": {"min": "100ms", "max": "1s"}},
     });
-    let cluster = RaftCluster::create(&installed, "demo", &spec(&json!({ "http": http })));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec(&json!({ "http": http })));
     cluster.until_ready(REPLICAS);
-    let toolbox = Toolbox::new(&installed, None);
+    let toolbox = ToolboxPod::new(&installed, None);
     let operations: Vec<String> = (1..=20).map(|number| format!("operation-{number}")).collect();
     submit(&toolbox, &operations[..10]);
 
@@ -39,7 +39,7 @@ pub(crate) fn a_hanging_endpoint_keeps_pods_in_their_service(images: &Images) {
     });
     assert!(!failure.is_empty());
     for condition in ["Ready", "Available"] {
-        assert!(cluster.condition(condition).unwrap().is, "{condition}");
+        assert!(cluster.condition(condition).unwrap().is_true, "{condition}");
     }
     assert_eq!(served(&installed, "demo"), Ok(3), "pods stay in their Service");
     submit(&toolbox, &operations[10..]);
@@ -48,7 +48,7 @@ pub(crate) fn a_hanging_endpoint_keeps_pods_in_their_service(images: &Images) {
     eventually(
         "all operations to be taken from each replicator, in order",
         || {
-            let taken = receiver.taken()?;
+            let taken = receiver.accepted()?;
             let all = taken.len() == 3
                 && taken.values().all(|of_client| {
                     let in_order = of_client.iter().map(|(_, operation)| operation.as_str());
@@ -57,21 +57,21 @@ pub(crate) fn a_hanging_endpoint_keeps_pods_in_their_service(images: &Images) {
             all.then_some(()).ok_or_else(|| format!("{taken:#?}"))
         },
     );
-    until_fine(&cluster);
+    until_healthy(&cluster);
     until_applied(&cluster, 20);
 }
 
-pub(crate) fn a_crashing_state_machine_is_reported_and_repaired_by_the_spec(images: &Images) {
-    let installed = Installation::new("crashes", images);
+pub(crate) fn a_crashing_state_machine_is_reported_and_repaired_by_the_spec(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("crashes", images);
     // The container prints the reason, and exits with 2.
     let broken = json!({"image": images.node, "command": ["/raft-node", "--no-such-flag"]});
-    let cluster = RaftCluster::create(&installed, "demo", &spec(&json!({ "stateMachine": broken })));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec(&json!({ "stateMachine": broken })));
     cluster.until("Available", true);
-    let toolbox = Toolbox::new(&installed, None);
+    let toolbox = ToolboxPod::new(&installed, None);
     // The last output comes from the kubelet, which cannot always read it. It is reported after one of the next exits.
     eventually("the exit code in the condition", || {
         let failing = cluster.condition("ExecutorFailing")?;
-        let told = failing.is
+        let told = failing.is_true
             && failing.reason == "CrashLoopBackOff"
             && [
                 "exit code 2",
@@ -105,7 +105,7 @@ pub(crate) fn a_crashing_state_machine_is_reported_and_repaired_by_the_spec(imag
     };
     cluster.patch(&json!({"replicator": {"executor": repaired}}));
     cluster.until_ready(REPLICAS);
-    until_fine(&cluster);
+    until_healthy(&cluster);
     until_applied(&cluster, 1);
     eventually("Services to reach ready pods only, as ever", || {
         let service = installed.object("service", "demo")?;
@@ -114,25 +114,25 @@ pub(crate) fn a_crashing_state_machine_is_reported_and_repaired_by_the_spec(imag
     });
 }
 
-pub(crate) fn a_key_value_store_survives_restarts_of_containers_and_pods(images: &Images) {
+pub(crate) fn a_key_value_store_survives_restarts_of_containers_and_pods(images: &ImagesUnderTest) {
     let image = requirements::image("key-value", images.key_value.as_deref());
-    let installed = Installation::new("kv", images);
-    let machines = Machines::new(&installed, image);
+    let installed = OperatorInstallation::new("kv", images);
+    let machines = StateMachineClusterFixture::new(&installed, image);
     machines.executed(&["put greeting hello", "cas greeting hello goodbye", "get greeting"]);
-    machines.all_answer("get greeting", "value goodbye");
+    machines.until_all_return("get greeting", "value goodbye");
     for (node, from, to) in [(1, "goodbye", "one"), (2, "one", "two"), (3, "two", "three")] {
         machines.crash(node, STATE_MACHINE);
         machines.executed(&[&format!("cas greeting {from} {to}")]);
-        machines.all_answer("get greeting", &format!("value {to}"));
+        machines.until_all_return("get greeting", &format!("value {to}"));
     }
     machines.restart_pods();
-    machines.all_answer("get greeting", "value three");
+    machines.until_all_return("get greeting", "value three");
 }
 
-pub(crate) fn a_python_ledger_applies_each_transfer_once_under_kills(images: &Images) {
+pub(crate) fn a_python_ledger_applies_each_transfer_once_under_kills(images: &ImagesUnderTest) {
     let image = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("ledger", images);
-    let machines = Machines::new(&installed, image);
+    let installed = OperatorInstallation::new("ledger", images);
+    let machines = StateMachineClusterFixture::new(&installed, image);
     let rounds = requirements::rounds(12);
     machines.executed(&[&format!("open alice {}", 1_000 * rounds), "open bob 0"]);
     // Each container and each pod is killed in turn, while transfers continue.
@@ -153,10 +153,10 @@ pub(crate) fn a_python_ledger_applies_each_transfer_once_under_kills(images: &Im
             }
         });
     }
-    let whole = |machines: &Machines<'_>| {
-        machines.all_answer("balance bob", &(50 * rounds).to_string());
-        machines.all_answer("total", &(1_000 * rounds).to_string());
-        machines.all_answer("transfers", &(5 * rounds).to_string());
+    let whole = |machines: &StateMachineClusterFixture<'_>| {
+        machines.until_all_return("balance bob", &(50 * rounds).to_string());
+        machines.until_all_return("total", &(1_000 * rounds).to_string());
+        machines.until_all_return("transfers", &(5 * rounds).to_string());
     };
     whole(&machines);
     machines.restart_pods();
@@ -164,22 +164,23 @@ pub(crate) fn a_python_ledger_applies_each_transfer_once_under_kills(images: &Im
 }
 
 /// A cluster whose operations are applied by containers.
-struct Machines<'a> {
-    cluster: RaftCluster<'a>,
-    toolbox: Toolbox<'a>,
+struct StateMachineClusterFixture<'a> {
+    cluster: RaftClusterHandle<'a>,
+    toolbox: ToolboxPod<'a>,
 }
 
-impl<'a> Machines<'a> {
-    fn new(installed: &'a Installation, image: &str) -> Self {
+impl<'a> StateMachineClusterFixture<'a> {
+    fn new(installed: &'a OperatorInstallation, image: &str) -> Self {
         let env = json!([{"name": MARK, "value": installed.namespace()}]);
         let machine = json!({"image": image, "env": env});
-        let cluster = RaftCluster::create(installed, "demo", &spec(&json!({ "stateMachine": machine })));
+        let cluster =
+            RaftClusterHandle::create(installed, "demo", &spec(&json!({ "stateMachine": machine })));
         cluster.until_ready(REPLICAS);
-        let toolbox = Toolbox::new(installed, None);
+        let toolbox = ToolboxPod::new(installed, None);
         Self { cluster, toolbox }
     }
 
-    /// Submits operations, and waits until they are executed. If an answer is lost, the client submits again in the
+    /// Submits operations, and waits until they are executed. If a response is lost, the client submits again in the
     /// same session, which is the same operation.
     fn executed(&self, operations: &[&str]) {
         let endpoints = self.cluster.endpoints(REPLICAS);
@@ -197,8 +198,8 @@ impl<'a> Machines<'a> {
         assert!(!said.contains("invalid"), "{said}");
     }
 
-    /// Waits until each state machine returns this answer itself.
-    fn all_answer(&self, query: &str, expected: &str) {
+    /// Waits until each state machine returns this response itself.
+    fn until_all_return(&self, query: &str, expected: &str) {
         for node in 1..=REPLICAS {
             let pod = self.cluster.pod(node);
             let name = self.cluster.name();
@@ -255,7 +256,7 @@ impl<'a> Machines<'a> {
         let machines = containers::processes(&[&marks[0], &marks[1]]);
         match machines.first() {
             Some(&machine) if container != STATE_MACHINE => {
-                containers::beside(machine, &format!("raft-{container}"))
+                containers::in_same_pod(machine, &format!("raft-{container}"))
             }
             _ => machines,
         }
@@ -272,7 +273,7 @@ impl<'a> Machines<'a> {
         status["restartCount"].as_u64().ok_or_else(|| format!("{status}"))
     }
 
-    /// Deletes a pod without a grace period, as if its Kubernetes node were given up, and waits until all pods are ready.
+    /// Deletes a pod without a grace period, as if its Kubernetes node were lost, and waits until all pods are ready.
     fn delete_pod(&self, node: u32) {
         let installed = self.cluster.installation();
         let pod = self.cluster.pod(node);
@@ -296,13 +297,13 @@ impl<'a> Machines<'a> {
 }
 
 fn spec(executor: &Value) -> Value {
-    let mut spec = small(REPLICAS);
+    let mut spec = small_spec(REPLICAS);
     spec["replicator"] = json!({ "executor": executor });
     spec
 }
 
 /// Submits operations through the Service, to any pod.
-fn submit(toolbox: &Toolbox<'_>, operations: &[String]) {
+fn submit(toolbox: &ToolboxPod<'_>, operations: &[String]) {
     let operations: Vec<&str> = operations.iter().map(String::as_str).collect();
     let flags = ["--endpoints", "demo:5001", "submit"];
     eventually("the operations to be submitted", || {
@@ -311,7 +312,7 @@ fn submit(toolbox: &Toolbox<'_>, operations: &[String]) {
 }
 
 /// Returns the number of addresses to which a Service sends clients.
-fn served(installed: &Installation, service: &str) -> Result<usize, String> {
+fn served(installed: &OperatorInstallation, service: &str) -> Result<usize, String> {
     let selector = format!("kubernetes.io/service-name={service}");
     let slices = installed.objects("endpointslices", &selector)?;
     let endpoints = slices
@@ -323,14 +324,14 @@ fn served(installed: &Installation, service: &str) -> Result<usize, String> {
 }
 
 /// Waits until no executor fails, and until that is reported.
-fn until_fine(cluster: &RaftCluster<'_>) {
+fn until_healthy(cluster: &RaftClusterHandle<'_>) {
     cluster.until("ExecutorFailing", false);
     cluster.until_event("ExecutorRecovered", "no executor fails");
     assert!(is_true(&cluster.object().unwrap(), "Available"));
 }
 
 /// Waits until the status shows this applied index for all members.
-fn until_applied(cluster: &RaftCluster<'_>, index: u64) {
+fn until_applied(cluster: &RaftClusterHandle<'_>, index: u64) {
     eventually(&format!("applied index {index} of all members"), || {
         let object = cluster.object()?;
         let members = object.pointer("/status/members").and_then(Value::as_array);
@@ -344,7 +345,7 @@ fn until_applied(cluster: &RaftCluster<'_>, index: u64) {
     });
 }
 
-/// Removes consecutive repeats, which are retries after a lost answer.
+/// Removes consecutive repeats, which are retries after a lost response.
 fn without_repeats<'a>(operations: impl Iterator<Item = &'a str>) -> Vec<String> {
     let mut seen: Vec<String> = Vec::new();
     for operation in operations {

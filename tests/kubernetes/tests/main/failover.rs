@@ -1,15 +1,15 @@
 //! The loss of the leader, while clients write.
 
-use kubernetes_tests::cordon::Cordon;
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::machines::{Fault, Machines};
-use kubernetes_tests::observer::Observer;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::cordon::CordonGuard;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::kube_node_faults::{KubeNodeFault, KubeNodeFaultInjector};
+use kubernetes_tests::observer::NodeStatusRecorder;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::report::{distribution, now_ms};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use serde_json::Value;
 
 const REPLICAS: u32 = 5;
@@ -22,27 +22,27 @@ const SEEN_LATE_MS: i64 = 50;
 /// The binary that observes nodes.
 const POLL_NODES: &str = env!("CARGO_BIN_EXE_poll-nodes");
 
-pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: &Images) {
-    let installed = Installation::alone("handover", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
+pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::exclusive("handover", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(REPLICAS));
     cluster.until_ready(REPLICAS);
-    let toolbox = Toolbox::new(&installed, None);
-    let writer = Writer::start(&toolbox, &cluster);
+    let toolbox = ToolboxPod::new(&installed, None);
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     let mut gaps = Vec::new();
     let mut services = Vec::new();
     for _ in 0..requirements::rounds(5) {
-        let old = leading(&cluster);
+        let old = leader_pod(&cluster);
         let deleted = uid(&installed, &old).unwrap();
         let began = now_ms();
         installed.kubectl(&["delete", "pod", &old, "--wait=false"]);
         let (new, moved_at) = eventually("the Service to move to a new leader", || {
-            let pod = leading(&cluster);
+            let pod = leader_pod(&cluster);
             (pod != old)
                 .then(|| (pod, now_ms()))
                 .ok_or_else(|| format!("it is still at {old}"))
         });
         let took_over = eventually("an operation that the new leader accepted", || {
-            let told = writer.told();
+            let told = writer.acknowledgements();
             let mut since = told.iter().filter(|told| told.at_ms >= began);
             let found = since.find(|told| cluster.pod(told.leader) == new);
             found
@@ -74,21 +74,24 @@ pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: 
     }
 }
 
-pub(crate) fn a_new_leader_is_elected_when_the_leaders_machine_fails(images: &Images) {
-    let machines = Machines::given();
-    let installed = Installation::alone("machines", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
+pub(crate) fn a_new_leader_is_elected_when_the_leaders_machine_fails(images: &ImagesUnderTest) {
+    let machines = KubeNodeFaultInjector::from_env();
+    let installed = OperatorInstallation::exclusive("machines", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(REPLICAS));
     cluster.until_ready(REPLICAS);
     // The Kubernetes node of the clients is not broken. The scheduler may give one a majority of the pods, so it has to be that one.
-    let spared = fullest_machine(&cluster);
-    let toolbox = Toolbox::new(&installed, Some(&spared));
-    let writer = Writer::start(&toolbox, &cluster);
+    let spared = fullest_kube_node(&cluster);
+    let toolbox = ToolboxPod::new(&installed, Some(&spared));
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     let mut all = Vec::new();
-    for (fault, name) in [(Fault::Isolation, "cut off"), (Fault::Crash, "crashed")] {
-        let mut times = Times::default();
+    for (fault, name) in [
+        (KubeNodeFault::Isolation, "cut off"),
+        (KubeNodeFault::Crash, "crashed"),
+    ] {
+        let mut times = FailoverTimings::default();
         for _ in 0..requirements::rounds(3) {
-            let round = Round {
-                machines: &machines,
+            let round = FailoverRound {
+                injector: &machines,
                 cluster: &cluster,
                 toolbox: &toolbox,
                 spared: &spared,
@@ -109,13 +112,13 @@ pub(crate) fn a_new_leader_is_elected_when_the_leaders_machine_fails(images: &Im
 }
 
 #[derive(Default)]
-struct Times {
+struct FailoverTimings {
     elections: Vec<i64>,
     leader_unready: Vec<i64>,
     followers_unready: Vec<i64>,
 }
 
-impl Times {
+impl FailoverTimings {
     fn print(&self, name: &str) {
         distribution(
             &format!("leader's Kubernetes node {name}: until a new leader"),
@@ -156,25 +159,25 @@ impl Times {
 }
 
 /// Breaks and repairs a Kubernetes node with the leader.
-struct Round<'a> {
-    machines: &'a Machines,
-    cluster: &'a RaftCluster<'a>,
-    toolbox: &'a Toolbox<'a>,
+struct FailoverRound<'a> {
+    injector: &'a KubeNodeFaultInjector,
+    cluster: &'a RaftClusterHandle<'a>,
+    toolbox: &'a ToolboxPod<'a>,
     spared: &'a str,
 }
 
-impl Round<'_> {
+impl FailoverRound<'_> {
     /// Returns the term of the new leader.
-    fn run(&self, fault: Fault, times: &mut Times) -> u64 {
+    fn run(&self, fault: KubeNodeFault, times: &mut FailoverTimings) -> u64 {
         let (leader, machine) = self.leader_elsewhere();
-        let placed = placed_members(self.cluster);
-        let (inside, outside): (Vec<_>, Vec<_>) = placed.iter().partition(|pod| pod.machine == machine);
-        let observe = |machine: &str, pods: &[&Placed]| {
+        let placed = scheduled_members(self.cluster);
+        let (inside, outside): (Vec<_>, Vec<_>) = placed.iter().partition(|pod| pod.kube_node == machine);
+        let observe = |machine: &str, pods: &[&ScheduledPod]| {
             let pods: Vec<String> = pods
                 .iter()
                 .map(|pod| format!("{}={}:8001", pod.name, pod.ip))
                 .collect();
-            Observer::new(self.machines, machine, POLL_NODES, &pods)
+            NodeStatusRecorder::new(self.injector, machine, POLL_NODES, &pods)
         };
         let from_outside = observe(self.spared, &outside);
         let from_inside = observe(&machine, &inside);
@@ -183,14 +186,14 @@ impl Round<'_> {
         })
         .term;
         let began = now_ms();
-        let broken = self.machines.break_it(&machine, fault);
+        let broken = self.injector.inject(&machine, fault);
         // The leader hears its peers until the command has cut it off, which takes long on a busy host.
         let cut_off = now_ms();
         let elected = eventually("a new leader", || {
             from_outside.first(began, |seen| seen.role == "leader" && seen.term > term)
         });
         times.elections.push(elected.at_ms.saturating_sub(began));
-        if fault == Fault::Isolation {
+        if fault == KubeNodeFault::Isolation {
             for pod in &inside {
                 let unready = eventually("503 inside the Kubernetes node", || {
                     from_inside.first(began, |seen| seen.pod == pod.name && seen.code == 503)
@@ -210,17 +213,17 @@ impl Round<'_> {
     /// Returns a leader on a Kubernetes node that may be broken: it is not that of the clients, and has no majority of the
     /// pods.
     fn leader_elsewhere(&self) -> (String, String) {
-        let placed = placed_members(self.cluster);
-        let may_lead = |pod: &&Placed| {
-            let beside = placed.iter().filter(|other| other.machine == pod.machine);
-            pod.machine != self.spared && beside.count() < 3
+        let placed = scheduled_members(self.cluster);
+        let may_lead = |pod: &&ScheduledPod| {
+            let beside = placed.iter().filter(|other| other.kube_node == pod.kube_node);
+            pod.kube_node != self.spared && beside.count() < 3
         };
-        let heirs: Vec<&Placed> = placed.iter().filter(may_lead).collect();
+        let heirs: Vec<&ScheduledPod> = placed.iter().filter(may_lead).collect();
         assert!(!heirs.is_empty(), "no Kubernetes node can be broken: {placed:?}");
         eventually("a leader on a Kubernetes node that may be broken", || {
             let leader = self.toolbox.leader(self.cluster, REPLICAS)?;
             if let Some(pod) = heirs.iter().find(|pod| pod.name == leader) {
-                return Ok((leader, pod.machine.clone()));
+                return Ok((leader, pod.kube_node.clone()));
             }
             let to = heirs
                 .iter()
@@ -235,46 +238,50 @@ impl Round<'_> {
 }
 
 #[derive(Debug)]
-struct Placed {
+struct ScheduledPod {
     name: String,
-    machine: String,
+    kube_node: String,
     ip: String,
 }
 
-fn uid(installed: &Installation, pod: &str) -> Result<String, String> {
+fn uid(installed: &OperatorInstallation, pod: &str) -> Result<String, String> {
     let pod = installed.object("pod", pod)?;
     let uid = pod.pointer("/metadata/uid").and_then(Value::as_str);
     uid.map(str::to_owned).ok_or_else(|| "it has no UID".to_owned())
 }
 
-fn placed(installed: &Installation, pod: &str) -> Placed {
+fn scheduled_pod(installed: &OperatorInstallation, pod: &str) -> ScheduledPod {
     eventually(&format!("the location of {pod}"), || {
         let object = installed.object("pod", pod)?;
         let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
         let location = text("/spec/nodeName").zip(text("/status/podIP"));
         let (machine, ip) = location.ok_or_else(|| format!("{pod} has none"))?;
-        Ok(Placed {
+        Ok(ScheduledPod {
             name: pod.to_owned(),
-            machine,
+            kube_node: machine,
             ip,
         })
     })
 }
 
-fn placed_members(cluster: &RaftCluster<'_>) -> Vec<Placed> {
+fn scheduled_members(cluster: &RaftClusterHandle<'_>) -> Vec<ScheduledPod> {
     (1..=REPLICAS)
-        .map(|node| placed(cluster.installation(), &cluster.pod(node)))
+        .map(|node| scheduled_pod(cluster.installation(), &cluster.pod(node)))
         .collect()
 }
 
-fn fullest_machine(cluster: &RaftCluster<'_>) -> String {
-    let pods = placed_members(cluster);
-    let neighbours = |pod: &&Placed| pods.iter().filter(|other| other.machine == pod.machine).count();
-    pods.iter().max_by_key(neighbours).unwrap().machine.clone()
+fn fullest_kube_node(cluster: &RaftClusterHandle<'_>) -> String {
+    let pods = scheduled_members(cluster);
+    let neighbours = |pod: &&ScheduledPod| {
+        pods.iter()
+            .filter(|other| other.kube_node == pod.kube_node)
+            .count()
+    };
+    pods.iter().max_by_key(neighbours).unwrap().kube_node.clone()
 }
 
 /// The pod behind the leader's Service.
-fn leading(cluster: &RaftCluster<'_>) -> String {
+fn leader_pod(cluster: &RaftClusterHandle<'_>) -> String {
     let selector = format!("kubernetes.io/service-name={}-leader", cluster.name());
     eventually("a single pod in the leader's Service", || {
         let slices = cluster.installation().objects("endpointslices", &selector)?;
@@ -290,9 +297,9 @@ fn leading(cluster: &RaftCluster<'_>) -> String {
     })
 }
 
-pub(crate) fn a_change_of_leader_causes_no_warning(images: &Images) {
-    let installed = Installation::alone("elections", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+pub(crate) fn a_change_of_leader_causes_no_warning(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::exclusive("elections", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(3));
     cluster.until_ready(3);
     let count = |reason: &str| {
         cluster
@@ -313,7 +320,7 @@ pub(crate) fn a_change_of_leader_causes_no_warning(images: &Images) {
     assert_eq!(count("NotAvailable"), 0);
 
     // The end of a real outage is announced, however recent the first Event Available is.
-    let cordon = Cordon::of_all(&installed);
+    let cordon = CordonGuard::of_all(&installed);
     installed.kubectl(&["delete", "pod", "demo-0", "demo-1"]);
     cluster.until_event("NotAvailable", "");
     drop(cordon);

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use kubernetes_tests::command::{root, run, try_run};
-use kubernetes_tests::installation::{Installation, RELEASE};
+use kubernetes_tests::installation::{OperatorInstallation, RELEASE};
 use kubernetes_tests::lines::{CLIENT, ELECTION, NODES, REPLICATOR, missing};
-use kubernetes_tests::logs::Log;
-use kubernetes_tests::requirements::Images;
+use kubernetes_tests::logs::ContainerLog;
+use kubernetes_tests::requirements::ImagesUnderTest;
 use kubernetes_tests::wait::eventually;
 
 use crate::applications::PortForward;
 
 const PODS: [&str; 5] = ["demo-0", "demo-1", "demo-2", "demo-3", "demo-4"];
 
-pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images) {
+pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &ImagesUnderTest) {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     let block = readme
         .split("```shell\n")
@@ -25,7 +25,7 @@ pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images
     let [install, apply, wait, get, logs] = block.lines().collect::<Vec<_>>()[..] else {
         panic!("expected the five commands for Kubernetes: {block}");
     };
-    let installed = Installation::by_command("first", images, install);
+    let installed = OperatorInstallation::by_command("first", images, install);
     let typed = |command: &str| {
         let script = format!("kubectl() {{ command kubectl --namespace \"$0\" \"$@\"; }}\n{command}");
         try_run("bash", &["-c", &script, installed.namespace()])
@@ -45,10 +45,10 @@ pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images
 }
 
 /// The README's calls of curl, through a port-forward.
-fn check_curl(installed: &Installation, readme: &str) {
+fn check_curl(installed: &OperatorInstallation, readme: &str) {
     let forward = PortForward::open(installed);
     let calls = readme.lines().filter(|line| line.starts_with("curl "));
-    let answers = calls.map(|call| {
+    let responses = calls.map(|call| {
         let call = call.replace("localhost:5001", &forward.address);
         // A call that follows the log does not end by itself.
         run(
@@ -59,7 +59,7 @@ fn check_curl(installed: &Installation, readme: &str) {
             ],
         )
     });
-    let [submitted, followed] = &answers.collect::<Vec<_>>()[..] else {
+    let [submitted, followed] = &responses.collect::<Vec<_>>()[..] else {
         panic!("expected two calls of curl");
     };
     assert!(submitted.contains("\"index\""), "{submitted}");
@@ -92,8 +92,8 @@ fn check_columns(get: impl Fn() -> Result<String, String>) {
 }
 
 /// Checks that nodes, client and replicators print all documented lines.
-fn check_logs(installed: &Installation) {
-    let mut nodes = PODS.map(|pod| Log::new(format!("pod/{pod}"), "node"));
+fn check_logs(installed: &OperatorInstallation) {
+    let mut nodes = PODS.map(|pod| ContainerLog::new(format!("pod/{pod}"), "node"));
     eventually("the lines of an election", || {
         let missing = missing(&ELECTION, &together(&mut nodes, installed));
         if !missing.is_empty() {
@@ -105,19 +105,19 @@ fn check_logs(installed: &Installation) {
     eventually("the lines of the nodes", || {
         expect_none(&missing(&NODES, &together(&mut nodes, installed)))
     });
-    let mut client = Log::new("deployment/demo-client".to_owned(), "client");
+    let mut client = ContainerLog::new("deployment/demo-client".to_owned(), "client");
     eventually("the lines of the client", || {
         expect_none(&missing(&CLIENT, client.read(installed)))
     });
     for pod in PODS {
-        let mut replicator = Log::new(format!("pod/{pod}"), "replicator");
+        let mut replicator = ContainerLog::new(format!("pod/{pod}"), "replicator");
         eventually(&format!("the lines of the replicator of {pod}"), || {
             expect_none(&missing(&REPLICATOR, replicator.read(installed)))
         });
     }
 }
 
-fn together(logs: &mut [Log], installed: &Installation) -> BTreeSet<String> {
+fn together(logs: &mut [ContainerLog], installed: &OperatorInstallation) -> BTreeSet<String> {
     logs.iter_mut()
         .flat_map(|log| log.read(installed).clone())
         .collect()
@@ -129,7 +129,7 @@ fn expect_none(missing: &[&str]) -> Result<(), String> {
 }
 
 /// Every pod, ready pods as a Service, and the leader's Service.
-fn check_addresses(installed: &Installation) {
+fn check_addresses(installed: &OperatorInstallation) {
     let pods = PODS.map(|pod| format!("{pod}.demo-peers:5001"));
     let services = ["demo:5001", "demo-leader:5001"].map(str::to_owned);
     for address in pods.iter().chain(&services) {

@@ -1,9 +1,9 @@
-//! What Flux, Helm 4 and Argo CD conclude from a RaftCluster, and what Kubernetes' own roles may do with it.
+//! The health status that Flux, Helm 4 and Argo CD derive from a RaftCluster, and the permissions of Kubernetes' built-in roles on it.
 
 use kubernetes_tests::command::{run, try_run_with};
-use kubernetes_tests::installation::{Installation, OPERATOR};
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ const PROGRESS: &str = "InProgress Progressing";
 const SUCCESS: &str = "Current Healthy";
 const FAILURE: &str = "Failed Degraded";
 
-pub(crate) fn kstatus_and_argo_cd_see_progress_and_failure(images: &Images) {
+pub(crate) fn kstatus_and_argo_cd_see_progress_and_failure(images: &ImagesUnderTest) {
     requirements::binary("go");
     let directory = tempfile::tempdir().unwrap();
     let health = directory.path().join("health").display().to_string();
@@ -35,15 +35,15 @@ pub(crate) fn kstatus_and_argo_cd_see_progress_and_failure(images: &Images) {
         verdicts.unwrap().trim().to_owned()
     };
 
-    let installed = Installation::new("gitops", images);
+    let installed = OperatorInstallation::new("gitops", images);
     installed.set(&["replicas=0"]);
     eventually("the end of the operator", || {
         let pods = installed.objects("pods", OPERATOR)?;
         pods.is_empty().then_some(()).ok_or_else(|| "it runs".to_owned())
     });
-    let mut spec = small(1);
+    let mut spec = small_spec(1);
     spec["image"] = json!({"node": BROKEN_IMAGE});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     assert_eq!(judge(&cluster.object().unwrap()), PROGRESS, "a new object");
 
     // These tools stop at the first verdict that is not progress.
@@ -79,23 +79,23 @@ pub(crate) fn kstatus_and_argo_cd_see_progress_and_failure(images: &Images) {
 }
 
 /// Flux would otherwise report the correction as failed, with the error of the earlier spec.
-pub(crate) fn refused_pods_stall_only_their_own_spec(images: &Images) {
-    let installed = Installation::new("refused", images);
+pub(crate) fn rejected_pods_stall_only_their_own_spec(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("refused", images);
     installed.kubectl(&["create", "quota", "limits", "--hard=limits.cpu=10"]);
     let limits = |cpu: &str| {
         let resources = json!({"requests": {"cpu": "10m"}, "limits": {"cpu": cpu}});
         json!({"node": resources, "replicator": resources})
     };
-    // The API server refuses all pods until the quota has a status.
+    // The API server rejects all pods until the quota has a status.
     installed.kubectl(&[
         "wait",
         "quota/limits",
         "--for=jsonpath={.status.hard}",
         "--timeout=2m",
     ]);
-    let mut spec = small(1);
+    let mut spec = small_spec(1);
     spec["resources"] = limits("20");
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     let stalled_since = |generation: u64| {
         eventually("Stalled", || {
             let status = cluster.object()?["status"].take();
@@ -114,8 +114,8 @@ pub(crate) fn refused_pods_stall_only_their_own_spec(images: &Images) {
     cluster.until_ready(1);
 }
 
-pub(crate) fn the_roles_view_edit_and_admin_include_raft_clusters(images: &Images) {
-    let installed = Installation::new("roles", images);
+pub(crate) fn the_roles_view_edit_and_admin_include_raft_clusters(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("roles", images);
     installed.set(&["aggregatedRoles=true"]);
     for (role, may_change) in [("admin", true), ("edit", true), ("view", false)] {
         installed.kubectl(&[
@@ -128,10 +128,10 @@ pub(crate) fn the_roles_view_edit_and_admin_include_raft_clusters(images: &Image
             role,
         ]);
         let may = |action: &str| {
-            let question = ["auth", "can-i", "--as", role]
+            let request = ["auth", "can-i", "--as", role]
                 .into_iter()
                 .chain(action.split(' '));
-            installed.try_kubectl(&question.collect::<Vec<_>>())
+            installed.try_kubectl(&request.collect::<Vec<_>>())
         };
         eventually(&format!("the rules of {role}"), || {
             may("list raftclusters.raftlog.io")
@@ -144,10 +144,10 @@ pub(crate) fn the_roles_view_edit_and_admin_include_raft_clusters(images: &Image
             "patch raftconsumers.raftlog.io --subresource=scale",
         ] {
             eventually(&format!("{role}: {action} is {may_change}"), || {
-                let answer = may(action);
-                (answer.is_ok() == may_change)
+                let response = may(action);
+                (response.is_ok() == may_change)
                     .then_some(())
-                    .ok_or_else(|| format!("{answer:?}"))
+                    .ok_or_else(|| format!("{response:?}"))
             });
         }
         assert!(

@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use kubernetes_tests::cordon::Cordon;
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::cordon::CordonGuard;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::report::{now_ms, report};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use serde_json::{Value, json};
 
 /// How long a paused cluster is observed.
@@ -17,18 +17,18 @@ const PAUSED_MS: i64 = 5_000;
 /// An image that does not exist.
 const BROKEN_IMAGE: &str = "localhost/raft-node:no-such-version";
 
-pub(crate) fn a_cluster_is_scaled_and_repaired_under_load(images: &Images) {
+pub(crate) fn a_cluster_is_scaled_and_repaired_under_load(images: &ImagesUnderTest) {
     under_load("life", images, 1, |life| {
         for replicas in [3, 5, 3, 5] {
             life.scale(replicas);
         }
         life.replace_lost_volume();
         life.request_larger_volume();
-        life.drain_machine();
+        life.drain_kube_node();
     });
 }
 
-pub(crate) fn a_cluster_is_restarted_and_paused_under_load(images: &Images) {
+pub(crate) fn a_cluster_is_restarted_and_paused_under_load(images: &ImagesUnderTest) {
     under_load("restarts", images, 5, |life| {
         life.change_settings();
         life.restart_on_request();
@@ -36,7 +36,7 @@ pub(crate) fn a_cluster_is_restarted_and_paused_under_load(images: &Images) {
     });
 }
 
-pub(crate) fn a_new_image_is_rolled_out_and_a_broken_image_is_stopped(images: &Images) {
+pub(crate) fn a_new_image_is_rolled_out_and_a_broken_image_is_stopped(images: &ImagesUnderTest) {
     under_load("images", images, 5, |life| {
         life.change_image();
         life.stop_broken_rollout();
@@ -45,13 +45,18 @@ pub(crate) fn a_new_image_is_rolled_out_and_a_broken_image_is_stopped(images: &I
 
 /// Changes a cluster that begins with `replicas` members and ends with five, and checks that it has every acknowledged
 /// operation.
-fn under_load(test: &str, images: &Images, replicas: u32, change: impl FnOnce(&Life)) {
-    let installed = Installation::alone(test, images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(replicas));
+fn under_load(
+    test: &str,
+    images: &ImagesUnderTest,
+    replicas: u32,
+    change: impl FnOnce(&ClusterLifecycleFixture),
+) {
+    let installed = OperatorInstallation::exclusive(test, images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(replicas));
     cluster.until_ready(replicas);
-    let toolbox = Toolbox::new(&installed, None);
-    let writer = Writer::start(&toolbox, &cluster);
-    change(&Life {
+    let toolbox = ToolboxPod::new(&installed, None);
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
+    change(&ClusterLifecycleFixture {
         cluster: &cluster,
         toolbox: &toolbox,
         writer: &writer,
@@ -61,13 +66,13 @@ fn under_load(test: &str, images: &Images, replicas: u32, change: impl FnOnce(&L
     writer.check(&[], 5);
 }
 
-struct Life<'a> {
-    cluster: &'a RaftCluster<'a>,
-    toolbox: &'a Toolbox<'a>,
-    writer: &'a Writer<'a>,
+struct ClusterLifecycleFixture<'a> {
+    cluster: &'a RaftClusterHandle<'a>,
+    toolbox: &'a ToolboxPod<'a>,
+    writer: &'a ToolboxWriteLoad<'a>,
 }
 
-impl Life<'_> {
+impl ClusterLifecycleFixture<'_> {
     /// Does something, waits until the cluster is ready again, and reports how long that took, and the longest time
     /// without an acknowledgement.
     fn step(&self, what: &str, act: impl FnOnce()) {
@@ -177,7 +182,7 @@ impl Life<'_> {
         self.cluster.patch(&json!({"image": {"node": BROKEN_IMAGE}}));
         let degraded = eventually("the rollout to stop", || {
             let degraded = self.cluster.condition("Degraded")?;
-            let stopped = degraded.is && degraded.reason == "RolloutStopped";
+            let stopped = degraded.is_true && degraded.reason == "RolloutStopped";
             stopped
                 .then_some(degraded.clone())
                 .ok_or_else(|| format!("{degraded:?}"))
@@ -229,15 +234,15 @@ impl Life<'_> {
         let before = self.cluster.pod_uids();
         self.cluster
             .patch(&json!({"storage": {"size": "512Mi"}, "podAnnotations": {"besides": "growth"}}));
-        let refused = self.cluster.until("StorageResizeUnsupported", true);
-        assert!(!refused.message.is_empty(), "{refused:?}");
+        let rejected = self.cluster.until("StorageResizeUnsupported", true);
+        assert!(!rejected.message.is_empty(), "{rejected:?}");
         self.cluster.until_event("StorageResizeUnsupported", "");
         self.cluster.until_ready(5);
         assert!(
             !self.cluster.pod_uids().iter().any(|uid| before.contains(uid)),
             "the other change applied"
         );
-        assert!(self.cluster.until("StorageResizeUnsupported", true).is);
+        assert!(self.cluster.until("StorageResizeUnsupported", true).is_true);
         eventually("another PVC template", || {
             let set = installed.object("statefulset", self.cluster.name())?;
             let size = set.pointer("/spec/volumeClaimTemplates/0/spec/resources/requests/storage");
@@ -263,7 +268,7 @@ impl Life<'_> {
     }
 
     /// Drains a Kubernetes node for maintenance, as far as the disruption budget allows, and gives it back.
-    fn drain_machine(&self) {
+    fn drain_kube_node(&self) {
         let installed = self.cluster.installation();
         let pod = self.cluster.pod(1);
         let object = installed.object("pod", &pod).unwrap_or_default();
@@ -274,7 +279,7 @@ impl Life<'_> {
         let selector =
             "--pod-selector=app.kubernetes.io/name=raft-log-replicator,app.kubernetes.io/component=node";
         self.step("Kubernetes node drained and given back", || {
-            let cordon = Cordon::of(installed, vec![machine.to_owned()]);
+            let cordon = CordonGuard::of(installed, vec![machine.to_owned()]);
             let drained = installed.try_kubectl(&[
                 "drain",
                 machine,

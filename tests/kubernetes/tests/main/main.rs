@@ -1,13 +1,13 @@
 //! Tests on a real Kubernetes cluster. They wait most of the time, so several run at the same time, each in its own
-//! namespace. Tests that break Kubernetes nodes, measure, or change the CRD of `RaftCluster` run alone: see [`Installation`].
+//! namespace. Tests that break Kubernetes nodes, measure, or change the CRD of `RaftCluster` run alone: see [`OperatorInstallation`].
 //!
-//! [`Installation`]: kubernetes_tests::installation::Installation
+//! [`OperatorInstallation`]: kubernetes_tests::installation::OperatorInstallation
 
 #![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
 
 use std::process::ExitCode;
 
-use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use libtest_mimic::Trial;
 use test_support::harness;
 use test_support::requirements::unsupported;
@@ -48,18 +48,18 @@ const AT_ONCE: usize = 4;
 /// With the value `no`, all tests are ignored, even if there is a cluster or `RAFT_TEST_REQUIRE_ALL` is set.
 const SWITCH: &str = "RAFT_TEST_KUBERNETES";
 
-type Test = (&'static str, fn(&Images));
+type KubernetesTestCase = (&'static str, fn(&ImagesUnderTest));
 
 macro_rules! test {
     ($module:ident::$test:ident) => {
         (
             concat!(stringify!($module), "::", stringify!($test)),
-            $module::$test as fn(&Images),
+            $module::$test as fn(&ImagesUnderTest),
         )
     };
 }
 
-const TESTS: &[Test] = &[
+const TESTS: &[KubernetesTestCase] = &[
     test!(first_steps::the_sample_cluster_prints_the_documented_log_lines),
     test!(executors::a_python_ledger_applies_each_transfer_once_under_kills),
     test!(state_machines::queries_are_answered_through_a_good_upgrade_and_broken_ones),
@@ -72,7 +72,7 @@ const TESTS: &[Test] = &[
     test!(majority::a_pvc_that_cannot_be_read_is_given_up_only_with_discard),
     test!(deletion::kept_volumes_are_adopted_and_others_are_deleted_without_an_operator),
     test!(gitops::kstatus_and_argo_cd_see_progress_and_failure),
-    test!(gitops::refused_pods_stall_only_their_own_spec),
+    test!(gitops::rejected_pods_stall_only_their_own_spec),
     test!(gitops::the_roles_view_edit_and_admin_include_raft_clusters),
     test!(manifests::kubectl_apply_works_on_either_side),
     test!(archives::an_archive_in_s3_is_the_origin_of_a_new_cluster),
@@ -100,7 +100,7 @@ const TESTS: &[Test] = &[
     test!(executors::a_hanging_endpoint_keeps_pods_in_their_service),
     test!(storage::full_disks_are_reported_and_replaced_during_the_outage),
     test!(storage::a_filling_volume_grows_once_its_class_allows_that),
-    test!(storage::refused_growth_keeps_no_member_from_returning),
+    test!(storage::rejected_growth_keeps_no_member_from_returning),
     test!(storage::an_infeasible_request_is_reported_and_can_be_lowered),
     test!(storage::a_terminating_volume_is_saved_and_the_storage_class_changes),
     test!(advice::a_container_that_lacks_memory_is_named),
@@ -140,7 +140,7 @@ fn main() -> ExitCode {
     harness::run_trials(trials, Some(AT_ONCE))
 }
 
-fn trial((name, test): Test) -> Trial {
+fn trial((name, test): KubernetesTestCase) -> Trial {
     harness::trial(name, move || {
         if std::env::var_os(SWITCH).is_some_and(|value| value == "no") {
             unsupported(&format!("{SWITCH} is no"));

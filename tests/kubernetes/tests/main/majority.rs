@@ -1,24 +1,29 @@
 //! The permanent loss of a majority: how it is reported, and the recovery that docs/operating/recovery.md describes.
 
-use kubernetes_tests::history::{Acknowledgement, faults};
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::Images;
-use kubernetes_tests::terminal::{Terminal, blocks};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::history::{WriterAck, violations};
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::ImagesUnderTest;
+use kubernetes_tests::terminal::{DocsCommandRunner, blocks};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::{CLIENTS, Writer};
+use kubernetes_tests::writer::{CLIENTS, ToolboxWriteLoad};
 use serde_json::json;
 
 const REPLICAS: u32 = 5;
 const LATE: &str = "late";
 
-pub(crate) fn recipe() -> [String; 2] {
+pub(crate) fn recovery_commands() -> [String; 2] {
     let steps = blocks("docs/operating/recovery.md", "## Lost majority");
     steps.try_into().expect("the recipe has two steps")
 }
 
-pub(crate) fn refuses(terminal: &Terminal, cluster: &RaftCluster<'_>, commands: &str, why: &str) {
+pub(crate) fn rejects(
+    terminal: &DocsCommandRunner,
+    cluster: &RaftClusterHandle<'_>,
+    commands: &str,
+    why: &str,
+) {
     let claims = cluster.claim_uids();
     let said = terminal.run(commands).unwrap_err();
     assert!(said.contains(why), "{said}");
@@ -27,13 +32,13 @@ pub(crate) fn refuses(terminal: &Terminal, cluster: &RaftCluster<'_>, commands: 
 
 /// Checks the log up to the last acknowledgement. The writers outlive `kubectl exec`, and a recovery forgets their sessions, so a later
 /// operation may be there twice.
-fn assert_holds(told: &[Acknowledgement], held: &[(u64, String)]) {
+fn assert_holds(told: &[WriterAck], held: &[(u64, String)]) {
     let last = told
         .iter()
         .map(|told| told.index)
         .max()
         .expect("the writers made progress");
-    let wrong = faults(
+    let wrong = violations(
         CLIENTS,
         told,
         &held[..held.partition_point(|(index, _)| *index <= last)],
@@ -42,18 +47,18 @@ fn assert_holds(told: &[Acknowledgement], held: &[(u64, String)]) {
 }
 
 /// The first three pods lose their volumes. Of the others, the last has missed an operation.
-pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(images: &Images) {
-    let installed = Installation::new("majority", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
+pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("majority", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(REPLICAS));
     cluster.until_ready(REPLICAS);
-    let toolbox = Toolbox::new(&installed, None);
-    let told = Writer::start(&toolbox, &cluster).check(&[], REPLICAS);
+    let toolbox = ToolboxPod::new(&installed, None);
+    let told = ToolboxWriteLoad::start(&toolbox, &cluster).check(&[], REPLICAS);
     let before = cluster.text("/status/clusterId").unwrap();
-    let terminal = Terminal::open(&installed, &[]);
-    let [inspect, keep] = &recipe();
-    let refuses = |commands: &str, why: &str| refuses(&terminal, &cluster, commands, why);
-    refuses(inspect, "needs no recovery");
-    refuses(&keep.replace("PVC", "data-demo-3"), "is not stopped");
+    let terminal = DocsCommandRunner::open(&installed, &[]);
+    let [inspect, keep] = &recovery_commands();
+    let rejects = |commands: &str, why: &str| rejects(&terminal, &cluster, commands, why);
+    rejects(inspect, "needs no recovery");
+    rejects(&keep.replace("PVC", "data-demo-3"), "is not stopped");
 
     // The pod returns only when there is no leader from which it could catch up.
     cluster.patch(&json!({"paused": true}));
@@ -65,7 +70,7 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
         .raftctl(&["--endpoints", &endpoints, "submit", LATE])
         .unwrap();
     eventually("the survivor to hold the operation", || {
-        let held = toolbox.held(&cluster, 4);
+        let held = toolbox.stored_operations(&cluster, 4);
         held.iter()
             .any(|(_, operation)| operation == LATE)
             .then_some(())
@@ -104,9 +109,9 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     let counts = ["ends with entry", "cannot be recovered."].map(|part| said.matches(part).count());
     assert_eq!(counts, [2, 3], "{said}");
     assert!(said.contains("that were read, data-demo-3 hold most"), "{said}");
-    refuses(keep, "PVC is no PVC of RaftCluster demo");
+    rejects(keep, "PVC is no PVC of RaftCluster demo");
     for worse in ["data-demo-0", "data-demo-4"] {
-        refuses(
+        rejects(
             &keep.replace("PVC", worse),
             "does not hold most, and no PVC was deleted: give data-demo-3",
         );
@@ -117,21 +122,21 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     assert_ne!(cluster.text("/status/clusterId").unwrap(), before);
     toolbox.until_verified(&cluster, REPLICAS);
     for node in 1..=REPLICAS {
-        let held = toolbox.held(&cluster, node);
+        let held = toolbox.stored_operations(&cluster, node);
         assert!(held.iter().any(|(_, operation)| operation == LATE), "node {node}");
         assert_holds(&told, &held);
     }
 }
 
-pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &Images) {
-    let installed = Installation::new("discard", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("discard", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(3));
     cluster.until_ready(3);
-    let toolbox = Toolbox::new(&installed, None);
-    let told = Writer::start(&toolbox, &cluster).check(&[], 3);
+    let toolbox = ToolboxPod::new(&installed, None);
+    let told = ToolboxWriteLoad::start(&toolbox, &cluster).check(&[], 3);
     cluster.lose_volumes(1..=2, "QuorumLost");
-    let terminal = Terminal::open(&installed, &[]);
-    let [inspect, keep] = recipe();
+    let terminal = DocsCommandRunner::open(&installed, &[]);
+    let [inspect, keep] = recovery_commands();
     terminal.run(&inspect).unwrap();
 
     // No Kubernetes node can provide this volume.
@@ -140,7 +145,7 @@ pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &I
     unreadable["spec"]["volumeName"] = json!("gone");
     installed.apply(&unreadable).unwrap();
     let keep = |rest: &str| format!("export RECOVER_START_SECONDS=45; {}", keep.replace("PVC", rest));
-    refuses(
+    rejects(
         &terminal,
         &cluster,
         &keep("data-demo-2"),
@@ -151,5 +156,5 @@ pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &I
     assert!(installed.object("pvc", "data-demo-3").is_err());
     cluster.until_ready(3);
     toolbox.until_verified(&cluster, 3);
-    assert_holds(&told, &toolbox.held(&cluster, 1));
+    assert_holds(&told, &toolbox.stored_operations(&cluster, 1));
 }

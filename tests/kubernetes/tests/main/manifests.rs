@@ -1,17 +1,17 @@
 //! Fields of a RaftCluster reach its objects, and manifests can be applied in both ways of kubectl.
 
 use kubernetes_tests::command::try_run_with;
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::Images;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::ImagesUnderTest;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
 const LABEL: &str = "/metadata/labels/team";
 
 /// The API server compares an executor as a whole.
-pub(crate) fn kubectl_apply_works_on_either_side(images: &Images) {
-    let installed = Installation::new("apply", images);
+pub(crate) fn kubectl_apply_works_on_either_side(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("apply", images);
     for (name, executor) in [
         (
             "http",
@@ -43,8 +43,8 @@ pub(crate) fn kubectl_apply_works_on_either_side(images: &Images) {
 }
 
 /// A quota of requests accepts the pod, which starts without the files for its executor.
-pub(crate) fn pods_follow_the_spec_and_other_objects_the_labels(images: &Images) {
-    let installed = Installation::new("labels", images);
+pub(crate) fn pods_follow_the_spec_and_other_objects_the_labels(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("labels", images);
     for object in [
         json!({
             "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "quota"},
@@ -54,7 +54,7 @@ pub(crate) fn pods_follow_the_spec_and_other_objects_the_labels(images: &Images)
     ] {
         installed.apply(&object).unwrap();
     }
-    let mut spec = small(1);
+    let mut spec = small_spec(1);
     spec["runAsUser"] = json!(1_000);
     spec["env"] = json!([{"name": "HTTPS_PROXY", "value": "http://proxy:3128"}]);
     spec["volumes"] = json!([{"name": "extra", "mountPath": "/etc/extra", "configMap": {"name": "extra"}}]);
@@ -62,7 +62,7 @@ pub(crate) fn pods_follow_the_spec_and_other_objects_the_labels(images: &Images)
         "url": "https://receiver", "idempotencyKey": "Quoted", "contentType": "text/plain", "headersSecretName": "missing",
         "tokenSecretName": "missing", "caConfigMapName": "missing",
     }}});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(1);
     let pod = installed.object("pod", "demo-0").unwrap();
     assert_eq!(pod.pointer("/status/qosClass"), Some(&json!("Burstable")));
@@ -88,7 +88,7 @@ pub(crate) fn pods_follow_the_spec_and_other_objects_the_labels(images: &Images)
     until_labelled(&installed, &["service/demo"], None);
 }
 
-fn until_labelled(installed: &Installation, objects: &[&str], expected: Option<&Value>) {
+fn until_labelled(installed: &OperatorInstallation, objects: &[&str], expected: Option<&Value>) {
     for object in objects {
         eventually(&format!("{object} with the label {expected:?}"), || {
             let (kind, name) = object.split_once('/').unwrap_or_default();

@@ -4,10 +4,10 @@
 use std::thread;
 use std::time::Duration;
 
-use kubernetes_tests::installation::{Installation, OPERATOR};
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation};
 use kubernetes_tests::raft_cluster::is_true;
 use kubernetes_tests::report::report;
-use kubernetes_tests::requirements::Images;
+use kubernetes_tests::requirements::ImagesUnderTest;
 use kubernetes_tests::toolbox::pod;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
@@ -21,8 +21,8 @@ const IDLE: Duration = Duration::from_mins(2);
 const MEMORY_MAX_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
 const CALLS_PER_SECOND_MAX: f64 = 1.0;
 
-pub(crate) fn two_hundred_clusters_need_few_resources(images: &Images) {
-    let installed = Installation::alone("many", images);
+pub(crate) fn two_hundred_clusters_need_few_resources(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::exclusive("many", images);
     for number in 0..ALL {
         let mut spec =
             json!({"replicas": 1, "storage": {"size": "32Mi", "retention": {"whenDeleted": "Delete"}}});
@@ -63,9 +63,9 @@ pub(crate) fn two_hundred_clusters_need_few_resources(images: &Images) {
             .then_some(())
             .ok_or_else(|| format!("{count} of {ALL} have a leader"))
     });
-    let before = Metrics::scrape(&installed);
+    let before = OperatorResourceUsage::scrape(&installed);
     thread::sleep(IDLE);
-    let after = Metrics::scrape(&installed);
+    let after = OperatorResourceUsage::scrape(&installed);
     assert!(
         before.memory > 0.0 && before.calls > 0.0,
         "the operator has metrics"
@@ -80,7 +80,7 @@ pub(crate) fn two_hundred_clusters_need_few_resources(images: &Images) {
 }
 
 /// Starts a node that leads its own cluster, and returns its address.
-fn stub(installed: &Installation) -> String {
+fn stub(installed: &OperatorInstallation) -> String {
     let arguments = [
         "--id",
         "1",
@@ -99,15 +99,15 @@ fn stub(installed: &Installation) -> String {
     })
 }
 
-struct Metrics {
+struct OperatorResourceUsage {
     /// The memory in bytes.
     memory: f64,
     /// The number of calls to the API server so far, without watches.
     calls: f64,
 }
 
-impl Metrics {
-    fn scrape(installed: &Installation) -> Self {
+impl OperatorResourceUsage {
+    fn scrape(installed: &OperatorInstallation) -> Self {
         let pods = installed.objects("pods", OPERATOR).unwrap();
         let name = pods
             .first()

@@ -6,10 +6,10 @@ use std::fs;
 use std::process::{Child, Stdio};
 
 use kubernetes_tests::command::{run, try_run, try_run_with};
-use kubernetes_tests::installation::{Installation, OPERATOR, RELEASE};
-use kubernetes_tests::machines::Machines;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation, RELEASE};
+use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -23,9 +23,9 @@ const DIVERGING: &str = "import os, pathlib, socket, sys; sys.path.insert(0, '/l
     raftlog.serve(ledger.Ledger(pathlib.Path(os.environ['STATE_MACHINE_DATA_DIR'])))";
 
 /// The CRDs that this test has created, and deletes when this is dropped.
-struct Definitions(Vec<String>);
+struct PrometheusCrdGuard(Vec<String>);
 
-impl Definitions {
+impl PrometheusCrdGuard {
     fn create() -> Self {
         let module: Value = serde_json::from_str(&run("go", &["mod", "download", "-json", MODULE])).unwrap();
         let mut created = Self(Vec::new());
@@ -47,7 +47,7 @@ impl Definitions {
     }
 }
 
-impl Drop for Definitions {
+impl Drop for PrometheusCrdGuard {
     fn drop(&mut self) {
         for name in &self.0 {
             if let Err(why) = try_run("kubectl", &["delete", name]) {
@@ -103,7 +103,7 @@ fn selector(given: &Value) -> String {
 }
 
 /// The configuration for all `PodMonitors`, and the pods that they select now.
-fn configuration(installed: &Installation) -> String {
+fn configuration(installed: &OperatorInstallation) -> String {
     let mut jobs = Vec::new();
     for monitor in installed.objects("podmonitors", "").unwrap() {
         let spec = &monitor["spec"];
@@ -135,15 +135,15 @@ fn configuration(installed: &Installation) -> String {
         .replace("targetLabel", "target_label")
 }
 
-struct Prometheus<'a> {
-    machines: &'a Machines,
-    machine: String,
+struct InClusterPrometheus<'a> {
+    injector: &'a KubeNodeFaultInjector,
+    kube_node: String,
     child: Child,
     _directory: TempDir,
 }
 
-impl<'a> Prometheus<'a> {
-    fn start(installed: &Installation, machines: &'a Machines) -> Self {
+impl<'a> InClusterPrometheus<'a> {
+    fn start(installed: &OperatorInstallation, injector: &'a KubeNodeFaultInjector) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let rules = installed.object("prometheusrule", RELEASE).unwrap();
         fs::write(
@@ -152,9 +152,9 @@ impl<'a> Prometheus<'a> {
         )
         .unwrap();
         fs::write(directory.path().join("prometheus.yaml"), configuration(installed)).unwrap();
-        let machine = text(&installed.object("pod", "demo-0").unwrap()["spec"]["nodeName"]).to_owned();
+        let kube_node = text(&installed.object("pod", "demo-0").unwrap()["spec"]["nodeName"]).to_owned();
         let location = directory.path().display();
-        let mut command = machines.inside(&machine, "prometheus");
+        let mut command = injector.command_in_network(&kube_node, "prometheus");
         command.args([
             format!("--config.file={location}/prometheus.yaml"),
             format!("--storage.tsdb.path={location}/data"),
@@ -163,8 +163,8 @@ impl<'a> Prometheus<'a> {
         ]);
         let child = command.stdin(Stdio::null()).spawn().unwrap();
         Self {
-            machines,
-            machine,
+            injector,
+            kube_node,
             child,
             _directory: directory,
         }
@@ -173,7 +173,7 @@ impl<'a> Prometheus<'a> {
     /// Waits until the query has a result.
     fn until(&self, query: &str) {
         eventually(query, || {
-            let mut command = self.machines.inside(&self.machine, "promtool");
+            let mut command = self.injector.command_in_network(&self.kube_node, "promtool");
             let output = command
                 .args(["query", "instant", &format!("http://{ADDRESS}"), query])
                 .output()
@@ -190,7 +190,7 @@ impl<'a> Prometheus<'a> {
     }
 }
 
-impl Drop for Prometheus<'_> {
+impl Drop for InClusterPrometheus<'_> {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -198,7 +198,7 @@ impl Drop for Prometheus<'_> {
 }
 
 /// Installs the chart's objects. Helm only warns of fields that a CRD does not have, so kubectl checks them again.
-fn enable(installed: &Installation, values: &[&str]) {
+fn enable(installed: &OperatorInstallation, values: &[&str]) {
     installed.set(values);
     let namespace = format!("--namespace={}", installed.namespace());
     let manifest = run("helm", &["get", "manifest", RELEASE, &namespace]);
@@ -212,23 +212,23 @@ fn enable(installed: &Installation, values: &[&str]) {
     try_run_with("kubectl", &check, &manifest).unwrap();
 }
 
-pub(crate) fn pod_monitors_find_all_programs_and_the_operators_alerts_fire(images: &Images) {
+pub(crate) fn pod_monitors_find_all_programs_and_the_operators_alerts_fire(images: &ImagesUnderTest) {
     for name in ["go", "prometheus", "promtool"] {
         requirements::binary(name);
     }
     let ledger = requirements::image("ledger", images.ledger.as_deref());
-    let machines = Machines::given();
-    let _definitions = Definitions::create();
-    let installed = Installation::new("monitoring", images);
+    let injector = KubeNodeFaultInjector::from_env();
+    let _definitions = PrometheusCrdGuard::create();
+    let installed = OperatorInstallation::new("monitoring", images);
     enable(&installed, &["serviceMonitor.enabled=true"]);
     enable(&installed, &["monitoring.enabled=true"]);
-    let mut spec = small(1);
+    let mut spec = small_spec(1);
     spec["storage"]["storageClassName"] = json!("missing");
-    RaftCluster::create(&installed, "stuck", &spec);
-    let mut spec = small(3);
+    RaftClusterHandle::create(&installed, "stuck", &spec);
+    let mut spec = small_spec(3);
     spec["replicator"] =
         json!({"executor": {"stateMachine": {"image": ledger, "command": ["python3", "-c", DIVERGING]}}});
-    RaftCluster::create(&installed, "demo", &spec).until_ready(3);
+    RaftClusterHandle::create(&installed, "demo", &spec).until_ready(3);
     installed.kubectl(&[
         "exec", "demo-0", "-c", "node", "--", "/raftctl", "submit", "differs",
     ]);
@@ -243,7 +243,7 @@ pub(crate) fn pod_monitors_find_all_programs_and_the_operators_alerts_fire(image
         "--timeout=3m",
     ]);
 
-    let prometheus = Prometheus::start(&installed, &machines);
+    let prometheus = InClusterPrometheus::start(&installed, &injector);
     prometheus.until(r#"up{raftconsumer="hook", raftcluster=""} == 1"#);
     let labels = format!(r#"namespace="{}", raftcluster="demo""#, installed.namespace());
     for metric in ["raftlog_node_term", "raftlog_replicator_executed_index"] {
@@ -271,5 +271,5 @@ pub(crate) fn pod_monitors_find_all_programs_and_the_operators_alerts_fire(image
             "--for=jsonpath={.status.podIP}",
         ])
     });
-    Prometheus::start(&installed, &machines).until_firing("RaftOperatorFailing", "");
+    InClusterPrometheus::start(&installed, &injector).until_firing("RaftOperatorFailing", "");
 }

@@ -1,9 +1,9 @@
 //! NetworkPolicies, on a Kubernetes cluster that enforces them.
 
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::{self, Toolbox};
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::{self, ToolboxPod};
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
@@ -18,17 +18,17 @@ const ALL_PORTS: &str = "5001 5002 6001 8001 9001";
 const PROBE: &str = "import socket, sys; socket.setdefaulttimeout(3); \
     print(*[port for port in sys.argv[2].split() if socket.socket().connect_ex((sys.argv[1], int(port))) == 0])";
 
-pub(crate) fn policies_admit_the_cluster_and_its_clients_and_no_other_pod(images: &Images) {
+pub(crate) fn policies_admit_the_cluster_and_its_clients_and_no_other_pod(images: &ImagesUnderTest) {
     requirements::variable(ENFORCED);
     let python = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("policies", images);
+    let installed = OperatorInstallation::new("policies", images);
     installed.set(&["networkPolicy.enabled=true"]);
     let other = installed.neighbour("policies-other");
-    let mut spec = small(3);
+    let mut spec = small_spec(3);
     spec["tls"] = json!({"clients": "Require"});
     spec["access"] = json!({"rules": [rule_for(&installed)]});
     spec["networkPolicy"] = json!({"enabled": true});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     start_probe(&installed, python);
     start_probe(&other, python);
     // The label of the operator opens nothing from another namespace.
@@ -40,7 +40,7 @@ pub(crate) fn policies_admit_the_cluster_and_its_clients_and_no_other_pod(images
     // The policies are in force now, and this needs new connections between members and from the operator.
     cluster.replace_member(3);
     cluster.until_ready(3);
-    let toolbox = Toolbox::with_token(&installed, "demo");
+    let toolbox = ToolboxPod::with_token(&installed, "demo");
     eventually("a submission", || {
         toolbox.raftctl(&["--endpoints", "demo:5001", "submit", "admitted"])
     });
@@ -53,20 +53,20 @@ pub(crate) fn policies_admit_the_cluster_and_its_clients_and_no_other_pod(images
     until_open(&other, &cluster, ALL_PORTS);
 }
 
-fn rule_for(clients: &Installation) -> Value {
+fn rule_for(clients: &OperatorInstallation) -> Value {
     json!({"who": {"serviceAccount": format!("{}/default", clients.namespace())}, "may": ["submit"]})
 }
 
-fn start_probe(namespace: &Installation, python: &str) {
+fn start_probe(namespace: &OperatorInstallation, python: &str) {
     let mut pod = toolbox::pod("probe", python, None, &[]);
     pod["spec"]["containers"][0]["command"] = json!(["sleep"]);
     pod["spec"]["containers"][0]["args"] = json!(["infinity"]);
-    // A new namespace refuses pods until it has its ServiceAccount.
+    // A new namespace rejects pods until it has its ServiceAccount.
     eventually("the pod of the probe", || namespace.apply(&pod));
 }
 
 /// Waits until the probe in a namespace reaches exactly these ports of the first member.
-fn until_open(from: &Installation, cluster: &RaftCluster<'_>, ports: &str) {
+fn until_open(from: &OperatorInstallation, cluster: &RaftClusterHandle<'_>, ports: &str) {
     eventually(&format!("{} to reach only {ports}", from.namespace()), || {
         let member = cluster.installation().object("pod", &cluster.pod(1))?;
         let address = member["status"]["podIP"]

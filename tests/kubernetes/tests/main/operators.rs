@@ -6,14 +6,14 @@ use std::thread;
 use std::time::Duration;
 
 use kubernetes_tests::command::try_run_with;
-use kubernetes_tests::installation::{Installation, OPERATOR};
-use kubernetes_tests::machines::{Fault, Machines};
-use kubernetes_tests::raft_cluster::{RaftCluster, is_true, small};
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation};
+use kubernetes_tests::kube_node_faults::{KubeNodeFault, KubeNodeFaultInjector};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, is_true, small_spec};
 use kubernetes_tests::report::{now_ms, report};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use serde_json::{Value, json};
 use test_support::variables::{self, SEED};
 
@@ -27,12 +27,12 @@ const OLDER: &str = "older";
 
 /// Kills the operator at random moments while the cluster grows, shrinks, restarts and is repaired, so that another
 /// operator has to continue after any step.
-pub(crate) fn a_killed_operator_continues_at_any_step(images: &Images) {
+pub(crate) fn a_killed_operator_continues_at_any_step(images: &ImagesUnderTest) {
     let test = "a_killed_operator_continues_at_any_step";
-    let installed = Installation::new("killed", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+    let installed = OperatorInstallation::new("killed", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(3));
     let done = AtomicBool::new(false);
-    let mut moments = Moments::new(test);
+    let mut moments = RandomKillDelays::new(test);
     thread::scope(|scope| {
         let killer = scope.spawn(|| {
             let mut kills = 0_usize;
@@ -55,10 +55,10 @@ pub(crate) fn a_killed_operator_continues_at_any_step(images: &Images) {
             }
             kills
         });
-        let _ends = Ends(&done);
+        let _ends = StopThreadGuard(&done);
         cluster.until_ready(3);
-        let toolbox = Toolbox::new(&installed, None);
-        let writer = Writer::start(&toolbox, &cluster);
+        let toolbox = ToolboxPod::new(&installed, None);
+        let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
         cluster.patch(&json!({"replicas": 5}));
         cluster.until_ready(5);
         cluster.patch(&json!({"podAnnotations": {"restarted": "once"}}));
@@ -80,9 +80,9 @@ pub(crate) fn a_killed_operator_continues_at_any_step(images: &Images) {
 }
 
 /// An operator ended after the API server had charged its eviction to the budget, and before it deleted the pod.
-pub(crate) fn an_interrupted_eviction_does_not_stall_a_rollout(images: &Images) {
-    let installed = Installation::new("evicted", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+pub(crate) fn an_interrupted_eviction_does_not_stall_a_rollout(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("evicted", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(3));
     cluster.until_ready(3);
     let leader = cluster.text("/status/leader").unwrap();
     let first = if leader == "demo-2" { "demo-1" } else { "demo-2" };
@@ -106,18 +106,18 @@ pub(crate) fn an_interrupted_eviction_does_not_stall_a_rollout(images: &Images) 
 }
 
 /// Ends the other thread, even if this thread panics.
-struct Ends<'a>(&'a AtomicBool);
+struct StopThreadGuard<'a>(&'a AtomicBool);
 
-impl Drop for Ends<'_> {
+impl Drop for StopThreadGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
 /// Random times until the next kill, which only depend on a seed.
-struct Moments(u64);
+struct RandomKillDelays(u64);
 
-impl Moments {
+impl RandomKillDelays {
     fn new(test: &str) -> Self {
         let seed = variables::number(SEED).unwrap_or_else(|| now_ms().unsigned_abs());
         println!("{SEED}={seed} cargo test -p kubernetes-tests --test main -- --exact operators::{test}");
@@ -135,11 +135,11 @@ impl Moments {
 }
 
 /// There are two replicas, and the Kubernetes node of the active replica crashes.
-pub(crate) fn a_standby_operator_takes_over_within_twenty_seconds(images: &Images) {
-    let machines = Machines::given();
-    let installed = Installation::alone("lease", images);
+pub(crate) fn a_standby_operator_takes_over_within_twenty_seconds(images: &ImagesUnderTest) {
+    let machines = KubeNodeFaultInjector::from_env();
+    let installed = OperatorInstallation::exclusive("lease", images);
     installed.set(&["replicas=2"]);
-    let cluster = RaftCluster::create(&installed, "demo", &small(1));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(1));
     cluster.until_ready(1);
     for round in 0..requirements::rounds(2) {
         let holder = until_held(&installed);
@@ -152,7 +152,7 @@ pub(crate) fn a_standby_operator_takes_over_within_twenty_seconds(images: &Image
             .pointer("/spec/nodeName")
             .and_then(Value::as_str)
             .unwrap_or_default();
-        let broken = machines.break_it(machine, Fault::Crash);
+        let broken = machines.inject(machine, KubeNodeFault::Crash);
         let began = now_ms();
         let mark = format!("round-{round}");
         cluster.patch(&json!({"service": {"annotations": {"mark": mark}}}));
@@ -174,13 +174,13 @@ pub(crate) fn a_standby_operator_takes_over_within_twenty_seconds(images: &Image
     }
 }
 
-pub(crate) fn a_single_operator_leaves_a_crashed_machine(images: &Images) {
-    let machines = Machines::given();
-    let installed = Installation::alone("single", images);
+pub(crate) fn a_single_operator_leaves_a_crashed_machine(images: &ImagesUnderTest) {
+    let machines = KubeNodeFaultInjector::from_env();
+    let installed = OperatorInstallation::exclusive("single", images);
     let holder = until_held(&installed);
     let operators = installed.objects("pods", OPERATOR).unwrap();
     let machine = operators[0]["spec"]["nodeName"].as_str().unwrap();
-    let broken = machines.break_it(machine, Fault::Crash);
+    let broken = machines.inject(machine, KubeNodeFault::Crash);
     let began = now_ms();
     until_another_holds(&installed, &holder);
     let took = now_ms().saturating_sub(began);
@@ -193,9 +193,9 @@ pub(crate) fn a_single_operator_leaves_a_crashed_machine(images: &Images) {
 }
 
 /// The pods of two clusters have the template of an older operator.
-pub(crate) fn an_upgraded_operator_rolls_clusters_one_by_one(images: &Images) {
-    let installed = Installation::new("upgrade", images);
-    let clusters = ["one", "two"].map(|name| RaftCluster::create(&installed, name, &small(3)));
+pub(crate) fn an_upgraded_operator_rolls_clusters_one_by_one(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("upgrade", images);
+    let clusters = ["one", "two"].map(|name| RaftClusterHandle::create(&installed, name, &small_spec(3)));
     for cluster in &clusters {
         cluster.until_ready(3);
     }
@@ -207,7 +207,7 @@ pub(crate) fn an_upgraded_operator_rolls_clusters_one_by_one(images: &Images) {
             .ok_or_else(|| "it still runs".into())
     });
     for cluster in &clusters {
-        age(cluster);
+        simulate_older_template(cluster);
     }
     installed.kubectl(&["scale", "deployment/raft-operator", "--replicas=1"]);
     let mut seen = BTreeSet::new();
@@ -234,7 +234,7 @@ pub(crate) fn an_upgraded_operator_rolls_clusters_one_by_one(images: &Images) {
 }
 
 /// Changes a cluster, while there is no operator, as if an older operator had created its template.
-fn age(cluster: &RaftCluster<'_>) {
+fn simulate_older_template(cluster: &RaftClusterHandle<'_>) {
     let installed = cluster.installation();
     let name = cluster.name();
     let set = installed.object("statefulset", name).unwrap();
@@ -264,14 +264,14 @@ fn age(cluster: &RaftCluster<'_>) {
 }
 
 /// Returns how many of its pods have the older template.
-fn older(cluster: &RaftCluster<'_>) -> Result<usize, String> {
+fn older(cluster: &RaftClusterHandle<'_>) -> Result<usize, String> {
     let pods = cluster.pods()?;
     let is_older = |pod: &&Value| pod["metadata"]["annotations"][REVISION] == OLDER;
     Ok(pods.iter().filter(is_older).count())
 }
 
 /// Waits until the Lease has a holder, and returns it.
-fn until_held(installed: &Installation) -> String {
+fn until_held(installed: &OperatorInstallation) -> String {
     eventually("a holder of the Lease", || {
         let lease = installed.object("lease", "raft-operator")?;
         let holder = lease.pointer("/spec/holderIdentity").and_then(Value::as_str);
@@ -282,7 +282,7 @@ fn until_held(installed: &Installation) -> String {
     })
 }
 
-fn until_another_holds(installed: &Installation, before: &str) {
+fn until_another_holds(installed: &OperatorInstallation, before: &str) {
     eventually("another holder of the Lease", || {
         let now = until_held(installed);
         (now != before)

@@ -1,27 +1,27 @@
-//! `kubectl raft` and the console, for a cluster that requires TLS and permissions.
+//! `kubectl raft` and the web UI, for a cluster that requires TLS and permissions.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 use std::process::{Child, Command, Stdio};
 
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::Images;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::ImagesUnderTest;
 use kubernetes_tests::terminal;
-use kubernetes_tests::wait::{PATIENCE, eventually};
+use kubernetes_tests::wait::{WAIT_TIMEOUT, eventually};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::process;
 
 /// A shell in a directory that has the plugin and is on PATH. `$N` is the flag for the namespace.
-pub(crate) struct Shell<'a> {
-    installed: &'a Installation,
+pub(crate) struct KubectlPluginShell<'a> {
+    installed: &'a OperatorInstallation,
     directory: TempDir,
 }
 
-impl<'a> Shell<'a> {
-    pub(crate) fn new(installed: &'a Installation) -> Self {
+impl<'a> KubectlPluginShell<'a> {
+    pub(crate) fn new(installed: &'a OperatorInstallation) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let raftctl = format!("{}/raftctl", terminal::binaries());
         for name in ["kubectl-raft", "raftctl"] {
@@ -54,15 +54,15 @@ impl<'a> Shell<'a> {
     }
 }
 
-/// A process that serves the live page on this host. It is killed when this is dropped.
-struct Page {
+/// A process that serves the web UI on this host. It is killed when this is dropped.
+struct WebUiProcess {
     child: Child,
     address: String,
 }
 
-impl Page {
+impl WebUiProcess {
     /// Runs a command whose first line has the address.
-    fn open(shell: &Shell<'_>, line: &str) -> Self {
+    fn open(shell: &KubectlPluginShell<'_>, line: &str) -> Self {
         let child = shell
             .command(&format!("exec {line}"))
             .stdout(Stdio::piped())
@@ -86,45 +86,45 @@ impl Page {
 
     fn get(&self) -> std::io::Result<String> {
         let mut stream = TcpStream::connect(&self.address)?;
-        let mut answer = String::new();
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let mut response = String::new();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         write!(stream, "GET /cluster HTTP/1.0\r\nHost: {}\r\n\r\n", self.address)?;
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     }
 
     fn until(&self, awaited: &str, holds: impl Fn(&Value) -> bool) {
         eventually(awaited, || {
-            let answer = self.get().map_err(|error| error.to_string())?;
-            let state = answer
+            let response = self.get().map_err(|error| error.to_string())?;
+            let state = response
                 .split_once("\r\n\r\n")
                 .and_then(|(_, body)| serde_json::from_str(body).ok());
-            state.filter(&holds).ok_or(answer)
+            state.filter(&holds).ok_or(response)
         });
     }
 }
 
-impl Drop for Page {
+impl Drop for WebUiProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Whether the page shows three members, of which so many are ready.
+/// Whether the web UI shows three members, of which so many are ready.
 fn has_ready(state: &Value, ready: usize) -> bool {
     let members = state["members"].as_array().unwrap();
     members.len() == 3 && members.iter().filter(|member| member["ready"] == true).count() == ready
 }
 
-pub(crate) fn kubectl_raft_needs_only_the_name_of_a_cluster(images: &Images) {
-    let installed = Installation::new("plugin", images);
-    let shell = Shell::new(&installed);
-    let mut spec = small(3);
+pub(crate) fn kubectl_raft_needs_only_the_name_of_a_cluster(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("plugin", images);
+    let shell = KubectlPluginShell::new(&installed);
+    let mut spec = small_spec(3);
     spec["tls"] = json!({"clients": "Require"});
     spec["console"] = json!({"enabled": true});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
-    let open = RaftCluster::create(&installed, "open", &small(1));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
+    let open = RaftClusterHandle::create(&installed, "open", &small_spec(1));
     open.until_ready(1);
     shell.expect("submit open plain", 0, "plain");
     shell.expect("watch open", 0, "plain");
@@ -166,7 +166,10 @@ pub(crate) fn kubectl_raft_needs_only_the_name_of_a_cluster(images: &Images) {
     a_missing_pod_is_reported_until_it_returns(&shell);
 }
 
-fn users_without_the_secret_need_a_permission(shell: &Shell<'_>, cluster: &RaftCluster<'_>) {
+fn users_without_the_secret_need_a_permission(
+    shell: &KubectlPluginShell<'_>,
+    cluster: &RaftClusterHandle<'_>,
+) {
     let script = format!(
         "kubectl $N create role guest --verb=get,create --resource=raftclusters,configmaps,pods,pods/portforward \
          && kubectl $N create rolebinding guest --role=guest --user=guest \
@@ -176,35 +179,35 @@ fn users_without_the_secret_need_a_permission(shell: &Shell<'_>, cluster: &RaftC
     let output = shell.command(&script).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     shell.expect("health demo --as guest", 0, "healthy");
-    // Nodes may refuse the console until it has seen that its permission is withdrawn.
-    let refused = || {
-        let mut lines = refused_calls(cluster);
+    // Nodes may reject the web UI until it has seen that its permission is withdrawn.
+    let rejected = || {
+        let mut lines = rejected_calls(cluster);
         lines.retain(|line| !line.contains("/demo-console"));
         lines
     };
-    let before = refused();
+    let before = rejected();
     shell.expect("explain demo 1 --as guest", 0, "executed on nodes 1, 2 and 3");
-    assert_eq!(refused(), before);
+    assert_eq!(rejected(), before);
     shell.expect("submit demo refused --as guest", 1, "give --token-file");
     // The identity that the user gives is not replaced by that of the members.
     shell.expect("get demo 1 --token-file token", 3, "may: [read]");
 }
 
-fn the_console_follows_access_rules(shell: &Shell<'_>, cluster: &RaftCluster<'_>) {
+fn the_console_follows_access_rules(shell: &KubectlPluginShell<'_>, cluster: &RaftClusterHandle<'_>) {
     shell
         .installed
         .kubectl(&["rollout", "status", "deployment/demo-console"]);
-    let page = Page::open(
+    let page = WebUiProcess::open(
         shell,
         "kubectl $N port-forward --address=127.0.0.1 service/demo-console :8080",
     );
-    let is_refused = |state: &Value| {
+    let is_rejected = |state: &Value| {
         has_ready(state, 3)
             && state["operations"] == json!([])
             && state["unreadable"].to_string().contains("may: [read]")
     };
-    page.until("the missing permission", is_refused);
-    assert_eq!(refused_calls(cluster), Vec::<String>::new());
+    page.until("the missing permission", is_rejected);
+    assert_eq!(rejected_calls(cluster), Vec::<String>::new());
     let refresh = || cluster.refresh_files(&["--selector=app.kubernetes.io/component=console"]);
     let account = format!("{}/demo-console", shell.installed.namespace());
     cluster.patch(&json!({"access": {"rules": [{"who": {"serviceAccount": account}, "may": ["read"]}]}}));
@@ -215,21 +218,21 @@ fn the_console_follows_access_rules(shell: &Shell<'_>, cluster: &RaftCluster<'_>
     cluster.patch(&json!({"access": null}));
     page.until("the withdrawn permission", |state| {
         refresh();
-        is_refused(state)
+        is_rejected(state)
     });
 }
 
-/// The lines about them in the audit log.
-fn refused_calls(cluster: &RaftCluster<'_>) -> Vec<String> {
+/// The lines of the audit log about rejected calls.
+fn rejected_calls(cluster: &RaftClusterHandle<'_>) -> Vec<String> {
     let logs = cluster.logs();
-    let refused = logs
+    let rejected = logs
         .lines()
         .filter(|line| line.contains("Audit:") && line.contains("refused"));
-    refused.map(str::to_owned).collect()
+    rejected.map(str::to_owned).collect()
 }
 
-fn a_missing_pod_is_reported_until_it_returns(shell: &Shell<'_>) {
-    let page = Page::open(shell, "kubectl raft $N ui demo --port 0");
+fn a_missing_pod_is_reported_until_it_returns(shell: &KubectlPluginShell<'_>) {
+    let page = WebUiProcess::open(shell, "kubectl raft $N ui demo --port 0");
     page.until("the operation", |state| {
         has_ready(state, 3) && state["operations"][0]["text"] == "hello"
     });

@@ -1,15 +1,15 @@
 //! The commands that messages and samples print.
 
-use kubernetes_tests::installation::Installation;
+use kubernetes_tests::installation::OperatorInstallation;
 use kubernetes_tests::printed;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::Images;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::ImagesUnderTest;
 
-use crate::plugin::Shell;
+use crate::plugin::KubectlPluginShell;
 
 /// Commands of kubectl that change something. The API server only checks them.
 const CHANGING: [&str; 6] = ["annotate", "apply", "create", "delete", "label", "uncordon"];
-/// Answers to a valid command about something that this cluster does not have, or that it has no reason to do.
+/// Responses to a valid command about something that this cluster does not have, or that it has no reason to do.
 const NOT_APPLICABLE: [&str; 6] = [
     "(NotFound)",
     "container state-machine is not valid for pod",
@@ -19,11 +19,11 @@ const NOT_APPLICABLE: [&str; 6] = [
     "unknown query",
 ];
 
-pub(crate) fn every_printed_command_runs(images: &Images) {
-    let installed = Installation::new("printed", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(1));
+pub(crate) fn every_printed_command_runs(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("printed", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(1));
     cluster.until_ready(1);
-    let shell = Shell::new(&installed);
+    let shell = KubectlPluginShell::new(&installed);
     let mut failures = Vec::new();
     for words in printed::commands() {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -56,7 +56,7 @@ pub(crate) fn every_printed_command_runs(images: &Images) {
             _ => unreachable!("{words:?}"),
         };
         let failure = result.err();
-        failures.extend(failure.filter(|why| !NOT_APPLICABLE.iter().any(|answer| why.contains(answer))));
+        failures.extend(failure.filter(|why| !NOT_APPLICABLE.iter().any(|response| why.contains(response))));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -2,27 +2,27 @@
 
 use std::fs;
 
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::machines::Machines;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::Images;
-use kubernetes_tests::terminal::Terminal;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::kube_node_faults::KubeNodeFaultInjector;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::ImagesUnderTest;
+use kubernetes_tests::terminal::DocsCommandRunner;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::requirements;
 
-use crate::archives::{BINARY, KEY, PORT, SECRET, Server, until_archived};
+use crate::archives::{BINARY, KEY, PORT, S3ServerProcess, SECRET, until_archived};
 
 /// An S3 server with the archive of a deleted cluster, which has two operations.
 pub(crate) struct OldArchive {
     endpoint: String,
-    _server: Server,
+    _server: S3ServerProcess,
     _directory: TempDir,
 }
 
 impl OldArchive {
-    pub(crate) fn create(installed: &Installation) -> Self {
+    pub(crate) fn create(installed: &OperatorInstallation) -> Self {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("backups")).unwrap();
         // Other tests use the same port on the first and the last Kubernetes node.
@@ -32,8 +32,8 @@ impl OldArchive {
         let internal = addresses.find(|address| address["type"] == "InternalIP").unwrap();
         let archive = Self {
             endpoint: format!("http://{}:{PORT}", internal["address"].as_str().unwrap()),
-            _server: Server::start(
-                &Machines::given(),
+            _server: S3ServerProcess::start(
+                &KubeNodeFaultInjector::from_env(),
                 name,
                 &requirements::go_binary(BINARY),
                 directory.path(),
@@ -41,9 +41,9 @@ impl OldArchive {
             _directory: directory,
         };
         create_secret(installed, "s3", SECRET);
-        let mut spec = small(1);
+        let mut spec = small_spec(1);
         spec["archive"] = archive.written_at("old");
-        let old = RaftCluster::create(installed, "old", &spec);
+        let old = RaftClusterHandle::create(installed, "old", &spec);
         append(&old, 1..=2);
         old.until_event("SnapshotArchived", "after operation");
         old.delete();
@@ -62,21 +62,21 @@ impl OldArchive {
 
     /// The spec of a cluster that begins with this archive, and erases its first operation.
     pub(crate) fn erasing_spec(&self) -> Value {
-        let mut spec = small(1);
+        let mut spec = small_spec(1);
         spec["bootstrap"] = json!({"archive": self.at("old")});
         spec["bootstrap"]["archive"]["erase"] = json!({"indexes": [1]});
         spec
     }
 }
 
-pub(crate) fn create_secret(installed: &Installation, name: &str, secret: &str) {
+pub(crate) fn create_secret(installed: &OperatorInstallation, name: &str, secret: &str) {
     let id = format!("--from-literal=AWS_ACCESS_KEY_ID={KEY}");
     let secret = format!("--from-literal=AWS_SECRET_ACCESS_KEY={secret}");
     installed.kubectl(&["create", "secret", "generic", name, &id, &secret]);
 }
 
 /// Appends the operations with these indexes, and waits until they are archived.
-fn append(cluster: &RaftCluster<'_>, indexes: std::ops::RangeInclusive<u64>) {
+fn append(cluster: &RaftClusterHandle<'_>, indexes: std::ops::RangeInclusive<u64>) {
     cluster.until_ready(1);
     for index in indexes.clone() {
         cluster.raftctl(1, &["submit", &index.to_string()]).unwrap();
@@ -84,19 +84,20 @@ fn append(cluster: &RaftCluster<'_>, indexes: std::ops::RangeInclusive<u64>) {
     until_archived(cluster, *indexes.end());
 }
 
-fn until_refused(cluster: &RaftCluster<'_>, part: &str) -> String {
+fn until_rejected(cluster: &RaftClusterHandle<'_>, part: &str) -> String {
     eventually(&format!("a refusal with '{part}'"), || {
         let restored = cluster.condition("Restored")?;
-        assert!(!restored.is, "{restored:?}");
+        assert!(!restored.is_true, "{restored:?}");
         let stalled = cluster.condition("Stalled")?;
-        let is_refused = stalled.is && stalled.reason == "RestoreFailed" && stalled.message.contains(part);
-        is_refused
+        let is_rejected =
+            stalled.is_true && stalled.reason == "RestoreFailed" && stalled.message.contains(part);
+        is_rejected
             .then(|| stalled.message.clone())
             .ok_or_else(|| format!("{stalled:?}"))
     })
 }
 
-fn until_restored(cluster: &RaftCluster<'_>, index: u64) {
+fn until_restored(cluster: &RaftClusterHandle<'_>, index: u64) {
     let restored = cluster.until("Restored", true);
     assert!(
         restored.message.contains(&format!("up to operation {index}")),
@@ -104,20 +105,20 @@ fn until_restored(cluster: &RaftCluster<'_>, index: u64) {
     );
 }
 
-fn delete_with_volume(cluster: &RaftCluster<'_>) {
+fn delete_with_volume(cluster: &RaftClusterHandle<'_>) {
     cluster.delete();
     cluster
         .installation()
         .kubectl(&["delete", "pvc", &format!("data-{}", cluster.pod(1))]);
 }
 
-pub(crate) fn bootstrap_goes_behind_newer_operations_only_with_a_confirmation(images: &Images) {
-    let installed = Installation::new("rewind", images);
+pub(crate) fn bootstrap_goes_behind_newer_operations_only_with_a_confirmation(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("rewind", images);
     let archive = OldArchive::create(&installed);
     let mut spec = archive.erasing_spec();
     spec["archive"] = archive.written_at("new");
     spec["storage"]["retention"]["whenDeleted"] = json!("Retain");
-    let apply = |spec: &Value| RaftCluster::create(&installed, "demo", spec);
+    let apply = |spec: &Value| RaftClusterHandle::create(&installed, "demo", spec);
     let cluster = apply(&spec);
     append(&cluster, 3..=5);
     cluster.until_event("SnapshotArchived", "after operation");
@@ -132,26 +133,26 @@ pub(crate) fn bootstrap_goes_behind_newer_operations_only_with_a_confirmation(im
     );
 
     delete_with_volume(&cluster);
-    let refusal = until_refused(&apply(&spec), "would lose the newer operations 3 to 5");
-    assert!(refusal.contains(&descendant), "{refusal}");
+    let rejection = until_rejected(&apply(&spec), "would lose the newer operations 3 to 5");
+    assert!(rejection.contains(&descendant), "{rejection}");
 
     // The check uses the credentials of `spec.archive`.
     create_secret(&installed, "wrong", "another-secret");
     cluster.patch(&json!({"archive": {"secretName": "wrong"}}));
-    until_refused(&cluster, "cannot be read");
+    until_rejected(&cluster, "cannot be read");
 
     // A target confirms its first restore, and no later one.
     spec["bootstrap"]["archive"]["targetIndex"] = json!(2);
     until_restored(&apply(&spec), 2);
     append(&cluster, 3..=3);
     delete_with_volume(&cluster);
-    let refusal = until_refused(&apply(&spec), "would lose the newer operations 3 to 3");
+    let rejection = until_rejected(&apply(&spec), "would lose the newer operations 3 to 3");
 
-    // The message offers two ways: to give the operations up, and to keep them.
-    let (_, confirm) = refusal.rsplit_once(" run ").unwrap();
-    Terminal::open(&installed, &[]).run(confirm).unwrap();
+    // The message offers two ways: to discard the operations, and to keep them.
+    let (_, confirm) = rejection.rsplit_once(" run ").unwrap();
+    DocsCommandRunner::open(&installed, &[]).run(confirm).unwrap();
     spec["bootstrap"]["archive"] = archive.at("new");
     spec["bootstrap"]["archive"]["clusterId"] = json!(descendant);
-    until_restored(&RaftCluster::create(&installed, "kept", &spec), 5);
+    until_restored(&RaftClusterHandle::create(&installed, "kept", &spec), 5);
     until_restored(&cluster, 2);
 }

@@ -1,11 +1,11 @@
 //! An older CRD comes back, and prunes the fields that it lacks.
 
 use kubernetes_tests::command::{run, try_run, try_run_with};
-use kubernetes_tests::installation::{Installation, OPERATOR, RELEASE};
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::team::{self, Team};
-use kubernetes_tests::terminal::Terminal;
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation, RELEASE};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::team::{self, TeamNamespace};
+use kubernetes_tests::terminal::DocsCommandRunner;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ const SECOND: &str = "93444da";
 const FIRST: &str = "5b0c534";
 
 fn with(fields: &Value) -> Value {
-    let mut spec = small(1);
+    let mut spec = small_spec(1);
     let all = spec.as_object_mut().unwrap();
     all.extend(fields.as_object().unwrap().clone());
     spec
@@ -32,13 +32,13 @@ fn signing() -> Value {
     with(&json!({"replicator": {"executor": {"http": http}}}))
 }
 
-fn create_secret(installed: &Installation) {
+fn create_secret(installed: &OperatorInstallation) {
     let secret = "--from-literal=secret=whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
     installed.kubectl(&["create", "secret", "generic", "webhook", secret]);
 }
 
-fn skip_without_definition(installed: &Installation) {
-    if !installed.owns_definition() {
+fn skip_without_crd(installed: &OperatorInstallation) {
+    if !installed.owns_crd() {
         requirements::skip(
             "the definition of RaftClusters was there before, and is not the test's to change",
         );
@@ -46,7 +46,7 @@ fn skip_without_definition(installed: &Installation) {
 }
 
 /// Waits until the API server no longer shows a field of the spec.
-fn until_pruned(cluster: &RaftCluster<'_>, pointer: &str) {
+fn until_pruned(cluster: &RaftClusterHandle<'_>, pointer: &str) {
     eventually(&format!("{pointer} to be pruned"), || {
         let object = cluster.object()?;
         let value = object["spec"].pointer(pointer);
@@ -54,12 +54,12 @@ fn until_pruned(cluster: &RaftCluster<'_>, pointer: &str) {
     });
 }
 
-fn template(cluster: &RaftCluster<'_>) -> String {
+fn template(cluster: &RaftClusterHandle<'_>) -> String {
     let set = cluster.installation().object("statefulset", cluster.name());
     set.unwrap()["spec"]["template"].to_string()
 }
 
-fn rollback(installed: &Installation, revision: &str) -> Result<String, String> {
+fn rollback(installed: &OperatorInstallation, revision: &str) -> Result<String, String> {
     let namespace = installed.namespace();
     try_run(
         "helm",
@@ -68,7 +68,7 @@ fn rollback(installed: &Installation, revision: &str) -> Result<String, String> 
 }
 
 /// Waits until the operator has a single pod, which has that image and holds the Lease.
-fn until_operator(installed: &Installation, image: &str) {
+fn until_operator(installed: &OperatorInstallation, image: &str) {
     eventually(&format!("the operator {image}"), || {
         let pods = installed.objects("pods", OPERATOR)?;
         let leases = json!(installed.objects("leases", "")?).to_string();
@@ -80,13 +80,13 @@ fn until_operator(installed: &Installation, image: &str) {
     });
 }
 
-fn append(cluster: &RaftCluster<'_>, data: &str) {
+fn append(cluster: &RaftClusterHandle<'_>, data: &str) {
     eventually("an append", || {
         cluster.raftctl(1, &["submit", "--subject=orders/1", data])
     });
 }
 
-fn until_delivered(team: &Team, data: &str) {
+fn until_delivered(team: &TeamNamespace, data: &str) {
     eventually(&format!("the delivery of {data}"), || {
         let requests = team.requests()?;
         let is_delivered = requests.iter().any(|request| request.data == data);
@@ -95,14 +95,15 @@ fn until_delivered(team: &Team, data: &str) {
 }
 
 /// Each revision of the release runs its own operator, and keeps the CRDs as the chart does by default.
-pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &Images) {
+pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &ImagesUnderTest) {
     let third = requirements::release("third", images.third.as_ref());
     let fourth = requirements::release("fourth", images.fourth.as_ref());
     let python = requirements::image("ledger", images.ledger.as_deref());
     team::require_library();
-    let installed = Installation::of_commit("return", images, THIRD, &["crds.keep=true", &third.values()]);
-    skip_without_definition(&installed);
-    let team = Team::new(&installed, 'b');
+    let installed =
+        OperatorInstallation::of_commit("return", images, THIRD, &["crds.keep=true", &third.values()]);
+    skip_without_crd(&installed);
+    let team = TeamNamespace::new(&installed, 'b');
     let values = format!(
         "crds.keep=true,watchNamespaces={{{},{}}}",
         installed.namespace(),
@@ -119,7 +120,7 @@ pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &I
     let mut spec = archive.erasing_spec();
     spec["tls"] = json!({"clients": "Require"});
     spec["access"] = json!({"prefixRules": [rule]});
-    let cluster = RaftCluster::create(&installed, "events", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "events", &spec);
     team.create_account();
     team.create_secret();
     team.start_endpoint(python, "none");
@@ -153,24 +154,24 @@ pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &I
     until_deliveries_stop_unnoticed(&cluster, &team);
     append(&cluster, "held-up");
 
-    // As the chart's README says, Helm may refuse the first rollback to a CRD that it has kept.
-    if let Err(refusal) = rollback(&installed, of_current) {
+    // As the chart's README says, Helm may reject the first rollback to a CRD that it has kept.
+    if let Err(rejection) = rollback(&installed, of_current) {
         assert!(
-            refusal.contains("no CustomResourceDefinition with the name"),
-            "{refusal}"
+            rejection.contains("no CustomResourceDefinition with the name"),
+            "{rejection}"
         );
         rollback(&installed, of_current).unwrap();
     }
     let stalled = cluster.until_reason("Stalled", true, "FieldsLost");
     assert!(stalled.message.contains("spec.access.prefixRules"), "{stalled:?}");
-    RaftCluster::create(&installed, "events", &spec).until_ready(1);
+    RaftClusterHandle::create(&installed, "events", &spec).until_ready(1);
     cluster.until("Degraded", false);
     assert_eq!(state(), before);
     until_delivered(&team, "held-up");
 }
 
 /// The effect of 0.2.0 of which the chart's README warns.
-fn until_deliveries_stop_unnoticed(cluster: &RaftCluster<'_>, team: &Team) {
+fn until_deliveries_stop_unnoticed(cluster: &RaftClusterHandle<'_>, team: &TeamNamespace) {
     until_pruned(cluster, "/access/prefixRules");
     until_pruned(cluster, "/bootstrap/archive/erase");
     cluster
@@ -178,23 +179,25 @@ fn until_deliveries_stop_unnoticed(cluster: &RaftCluster<'_>, team: &Team) {
         .kubectl(&["label", "raft", cluster.name(), "written=yes"]);
     eventually("the worker to be refused", || {
         match team.raftctl(&["consumer", "show", &team.consumer()]) {
-            Err(refusal) if refusal.contains("FORBIDDEN") || refusal.contains("UNAUTHENTICATED") => Ok(()),
+            Err(rejection) if rejection.contains("FORBIDDEN") || rejection.contains("UNAUTHENTICATED") => {
+                Ok(())
+            }
             other => Err(format!("{other:?}")),
         }
     });
     cluster.until_ready(1);
-    assert!(team.condition("Ready").unwrap().is);
+    assert!(team.condition("Ready").unwrap().is_true);
 }
 
 /// The old operator has no replica, so that the pods show what the current operator does after the rollback.
-pub(crate) fn fields_that_helm_rollback_prunes_stall_their_cluster(images: &Images) {
-    let installed = Installation::of_commit("rollback", images, SECOND, &["replicas=0"]);
-    skip_without_definition(&installed);
+pub(crate) fn fields_that_helm_rollback_prunes_stall_their_cluster(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::of_commit("rollback", images, SECOND, &["replicas=0"]);
+    skip_without_crd(&installed);
     installed.set(&[]);
     create_secret(&installed);
     let retaining = with(&json!({"replicator": {"retention": {"all": true}}}));
-    let events = RaftCluster::create(&installed, "events", &retaining);
-    let hooks = RaftCluster::create(&installed, "hooks", &signing());
+    let events = RaftClusterHandle::create(&installed, "events", &retaining);
+    let hooks = RaftClusterHandle::create(&installed, "hooks", &signing());
     events.until_ready(1);
     hooks.until_ready(1);
     let pods = || [events.pod_uids(), hooks.pod_uids()];
@@ -214,13 +217,13 @@ pub(crate) fn fields_that_helm_rollback_prunes_stall_their_cluster(images: &Imag
     );
     let unsigned = hooks.until_reason("Stalled", true, "FieldsLost");
     assert!(unsigned.message.contains("signingSecretName"), "{unsigned:?}");
-    assert!(!hooks.condition("Ready").unwrap().is && hooks.condition("Available").unwrap().is);
+    assert!(!hooks.condition("Ready").unwrap().is_true && hooks.condition("Available").unwrap().is_true);
     assert_eq!(template(&hooks), template_before);
 
     hooks.patch(&json!({"log": {"level": "info"}, "replicator": signing()["replicator"]}));
     hooks.until_ready(1);
     let (_, confirm) = stalled.message.split_once(" run ").unwrap();
-    Terminal::open(&installed, &[]).run(confirm).unwrap();
+    DocsCommandRunner::open(&installed, &[]).run(confirm).unwrap();
     events.until_ready(1);
     assert_eq!(pods(), pods_before, "the history is still kept");
 
@@ -235,11 +238,11 @@ pub(crate) fn fields_that_helm_rollback_prunes_stall_their_cluster(images: &Imag
     assert!(!template(&hooks).contains("signing"), "a user may remove a field");
 }
 
-pub(crate) fn an_older_crd_opens_no_cluster_of_a_running_operator(images: &Images) {
-    let installed = Installation::alone("pruned", images);
-    skip_without_definition(&installed);
+pub(crate) fn an_older_crd_opens_no_cluster_of_a_running_operator(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::exclusive("pruned", images);
+    skip_without_crd(&installed);
     let spec = with(&json!({"tls": {"clients": "Require"}, "access": {"anonymous": ["read"]}}));
-    let [idle, edited] = ["idle", "edited"].map(|name| RaftCluster::create(&installed, name, &spec));
+    let [idle, edited] = ["idle", "edited"].map(|name| RaftClusterHandle::create(&installed, name, &spec));
     idle.until_ready(1);
     edited.until_ready(1);
     let state = || {

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, SystemTime};
 
-use kubernetes_tests::cordon::Cordon;
-use kubernetes_tests::installation::{Installation, OPERATOR};
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::cordon::CordonGuard;
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::report::{now_ms, report};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose, VALIDITY};
 use serde_json::{Value, json};
 
@@ -18,11 +18,11 @@ const DAY: Duration = Duration::from_hours(24);
 
 /// Replaces all certificates and both CAs: twice, or `RAFT_TEST_ROUNDS` times. In the last round a member is down, and the Secrets of peers
 /// are lost.
-pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
-    let installed = Installation::alone("rotation", images);
+pub(crate) fn both_authorities_are_replaced_under_load(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::exclusive("rotation", images);
     let cluster = create(&installed);
-    let toolbox = Toolbox::with_token(&installed, "demo");
-    let writer = Writer::start(&toolbox, &cluster);
+    let toolbox = ToolboxPod::with_token(&installed, "demo");
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     let rounds = requirements::rounds(2);
     for round in 1..=rounds {
         let is_last = round == rounds;
@@ -34,7 +34,7 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
                 .unwrap_or_else(|why| panic!("{why}"));
             let machine = pod["spec"]["nodeName"].as_str().unwrap_or_default();
             // The pod has to wait for the Kubernetes node of its volume.
-            let cordon = Cordon::of(&installed, vec![machine.to_owned()]);
+            let cordon = CordonGuard::of(&installed, vec![machine.to_owned()]);
             installed.kubectl(&["delete", "pod", "demo-2"]);
             installed.kubectl(&["delete", "secret", "demo-peer-ca", "demo-peer-tls"]);
             cordon
@@ -68,11 +68,13 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
 }
 
 /// The operator was away so long that its certificates expire within an hour. All pods restart without it, and then it returns.
-pub(crate) fn a_cluster_serves_with_certificates_near_expiry_and_without_an_operator(images: &Images) {
-    let installed = Installation::new("expiry", images);
+pub(crate) fn a_cluster_serves_with_certificates_near_expiry_and_without_an_operator(
+    images: &ImagesUnderTest,
+) {
+    let installed = OperatorInstallation::new("expiry", images);
     let cluster = create(&installed);
-    let toolbox = Toolbox::with_token(&installed, "demo");
-    let writer = Writer::start(&toolbox, &cluster);
+    let toolbox = ToolboxPod::with_token(&installed, "demo");
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     let mut expiring = Vec::new();
     without_operator(&installed, || {
         let then = SystemTime::now() - VALIDITY + Duration::from_hours(1);
@@ -100,7 +102,7 @@ pub(crate) fn a_cluster_serves_with_certificates_near_expiry_and_without_an_oper
         cluster.refresh_files(&[]);
         let condition = cluster.condition("CertificateExpiring")?;
         let trusted = trusted_cas(&installed)?;
-        (!condition.is && trusted.len() == 1 && trusted != expiring)
+        (!condition.is_true && trusted.len() == 1 && trusted != expiring)
             .then_some(())
             .ok_or_else(|| format!("{}; {} CAs are trusted", condition.message, trusted.len()))
     });
@@ -108,24 +110,24 @@ pub(crate) fn a_cluster_serves_with_certificates_near_expiry_and_without_an_oper
 }
 
 /// A cluster whose clients need TLS and a token.
-fn create(installed: &Installation) -> RaftCluster<'_> {
-    let mut spec = small(REPLICAS);
+fn create(installed: &OperatorInstallation) -> RaftClusterHandle<'_> {
+    let mut spec = small_spec(REPLICAS);
     spec["tls"] = json!({"clients": "Require"});
     let account = format!("{}/default", installed.namespace());
     spec["access"] = json!({"rules": [{"who": {"serviceAccount": account}, "may": ["submit", "read"]}]});
-    let cluster = RaftCluster::create(installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(installed, "demo", &spec);
     cluster.until_ready(REPLICAS);
     cluster
 }
 
-fn request_renewal(installed: &Installation) {
+fn request_renewal(installed: &OperatorInstallation) {
     let now = jiff::Timestamp::now();
     let annotation = format!("raftlog.io/renew-certificates={now:.0}");
     installed.kubectl(&["annotate", "raft/demo", "--overwrite", &annotation]);
 }
 
 /// The CAs that nodes trust as signers of peer certificates.
-fn trusted_cas(installed: &Installation) -> Result<Vec<String>, String> {
+fn trusted_cas(installed: &OperatorInstallation) -> Result<Vec<String>, String> {
     let trust = installed.object("configmap", "demo-peer-trust")?;
     let text = trust["data"]["ca.crt"].as_str().unwrap_or_default();
     let each = text.split("-----END").map(str::to_owned);
@@ -133,7 +135,7 @@ fn trusted_cas(installed: &Installation) -> Result<Vec<String>, String> {
 }
 
 /// Changes objects of the operator while it does not run. It reads them when it starts.
-fn without_operator(installed: &Installation, act: impl FnOnce()) {
+fn without_operator(installed: &OperatorInstallation, act: impl FnOnce()) {
     let scale = |replicas: &str| installed.kubectl(&["scale", "deployment/raft-operator", replicas]);
     scale("--replicas=0");
     eventually("no operator", || {
@@ -146,6 +148,6 @@ fn without_operator(installed: &Installation, act: impl FnOnce()) {
     scale("--replicas=1");
 }
 
-fn patch(installed: &Installation, object: &str, change: &Value) {
+fn patch(installed: &OperatorInstallation, object: &str, change: &Value) {
     installed.kubectl(&["patch", object, "--type=merge", "--patch", &change.to_string()]);
 }

@@ -3,13 +3,13 @@
 use std::time::{Duration, SystemTime};
 
 use kubernetes_tests::command::{run, try_run, try_run_with};
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::report::{now_ms, report};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::{self, Toolbox};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::{self, ToolboxPod};
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
 use serde_json::json;
 use test_support::wait::eventually_within;
@@ -19,21 +19,21 @@ const REPLICAS: u32 = 3;
 const TOKENS: [&str; 2] = ["/access/token", "/access/other"];
 
 /// Clients that need no permission continue while certificates and CAs are replaced.
-pub(crate) fn tokens_grant_permissions_and_certificates_are_replaced_under_load(images: &Images) {
-    let installed = Installation::new("security", images);
+pub(crate) fn tokens_grant_permissions_and_certificates_are_replaced_under_load(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("security", images);
     let namespace = installed.namespace();
-    let mut spec = small(REPLICAS);
+    let mut spec = small_spec(REPLICAS);
     spec["access"] = json!({
         "anonymous": ["submit", "read"],
         "rules": [{"who": {"serviceAccount": format!("{namespace}/operations")}, "may": ["admin"]}],
     });
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(REPLICAS);
     let members = in_node(&installed, &["member", "list"]).unwrap_or_else(|why| panic!("{why}"));
     assert!(members.contains("demo-2"), "{members}");
 
-    let toolbox = Toolbox::new(&installed, None);
-    let writer = Writer::start(&toolbox, &cluster);
+    let toolbox = ToolboxPod::new(&installed, None);
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     give_tokens(&installed);
     let transfer = |token: &str| {
         let run = [
@@ -49,8 +49,8 @@ pub(crate) fn tokens_grant_permissions_and_certificates_are_replaced_under_load(
         installed.try_kubectl(&[&run[..], &["--token-file", token, "leader", "transfer"]].concat())
     };
     eventually("a transfer of leadership with a token", || transfer(TOKENS[0]));
-    let refused = transfer(TOKENS[1]).expect_err("the token is for another cluster");
-    assert!(refused.contains("not for this cluster"), "{refused}");
+    let rejected = transfer(TOKENS[1]).expect_err("the token is for another cluster");
+    assert!(rejected.contains("not for this cluster"), "{rejected}");
     let anonymous = toolbox.raftctl(&["--endpoints", "demo:5001", "leader", "transfer"]);
     let anonymous = anonymous.expect_err("only the ServiceAccount may do it");
     assert!(anonymous.contains("anonymous: [admin]"), "{anonymous}");
@@ -60,16 +60,16 @@ pub(crate) fn tokens_grant_permissions_and_certificates_are_replaced_under_load(
 }
 
 /// Kubelets are not made to read files again here: that is the task of the operator.
-pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &Images) {
-    let other = Namespace::create(&format!("raft-test-clients-{}", std::process::id()));
-    let installed = Installation::new("revoke", images);
+pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &ImagesUnderTest) {
+    let other = KubeNamespaceGuard::create(&format!("raft-test-clients-{}", std::process::id()));
+    let installed = OperatorInstallation::new("revoke", images);
     let namespace = installed.namespace();
     installed.set(&[&format!("watchNamespaces={{{namespace},{}}}", other.0)]);
-    let mut spec = small(REPLICAS);
+    let mut spec = small_spec(REPLICAS);
     spec["tls"] = json!({"clients": "Require"});
     let account = format!("{namespace}/operations");
     spec["access"] = json!({"rules": [{"who": {"serviceAccount": account}, "may": ["submit", "read"]}]});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(REPLICAS);
     give_tokens(&installed);
     let call = |node: u32, command: &[&str]| {
@@ -108,13 +108,13 @@ pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &Images) {
     apply(json!({"rules": null, "prefixRules": [limited]}));
     call(1, &["submit", "--subject=acme/1", "paid"]).expect("the subject is within the prefix");
     for command in [&["submit", "--subject=globex/1", "paid"][..], &["get", "1"]] {
-        let refused = call(1, command).expect_err("the operation is outside the prefix");
-        assert!(refused.contains("prefixes"), "{refused}");
+        let rejected = call(1, command).expect_err("the operation is outside the prefix");
+        assert!(rejected.contains("prefixes"), "{rejected}");
     }
     apply(serde_json::Value::Null);
     for (node, command) in (1..=REPLICAS).flat_map(|node| commands.map(|command| (node, command))) {
-        let refused = call(node, &command).expect_err("the rule is removed");
-        assert!(refused.contains("may: ["), "{refused}");
+        let rejected = call(node, &command).expect_err("the rule is removed");
+        assert!(rejected.contains("may: ["), "{rejected}");
     }
 
     let in_other = |arguments: &[&str]| run("kubectl", &[&["--namespace", &other.0], arguments].concat());
@@ -169,29 +169,29 @@ pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &Images) {
 }
 
 /// A namespace without an operator. It is deleted when this is dropped.
-struct Namespace(String);
+struct KubeNamespaceGuard(String);
 
-impl Namespace {
+impl KubeNamespaceGuard {
     fn create(name: &str) -> Self {
         run("kubectl", &["create", "namespace", name]);
         Self(name.to_owned())
     }
 }
 
-impl Drop for Namespace {
+impl Drop for KubeNamespaceGuard {
     fn drop(&mut self) {
         let _ = try_run("kubectl", &["delete", "namespace", &self.0, "--wait=false"]);
     }
 }
 
 /// Runs raftctl in the container of a node, without any flag for its connection.
-fn in_node(installed: &Installation, arguments: &[&str]) -> Result<String, String> {
+fn in_node(installed: &OperatorInstallation, arguments: &[&str]) -> Result<String, String> {
     let run = ["exec", "demo-0", "--container", "node", "--", "/raftctl"];
     installed.try_kubectl(&[&run[..], arguments].concat())
 }
 
 /// Starts a pod whose ServiceAccount has tokens for this and for another cluster.
-fn give_tokens(installed: &Installation) {
+fn give_tokens(installed: &OperatorInstallation) {
     let namespace = installed.namespace();
     installed.kubectl(&["create", "serviceaccount", "operations"]);
     let token = |path: &str, cluster: &str| {
@@ -218,7 +218,7 @@ fn give_tokens(installed: &Installation) {
 }
 
 /// Requests new certificates, and then a new CA, whose key is lost.
-fn replace_certificates(installed: &Installation, writer: &Writer<'_>) {
+fn replace_certificates(installed: &OperatorInstallation, writer: &ToolboxWriteLoad<'_>) {
     let certificate = || {
         let secret = installed.object("secret", "demo-peer-tls")?;
         secret["data"]["tls.crt"]
@@ -256,9 +256,9 @@ fn replace_certificates(installed: &Installation, writer: &Writer<'_>) {
 
 /// The key in the Secret of the spec belongs to another certificate, also while a node restarts. An application in Python submits by token
 /// meanwhile.
-pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &Images) {
+pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &ImagesUnderTest) {
     let python = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("own", images);
+    let installed = OperatorInstallation::new("own", images);
     let namespace = installed.namespace();
     let ca = CertificateAuthority::create("company", SystemTime::now()).unwrap();
     let names = [format!("demo.{namespace}")];
@@ -272,11 +272,11 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
         installed.apply(&secret).unwrap_or_else(|why| panic!("{why}"));
     };
     secret(&other.key);
-    let mut spec = small(REPLICAS);
+    let mut spec = small_spec(REPLICAS);
     spec["tls"] = json!({"clients": "Require", "secretName": "mine"});
     let account = format!("{namespace}/default");
     spec["access"] = json!({"rules": [{"who": {"serviceAccount": account}, "may": ["submit"]}]});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(REPLICAS);
     let reported = cluster.until("Degraded", true);
     assert_eq!(reported.reason, "CertificateUnusable", "{}", reported.message);
@@ -301,12 +301,12 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
     let trust = installed.object("configmap", "demo-ca").unwrap();
     let operators = trust["data"]["ca.crt"].as_str().unwrap();
     let accepted = |ca: &str| {
-        let answer = submit(ca, "/access/token")?;
-        (answer.trim() == "accepted").then_some(()).ok_or(answer)
+        let response = submit(ca, "/access/token")?;
+        (response.trim() == "accepted").then_some(()).ok_or(response)
     };
     eventually("an operation of the application", || accepted(operators));
-    let refused = submit(operators, "-").unwrap();
-    assert!(refused.starts_with("UNAUTHENTICATED"), "{refused}");
+    let rejected = submit(operators, "-").unwrap();
+    assert!(rejected.starts_with("UNAUTHENTICATED"), "{rejected}");
 
     secret(&own.key);
     eventually("the certificate of the user", || {

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use serde_json::{Value, json};
 
 const SEATS: &str = include_str!("../../../../sdk/examples/seats/python/seats.py");
@@ -27,22 +27,22 @@ fn version(image: &str, name: &str, statement: &str) -> Value {
 }
 
 /// Sets its flag when it is dropped, so that a failing test ends its thread.
-struct Ending<'a>(&'a AtomicBool);
+struct StopLoadGuard<'a>(&'a AtomicBool);
 
-impl Drop for Ending<'_> {
+impl Drop for StopLoadGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-pub(crate) fn queries_are_answered_through_a_good_upgrade_and_broken_ones(images: &Images) {
+pub(crate) fn queries_are_answered_through_a_good_upgrade_and_broken_ones(images: &ImagesUnderTest) {
     let image = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("machines", images);
-    let mut spec = small(3);
+    let installed = OperatorInstallation::new("machines", images);
+    let mut spec = small_spec(3);
     spec["replicator"] = version(image, "first_version", "pass");
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);
-    let toolbox = Toolbox::new(&installed, None);
+    let toolbox = ToolboxPod::new(&installed, None);
     let endpoints = cluster.endpoints(3);
     let submit = [
         "--endpoints",
@@ -53,34 +53,34 @@ pub(crate) fn queries_are_answered_through_a_good_upgrade_and_broken_ones(images
         "hold A1 ann 9999",
     ];
     toolbox.raftctl(&submit).unwrap();
-    let writer = Writer::start(&toolbox, &cluster);
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
 
     let mut query = toolbox.command(&["--endpoints", &endpoints, "-o", "raw", "query", "A1"]);
     let has_ended = AtomicBool::new(false);
-    let answers = thread::scope(|scope| {
+    let responses = thread::scope(|scope| {
         let asking = scope.spawn(|| {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             while !has_ended.load(Ordering::Relaxed) {
-                answers.push(query.output().unwrap());
+                responses.push(query.output().unwrap());
                 // The pace of the load.
                 thread::sleep(Duration::from_secs(1));
             }
-            answers
+            responses
         });
-        let ending = Ending(&has_ended);
+        let ending = StopLoadGuard(&has_ended);
         upgrade(&cluster, image);
         drop(ending);
         asking.join().unwrap()
     });
-    assert!(answers.len() > 10, "{answers:?}");
-    for answer in answers {
-        let is_right = String::from_utf8_lossy(&answer.stdout).trim() == "held by ann";
-        assert!(answer.status.success() && is_right, "{answer:?}");
+    assert!(responses.len() > 10, "{responses:?}");
+    for response in responses {
+        let is_right = String::from_utf8_lossy(&response.stdout).trim() == "held by ann";
+        assert!(response.status.success() && is_right, "{response:?}");
     }
     writer.check(&[], 3);
 }
 
-fn upgrade(cluster: &RaftCluster<'_>, image: &str) {
+fn upgrade(cluster: &RaftClusterHandle<'_>, image: &str) {
     let apply = |version: &Value| cluster.patch(&json!({ "replicator": version }));
     // It listens later than the operator used to wait.
     let good = version(image, "good_version", "time.sleep(12)");
@@ -93,7 +93,7 @@ fn upgrade(cluster: &RaftCluster<'_>, image: &str) {
             .ok_or_else(|| format!("{:?}", cluster.condition("Progressing")))
     });
 
-    // The load asks for A1, whose answer stays right: a difference is found only a moment after the start.
+    // The load queries A1, whose response stays right: a difference is found only a moment after the start.
     let other_results = "old = Seats.apply; Seats.apply = lambda *arguments: old(*arguments).upper(); \
                          Seats.query = lambda *arguments: 'held by ann'";
     for (statement, condition) in [
@@ -123,8 +123,8 @@ fn upgrade(cluster: &RaftCluster<'_>, image: &str) {
         if condition == "StateDiverged" {
             cluster.until_reason("Stalled", true, "RolloutStopped");
         }
-        expect_answer_of_each_pod(cluster, "B2", "free");
-        expect_handover_of_new_pod(cluster, &before);
+        expect_response_of_each_pod(cluster, "B2", "free");
+        expect_leadership_transfer_of_new_pod(cluster, &before);
         apply(&good);
         cluster.until(condition, false);
         cluster.until_ready(3);
@@ -133,7 +133,7 @@ fn upgrade(cluster: &RaftCluster<'_>, image: &str) {
 }
 
 /// A page of the node's HTTP port.
-fn page(cluster: &RaftCluster<'_>, node: u32, name: &str) -> String {
+fn page(cluster: &RaftClusterHandle<'_>, node: u32, name: &str) -> String {
     let installed = cluster.installation();
     let path = format!(
         "/api/v1/namespaces/{}/pods/{}:8001/proxy/{name}",
@@ -144,7 +144,7 @@ fn page(cluster: &RaftCluster<'_>, node: u32, name: &str) -> String {
 }
 
 /// `raftctl` runs in the pod, and the metrics of that node show that it has not turned to another.
-fn expect_answer_of_each_pod(cluster: &RaftCluster<'_>, query: &str, expected: &str) {
+fn expect_response_of_each_pod(cluster: &RaftClusterHandle<'_>, query: &str, expected: &str) {
     for node in 1..=3 {
         let answered = || {
             let metrics = page(cluster, node, "metrics");
@@ -152,7 +152,7 @@ fn expect_answer_of_each_pod(cluster: &RaftCluster<'_>, query: &str, expected: &
             lines.find(|line| line.starts_with("raftlog_node_queries_total{outcome=\"answered\"}"))
         };
         let before = answered();
-        let answer = cluster.raftctl(
+        let response = cluster.raftctl(
             node,
             &[
                 "--endpoints",
@@ -164,13 +164,13 @@ fn expect_answer_of_each_pod(cluster: &RaftCluster<'_>, query: &str, expected: &
                 query,
             ],
         );
-        assert_eq!(answer.unwrap().trim(), expected, "node {node}");
+        assert_eq!(response.unwrap().trim(), expected, "node {node}");
         assert_ne!(answered(), before, "node {node}");
     }
 }
 
 /// Makes the pod that is not among `old` the leader.
-fn expect_handover_of_new_pod(cluster: &RaftCluster<'_>, old: &[String]) {
+fn expect_leadership_transfer_of_new_pod(cluster: &RaftClusterHandle<'_>, old: &[String]) {
     let (node, _) = (1..)
         .zip(cluster.pod_uids())
         .find(|(_, uid)| !old.contains(uid))
@@ -189,13 +189,13 @@ fn expect_handover_of_new_pod(cluster: &RaftCluster<'_>, old: &[String]) {
     });
 }
 
-pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images: &Images) {
+pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images: &ImagesUnderTest) {
     let image = requirements::image("ledger", images.ledger.as_deref());
-    let installed = Installation::new("dropped", images);
-    let mut spec = small(1);
+    let installed = OperatorInstallation::new("dropped", images);
+    let mut spec = small_spec(1);
     spec["raft"]["snapshot"]["everyOperations"] = json!(5);
     spec["replicator"] = version(image, "first_version", "pass");
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(1);
     cluster.raftctl(1, &["submit", "hold A1 ann 9999"]).unwrap();
     eventually("the node to have the reservation only in snapshots", || {
@@ -229,7 +229,7 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
             .then_some(())
             .ok_or_else(String::new)
     });
-    expect_answer_of_each_pod(&cluster, "A1", "held by ann");
+    expect_response_of_each_pod(&cluster, "A1", "held by ann");
 
     let (_, command) = paused.message.split_once("run kubectl ").unwrap();
     assert!(command.ends_with("=customer"), "{command}");
@@ -241,7 +241,7 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
         });
     }
     cluster.until_ready(3);
-    let answer = cluster.raftctl(
+    let response = cluster.raftctl(
         3,
         &[
             "--endpoints",
@@ -253,5 +253,5 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
             "A1",
         ],
     );
-    assert_eq!(answer.unwrap().trim(), "held by nobody");
+    assert_eq!(response.unwrap().trim(), "held by nobody");
 }

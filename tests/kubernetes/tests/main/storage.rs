@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use kubernetes_tests::command::try_run;
-use kubernetes_tests::installation::{Installation, OPERATOR, RELEASE};
-use kubernetes_tests::machines::{Fault, Machines};
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
-use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::terminal::Terminal;
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation, RELEASE};
+use kubernetes_tests::kube_node_faults::{KubeNodeFault, KubeNodeFaultInjector};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
+use kubernetes_tests::terminal::DocsCommandRunner;
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use serde_json::{Value, json};
 use test_support::wait::poll;
 
@@ -30,14 +30,14 @@ const LOAD: [&str; 6] = [
     "--data-dir=/tmp",
 ];
 
-pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &Images) {
-    let installed = Installation::new("full", images);
+pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("full", images);
     // Without snapshots, the log grows until the disk is full.
-    let mut spec = small(3);
+    let mut spec = small_spec(3);
     spec["storage"]["size"] = json!("64Mi");
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);
-    let toolbox = Toolbox::new(&installed, None);
+    let toolbox = ToolboxPod::new(&installed, None);
     let endpoints = cluster.endpoints(3);
     let load = [&["--endpoints", &endpoints][..], &LOAD].concat();
     if (0..5).all(|_| toolbox.raftctl(&load).is_ok()) {
@@ -68,18 +68,18 @@ pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &Im
 }
 
 /// The test needs no driver that expands volumes. Without one, the step stays in progress, as it does while a cloud delays it.
-pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &Images) {
+pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &ImagesUnderTest) {
     const NEARLY_FULL: &str = "VolumeNearlyFull";
     const ROUNDS_MAX: u32 = 40;
-    let installed = Installation::new("growth", images);
-    let class = Class::without_expansion(&installed);
-    let mut spec = small(1);
+    let installed = OperatorInstallation::new("growth", images);
+    let class = TestStorageClass::without_expansion(&installed);
+    let mut spec = small_spec(1);
     spec["storage"]["size"] = json!("64Mi");
     spec["storage"]["storageClassName"] = json!(class.0);
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(1);
     let pods = cluster.pod_uids();
-    let toolbox = Toolbox::new(&installed, None);
+    let toolbox = ToolboxPod::new(&installed, None);
     let endpoints = cluster.endpoints(1);
     let round = LOAD.map(|flag| {
         if flag.starts_with("--duration") {
@@ -99,7 +99,7 @@ pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &Images)
     cluster.until(RESIZE, true);
 
     class.allow_expansion(&installed);
-    // A change of the spec ends the pause after the refusal.
+    // A change of the spec ends the pause after the rejection.
     cluster.patch(&json!({"storage": {"maxSize": "1Gi"}}));
     until_sizes(&installed, &["128Mi"], "128Mi");
     cluster.until(RESIZE, false);
@@ -108,18 +108,18 @@ pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &Images)
     cluster.delete();
 }
 
-pub(crate) fn refused_growth_keeps_no_member_from_returning(images: &Images) {
-    let installed = Installation::new("limits", images);
-    let class = Class::without_expansion(&installed);
+pub(crate) fn rejected_growth_keeps_no_member_from_returning(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("limits", images);
+    let class = TestStorageClass::without_expansion(&installed);
     let limit = |kind: &str, spec: Value| {
         let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "disks"}, "spec": spec});
         installed.apply(&object).unwrap();
     };
     let quota = |size: &str| limit("ResourceQuota", json!({"hard": {"requests.storage": size}}));
-    let mut spec = small(3);
+    let mut spec = small_spec(3);
     spec["storage"]["size"] = json!("64Mi");
     spec["storage"]["storageClassName"] = json!(class.0);
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     quota("192Mi");
     limit(
         "LimitRange",
@@ -142,7 +142,7 @@ pub(crate) fn refused_growth_keeps_no_member_from_returning(images: &Images) {
             .contains(&"StatefulSetReplaced".to_owned())
     );
 
-    // The refusal of the class hides that of the quota.
+    // The rejection of the class hides that of the quota.
     cluster.patch(&json!({"storage": {"size": "128Mi"}}));
     until_sizes(&installed, &["64Mi"; 3], "128Mi");
     cluster.replace_member(3);
@@ -162,13 +162,13 @@ pub(crate) fn refused_growth_keeps_no_member_from_returning(images: &Images) {
 }
 
 /// The test plays the driver, and so needs a class whose volumes nothing else expands.
-pub(crate) fn an_infeasible_request_is_reported_and_can_be_lowered(images: &Images) {
-    let installed = Installation::new("infeasible", images);
-    let class = Class::without_expansion(&installed);
+pub(crate) fn an_infeasible_request_is_reported_and_can_be_lowered(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("infeasible", images);
+    let class = TestStorageClass::without_expansion(&installed);
     class.allow_expansion(&installed);
-    let mut spec = small(1);
+    let mut spec = small_spec(1);
     spec["storage"]["storageClassName"] = json!(class.0);
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(1);
     cluster.patch(&json!({"storage": {"size": "1Gi"}}));
     until_sizes(&installed, &["1Gi"], "1Gi");
@@ -198,7 +198,7 @@ pub(crate) fn an_infeasible_request_is_reported_and_can_be_lowered(images: &Imag
 }
 
 /// Waits until the PVCs, sorted as text, and the PVC template of the cluster `demo` request these sizes.
-fn until_sizes(installed: &Installation, claims: &[&str], template: &str) {
+fn until_sizes(installed: &OperatorInstallation, claims: &[&str], template: &str) {
     let request = |claim: &Value| claim.pointer(REQUEST).and_then(Value::as_str).unwrap().to_owned();
     eventually(
         &format!("PVCs of {claims:?} and a template of {template}"),
@@ -215,10 +215,10 @@ fn until_sizes(installed: &Installation, claims: &[&str], template: &str) {
 }
 
 /// A copy of the default storage class, which one test may change.
-struct Class(String);
+struct TestStorageClass(String);
 
-impl Class {
-    fn without_expansion(installed: &Installation) -> Self {
+impl TestStorageClass {
+    fn without_expansion(installed: &OperatorInstallation) -> Self {
         const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
         let mut classes = installed.objects("storageclasses", "").unwrap().into_iter();
         let mut copy = classes
@@ -230,13 +230,13 @@ impl Class {
         Self(installed.namespace().to_owned())
     }
 
-    fn allow_expansion(&self, installed: &Installation) {
+    fn allow_expansion(&self, installed: &OperatorInstallation) {
         let allow = r#"--patch={"allowVolumeExpansion":true}"#;
         installed.kubectl(&["patch", "storageclass", &self.0, allow]);
     }
 }
 
-impl Drop for Class {
+impl Drop for TestStorageClass {
     fn drop(&mut self) {
         if let Err(why) = try_run("kubectl", &["delete", "storageclass", &self.0]) {
             println!("storage class {} stays: {why}", self.0);
@@ -245,7 +245,7 @@ impl Drop for Class {
 }
 
 /// Waits until a condition has the commands for the next volume, runs them, and waits until the condition has moved on.
-fn replace_as_advised(cluster: &RaftCluster<'_>, kind: &str) {
+fn replace_as_advised(cluster: &RaftClusterHandle<'_>, kind: &str) {
     let advised = || -> Result<Option<String>, String> {
         let message = cluster.condition(kind)?.message;
         let commands = message
@@ -256,7 +256,7 @@ fn replace_as_advised(cluster: &RaftCluster<'_>, kind: &str) {
     let commands = eventually("the commands for the next volume", || {
         advised()?.ok_or_else(|| "there are none".into())
     });
-    Terminal::open(cluster.installation(), &[])
+    DocsCommandRunner::open(cluster.installation(), &[])
         .run(&commands)
         .unwrap();
     eventually("other advice", || {
@@ -266,9 +266,9 @@ fn replace_as_advised(cluster: &RaftCluster<'_>, kind: &str) {
     });
 }
 
-pub(crate) fn a_terminating_volume_is_saved_and_the_storage_class_changes(images: &Images) {
-    let installed = Installation::new("terminating", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(1));
+pub(crate) fn a_terminating_volume_is_saved_and_the_storage_class_changes(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("terminating", images);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(1));
     cluster.until_ready(1);
     cluster.raftctl(1, &["submit", "the only copy"]).unwrap();
     let pods = cluster.pod_uids();
@@ -312,16 +312,16 @@ pub(crate) fn a_terminating_volume_is_saved_and_the_storage_class_changes(images
     assert!(first.contains("the only copy"), "{first}");
 }
 
-pub(crate) fn a_retained_history_survives_the_replacement_of_every_member(images: &Images) {
-    let installed = Installation::new("history", images);
-    let mut spec = small(3);
+pub(crate) fn a_retained_history_survives_the_replacement_of_every_member(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("history", images);
+    let mut spec = small_spec(3);
     spec["replicator"] = json!({"retention": {"all": true}});
     // Without retention.all, a new member would begin with one of these snapshots.
     spec["raft"]["snapshot"]["everyOperations"] = json!(100);
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);
     cluster.until_status("featureLevel", 6);
-    let toolbox = Toolbox::new(&installed, None);
+    let toolbox = ToolboxPod::new(&installed, None);
     // The Service's port for submissions serves reads as well.
     let service = |arguments: &[&str]| {
         let flags = ["--endpoints", "demo:5001", "--replicators", "demo:5001"];
@@ -337,8 +337,8 @@ pub(crate) fn a_retained_history_survives_the_replacement_of_every_member(images
             "created",
         ])
     });
-    let writer = Writer::start(&toolbox, &cluster);
-    while writer.told().len() < 500 {
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
+    while writer.acknowledgements().len() < 500 {
         writer.wait_for_progress();
     }
     for node in 1..=3 {
@@ -354,17 +354,17 @@ pub(crate) fn a_retained_history_survives_the_replacement_of_every_member(images
     writer.check(&[], 3);
 }
 
-pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Images) {
-    let machines = Machines::given();
-    let installed = Installation::alone("lost", images);
-    let _permission = Permission::grant(&installed);
-    let mut spec = small(3);
+pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &ImagesUnderTest) {
+    let machines = KubeNodeFaultInjector::from_env();
+    let installed = OperatorInstallation::exclusive("lost", images);
+    let _permission = KubeNodeRbacGuard::grant(&installed);
+    let mut spec = small_spec(3);
     spec["storage"]["replaceLostAfter"] = json!("5m");
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(3);
-    let placed: Vec<String> = cluster.pods().unwrap().iter().filter_map(machine).collect();
+    let placed: Vec<String> = cluster.pods().unwrap().iter().filter_map(kube_node).collect();
     let operators = installed.objects("pods", OPERATOR).unwrap();
-    let spared: Vec<String> = operators.iter().filter_map(machine).collect();
+    let spared: Vec<String> = operators.iter().filter_map(kube_node).collect();
     // The others keep a majority.
     let may_break = |name: &&String| {
         let pods = placed.iter().filter(|other| other == name).count();
@@ -375,9 +375,9 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
             "no Kubernetes node can be broken: {placed:?}, operator on {spared:?}"
         ));
     };
-    let toolbox = Toolbox::new(&installed, spared.first().map(String::as_str));
-    let writer = Writer::start(&toolbox, &cluster);
-    let broken = machines.break_it(lost, Fault::Crash);
+    let toolbox = ToolboxPod::new(&installed, spared.first().map(String::as_str));
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
+    let broken = machines.inject(lost, KubeNodeFault::Crash);
     let degraded = cluster.until("Degraded", true);
     assert_eq!(degraded.reason, "NodeMissing", "{degraded:?}");
     assert!(degraded.message.contains(lost.as_str()), "{degraded:?}");
@@ -389,7 +389,7 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
             let degraded = cluster.condition("Degraded")?;
             // All other Kubernetes nodes run a member already: users decide whether two may share one.
             if degraded.message.contains("The operator leaves it to you") {
-                let is_lost = |pod: &&Value| machine(pod).as_ref() == Some(lost);
+                let is_lost = |pod: &&Value| kube_node(pod).as_ref() == Some(lost);
                 let pods = cluster.pods()?;
                 let pod = pods
                     .iter()
@@ -414,10 +414,10 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
 }
 
 /// The RBAC permission to find out whether Kubernetes nodes are lost, which the operator has only if it manages all namespaces.
-struct Permission(String);
+struct KubeNodeRbacGuard(String);
 
-impl Permission {
-    fn grant(installed: &Installation) -> Self {
+impl KubeNodeRbacGuard {
+    fn grant(installed: &OperatorInstallation) -> Self {
         let permission = Self(installed.namespace().to_owned());
         let name = permission.0.as_str();
         let resources = "--resource=nodes,persistentvolumes";
@@ -429,7 +429,7 @@ impl Permission {
     }
 }
 
-impl Drop for Permission {
+impl Drop for KubeNodeRbacGuard {
     fn drop(&mut self) {
         for kind in ["clusterrolebinding", "clusterrole"] {
             if let Err(why) = try_run("kubectl", &["delete", kind, &self.0]) {
@@ -439,6 +439,6 @@ impl Drop for Permission {
     }
 }
 
-fn machine(pod: &Value) -> Option<String> {
+fn kube_node(pod: &Value) -> Option<String> {
     pod.pointer("/spec/nodeName")?.as_str().map(str::to_owned)
 }

@@ -1,14 +1,14 @@
 //! Problems are reported with a solution, and affect no other cluster.
 
 use kubernetes_tests::command::{run, try_run};
-use kubernetes_tests::installation::Installation;
-use kubernetes_tests::raft_cluster::RaftCluster;
-use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::installation::OperatorInstallation;
+use kubernetes_tests::raft_cluster::RaftClusterHandle;
+use kubernetes_tests::requirements::{self, ImagesUnderTest};
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
-pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &Images) {
-    let installed = Installation::new("refused", images);
+pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("refused", images);
     for (name, spec, says) in [
         ("demo", json!({"replicas": 4}), "replicas must be odd"),
         ("demo", json!({"replicas": 11}), "less than or equal to 9"),
@@ -70,12 +70,12 @@ pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &Image
             "choose a shorter name",
         ),
     ] {
-        let refused = RaftCluster::try_create(&installed, name, &spec);
-        let why = refused.map(|_| ()).unwrap_err();
+        let rejected = RaftClusterHandle::try_create(&installed, name, &spec);
+        let why = rejected.map(|_| ()).unwrap_err();
         assert!(why.contains(says), "{name} {spec}: {why}");
     }
     let paused = json!({"paused": true, "replicas": 3, "storage": {"size": "64Mi"}});
-    let cluster = RaftCluster::create(&installed, "demo", &paused);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &paused);
     let why = cluster
         .try_patch(&json!({"storage": {"size": "32Mi"}}))
         .unwrap_err();
@@ -86,9 +86,9 @@ pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &Image
     assert!(why.contains("replicas must be odd"), "{why}");
 }
 
-pub(crate) fn missing_requirements_are_reported_and_recovery_is_automatic(images: &Images) {
-    let installed = Installation::new("trouble", images);
-    let fine = RaftCluster::create(&installed, "fine", &spec());
+pub(crate) fn missing_requirements_are_reported_and_recovery_is_automatic(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::new("trouble", images);
+    let fine = RaftClusterHandle::create(&installed, "fine", &spec());
     fine.until_ready(1);
     // The other cluster is served all the time.
     let served = |by: &str| {
@@ -106,11 +106,11 @@ pub(crate) fn missing_requirements_are_reported_and_recovery_is_automatic(images
     missing_permissions(&installed, &served);
 }
 
-type Served<'a> = &'a dyn Fn(&str);
+type OtherClusterCheck<'a> = &'a dyn Fn(&str);
 
-fn an_unknown_class(installed: &Installation, served: Served<'_>) {
+fn an_unknown_class(installed: &OperatorInstallation, served: OtherClusterCheck<'_>) {
     let spec = json!({"replicas": 1, "storage": {"size": "64Mi", "storageClassName": "no-such-class"}});
-    let cluster = RaftCluster::create(installed, "class", &spec);
+    let cluster = RaftClusterHandle::create(installed, "class", &spec);
     let degraded = cluster.until("Degraded", true);
     assert!(
         degraded.message.contains("storage class no-such-class"),
@@ -122,11 +122,11 @@ fn an_unknown_class(installed: &Installation, served: Served<'_>) {
 }
 
 /// The cluster never had a quorum, and is repaired by a change of its spec.
-fn an_image_that_does_not_exist(installed: &Installation, served: Served<'_>) {
+fn an_image_that_does_not_exist(installed: &OperatorInstallation, served: OtherClusterCheck<'_>) {
     let mut spec = spec();
     spec["replicas"] = json!(3);
     spec["image"] = json!({"node": "localhost/raft-node:no-such-version"});
-    let cluster = RaftCluster::create(installed, "image", &spec);
+    let cluster = RaftClusterHandle::create(installed, "image", &spec);
     let degraded = cluster.until("Degraded", true);
     assert!(degraded.message.contains("no-such-version"), "{degraded:?}");
     cluster.until_event("Degraded", "correct the spec");
@@ -136,13 +136,13 @@ fn an_image_that_does_not_exist(installed: &Installation, served: Served<'_>) {
     cluster.delete();
 }
 
-fn a_name_that_is_in_use(installed: &Installation, served: Served<'_>) {
+fn a_name_that_is_in_use(installed: &OperatorInstallation, served: OtherClusterCheck<'_>) {
     let theirs = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "taken"},
         "spec": {"selector": {"app": "theirs"}, "ports": [{"port": 80}]},
     });
     installed.apply(&theirs).unwrap();
-    let cluster = RaftCluster::create(installed, "taken", &spec());
+    let cluster = RaftClusterHandle::create(installed, "taken", &spec());
     let degraded = cluster.until("Degraded", true);
     assert_eq!(degraded.reason, "NameTaken", "{degraded:?}");
     assert!(degraded.message.contains("Service taken"), "{degraded:?}");
@@ -159,7 +159,7 @@ fn a_name_that_is_in_use(installed: &Installation, served: Served<'_>) {
     cluster.delete();
 }
 
-fn an_exceeded_quota(installed: &Installation, served: Served<'_>) {
+fn an_exceeded_quota(installed: &OperatorInstallation, served: OtherClusterCheck<'_>) {
     let quota = |pods: usize| {
         json!({
             "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "quota"}, "spec": {"hard": {"pods": pods.to_string()}},
@@ -170,7 +170,7 @@ fn an_exceeded_quota(installed: &Installation, served: Served<'_>) {
         .lines()
         .count();
     installed.apply(&quota(running)).unwrap();
-    let cluster = RaftCluster::create(installed, "quota", &spec());
+    let cluster = RaftClusterHandle::create(installed, "quota", &spec());
     let degraded = cluster.until("Degraded", true);
     assert!(degraded.message.contains("exceeded quota"), "{degraded:?}");
     cluster.until_event("Degraded", "exceeded quota");
@@ -182,7 +182,7 @@ fn an_exceeded_quota(installed: &Installation, served: Served<'_>) {
 }
 
 /// The operator reports the missing permission, and continues once it has it again.
-fn missing_permissions(installed: &Installation, served: Served<'_>) {
+fn missing_permissions(installed: &OperatorInstallation, served: OtherClusterCheck<'_>) {
     let before = installed.object("role", "raft-operator").unwrap();
     let mut without = before.clone();
     for rule in without["rules"].as_array_mut().into_iter().flatten() {
@@ -194,7 +194,7 @@ fn missing_permissions(installed: &Installation, served: Served<'_>) {
         }
     }
     replace(installed, &without);
-    let cluster = RaftCluster::create(installed, "rights", &spec());
+    let cluster = RaftClusterHandle::create(installed, "rights", &spec());
     let degraded = cluster.until("Degraded", true);
     assert_eq!(degraded.reason, "Forbidden", "{degraded:?}");
     assert!(degraded.message.contains("serviceaccounts"), "{degraded:?}");
@@ -205,7 +205,7 @@ fn missing_permissions(installed: &Installation, served: Served<'_>) {
     cluster.delete();
 }
 
-fn replace(installed: &Installation, role: &Value) {
+fn replace(installed: &OperatorInstallation, role: &Value) {
     let patch = json!({ "rules": role["rules"] }).to_string();
     installed.kubectl(&[
         "patch",
@@ -219,26 +219,26 @@ fn replace(installed: &Installation, role: &Value) {
 }
 
 /// An older schema accepted these specs. Now the required change is reported, and other clusters are served.
-pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images) {
-    let installed = Installation::alone("older", images);
-    if !installed.owns_definition() {
+pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &ImagesUnderTest) {
+    let installed = OperatorInstallation::exclusive("older", images);
+    if !installed.owns_crd() {
         let why = "the definition of RaftClusters was there before, and is not the test's to change";
         requirements::skip(why);
     }
-    let definition = Definition::weakened();
+    let definition = PermissiveCrdGuard::weakened();
     // The definition is that of a later version. This comes first: for a second, the operator's watch still prunes the new field.
-    let later = RaftCluster::create(
+    let later = RaftClusterHandle::create(
         &installed,
         "later",
         &json!({"replicas": 1, "tls": {"revocation": "Require"}}),
     );
-    let odd = RaftCluster::create(&installed, "even", &json!({"replicas": 4}));
-    let strange = RaftCluster::create(
+    let odd = RaftClusterHandle::create(&installed, "even", &json!({"replicas": 4}));
+    let strange = RaftClusterHandle::create(
         &installed,
         "strange",
         &json!({"replicas": 1, "raft": {"heartbeatInterval": "soon"}}),
     );
-    let unreadable = RaftCluster::create(
+    let unreadable = RaftClusterHandle::create(
         &installed,
         "unreadable",
         &json!({"replicas": 1, "storage": "none"}),
@@ -246,7 +246,7 @@ pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images
     let degraded = later.until("Degraded", true);
     assert_eq!(degraded.reason, "UnknownFields", "{degraded:?}");
     assert!(degraded.message.contains("spec.tls.revocation"), "{degraded:?}");
-    assert!(!later.condition("Ready").unwrap().is && later.pods().unwrap().is_empty());
+    assert!(!later.condition("Ready").unwrap().is_true && later.pods().unwrap().is_empty());
     installed.kubectl(&["delete", "raft", "later"]);
     drop(definition);
     for (cluster, says) in [
@@ -258,16 +258,16 @@ pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images
         assert_eq!(degraded.reason, "InvalidSpec", "{degraded:?}");
         assert!(degraded.message.contains(says), "{degraded:?}");
     }
-    let fine = RaftCluster::create(&installed, "fine", &spec());
+    let fine = RaftClusterHandle::create(&installed, "fine", &spec());
     fine.until_ready(1);
     odd.patch(&json!({"replicas": 1}));
     odd.until_ready(1);
 }
 
 /// A CRD that accepts any spec. The schema of the chart is restored when this is dropped.
-struct Definition(String);
+struct PermissiveCrdGuard(String);
 
-impl Definition {
+impl PermissiveCrdGuard {
     const PATH: &'static str = "/spec/versions/0/schema/openAPIV3Schema";
 
     fn weakened() -> Self {
@@ -309,7 +309,7 @@ impl Definition {
     }
 }
 
-impl Drop for Definition {
+impl Drop for PermissiveCrdGuard {
     fn drop(&mut self) {
         let schema: Value = serde_json::from_str(&self.0).unwrap_or_default();
         if let Err(why) = Self::put(&schema) {

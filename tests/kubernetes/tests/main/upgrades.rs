@@ -1,12 +1,12 @@
 //! Clusters of earlier releases. The first two had only feature level 1, and the first had no TLS.
 
-use kubernetes_tests::installation::{Installation, OPERATOR};
-use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::installation::{OPERATOR, OperatorInstallation};
+use kubernetes_tests::raft_cluster::{RaftClusterHandle, small_spec};
 use kubernetes_tests::report::{now_ms, report};
-use kubernetes_tests::requirements::{self, Images, Release};
-use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::requirements::{self, ImagesUnderTest, ReleaseImages};
+use kubernetes_tests::toolbox::ToolboxPod;
 use kubernetes_tests::wait::eventually;
-use kubernetes_tests::writer::Writer;
+use kubernetes_tests::writer::ToolboxWriteLoad;
 use serde_json::{Value, json};
 
 const REPLICAS: u32 = 3;
@@ -17,19 +17,19 @@ const FOURTH: &str = "18241df4";
 const PREVIOUS: &str = "30e0d606";
 
 /// The spec requires TLS from the beginning, which the images do not know. There is no way back after the feature level is raised.
-pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images: &Images) {
+pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images: &ImagesUnderTest) {
     let node = requirements::image("node-released", images.node_released.as_deref());
     let replicator = requirements::image("replicator-released", images.replicator_released.as_deref());
     let released = json!({"node": node, "replicator": replicator});
     let latest = json!({"node": images.node, "replicator": images.replicator});
-    let installed = Installation::new("released", images);
-    let mut spec = small(REPLICAS);
+    let installed = OperatorInstallation::new("released", images);
+    let mut spec = small_spec(REPLICAS);
     spec["image"] = released.clone();
     spec["tls"] = json!({"peers": "Require"});
-    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let cluster = RaftClusterHandle::create(&installed, "demo", &spec);
     cluster.until_ready(REPLICAS);
-    let toolbox = Toolbox::new(&installed, None);
-    let writer = Writer::start(&toolbox, &cluster);
+    let toolbox = ToolboxPod::new(&installed, None);
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     let change = |step: &str, image: &Value, peers: &str| {
         let began = now_ms();
         cluster.patch(&json!({"image": image, "tls": {"peers": peers}}));
@@ -52,8 +52,8 @@ pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images
     cluster.until_event("FeatureLevelRaised", "from 1 to 6");
     let pods = cluster.pod_uids();
     cluster.patch(&json!({"image": released}));
-    let refused = cluster.until_degraded("ImageTooOld");
-    assert!(refused.message.contains("feature level 6"), "{refused:?}");
+    let rejected = cluster.until_degraded("ImageTooOld");
+    assert!(rejected.message.contains("feature level 6"), "{rejected:?}");
     cluster.until("Progressing", false);
     assert_eq!(cluster.text("/status/images/node").as_ref(), Ok(&images.node));
     change("corrected the spec after the raise", &latest, "Require");
@@ -61,15 +61,15 @@ pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images
     writer.check(&[], REPLICAS);
 }
 
-pub(crate) fn the_second_release_is_upgraded_under_load_operator_first(images: &Images) {
+pub(crate) fn the_second_release_is_upgraded_under_load_operator_first(images: &ImagesUnderTest) {
     let release = requirements::release("second", images.second.as_ref());
     let installed = install("second", images, SECOND, release);
-    let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
+    let cluster = RaftClusterHandle::create(&installed, "demo", &small_spec(REPLICAS));
     cluster.until_ready(REPLICAS);
     // Only the new operator reports this condition.
     cluster.condition("Stalled").unwrap_err();
-    let toolbox = Toolbox::new(&installed, None);
-    let writer = Writer::start(&toolbox, &cluster);
+    let toolbox = ToolboxPod::new(&installed, None);
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     let began = now_ms();
 
     installed.set(&[]);
@@ -90,12 +90,12 @@ pub(crate) fn the_second_release_is_upgraded_under_load_operator_first(images: &
     ));
 }
 
-pub(crate) fn the_third_release_is_upgraded_under_load_operator_first(images: &Images) {
+pub(crate) fn the_third_release_is_upgraded_under_load_operator_first(images: &ImagesUnderTest) {
     let release = requirements::release("third", images.third.as_ref());
     upgrade_event_store(&install("third", images, THIRD, release), images, "Delay");
 }
 
-pub(crate) fn the_fourth_release_is_upgraded_under_load_operator_first(images: &Images) {
+pub(crate) fn the_fourth_release_is_upgraded_under_load_operator_first(images: &ImagesUnderTest) {
     let release = requirements::release("fourth", images.fourth.as_ref());
     upgrade_event_store(
         &install("fourth", images, FOURTH, release),
@@ -104,7 +104,7 @@ pub(crate) fn the_fourth_release_is_upgraded_under_load_operator_first(images: &
     );
 }
 
-pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images: &Images) {
+pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images: &ImagesUnderTest) {
     let release = requirements::release("previous", images.previous.as_ref());
     upgrade_event_store(
         &install("previous", images, PREVIOUS, release),
@@ -115,19 +115,19 @@ pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images:
 
 /// The new operator restarts no pod, although it may give a new cluster another template. After the upgrade, the feature level waits for
 /// that reason.
-fn upgrade_event_store(installed: &Installation, images: &Images, reason: &str) {
+fn upgrade_event_store(installed: &OperatorInstallation, images: &ImagesUnderTest, reason: &str) {
     let create = |name, replicas, retention: Value| {
-        let mut spec = small(replicas);
+        let mut spec = small_spec(replicas);
         spec["replicator"] = json!({"retention": retention});
-        RaftCluster::create(installed, name, &spec)
+        RaftClusterHandle::create(installed, name, &spec)
     };
     let cluster = create("demo", REPLICAS, json!({"all": true}));
     let limited = create("limited", 1, json!({"age": "1h"}));
     cluster.until_ready(REPLICAS);
     limited.until_ready(1);
     let pods = [cluster.pod_uids(), limited.pod_uids()];
-    let toolbox = Toolbox::new(installed, None);
-    let writer = Writer::start(&toolbox, &cluster);
+    let toolbox = ToolboxPod::new(installed, None);
+    let writer = ToolboxWriteLoad::start(&toolbox, &cluster);
     let began = now_ms();
 
     installed.set(&[]);
@@ -160,12 +160,17 @@ fn upgrade_event_store(installed: &Installation, images: &Images, reason: &str) 
 }
 
 /// Installs the chart of a release with its images.
-fn install(test: &str, images: &Images, commit: &str, release: &Release) -> Installation {
-    Installation::of_commit(test, images, commit, &[&release.values()])
+fn install(
+    test: &str,
+    images: &ImagesUnderTest,
+    commit: &str,
+    release: &ReleaseImages,
+) -> OperatorInstallation {
+    OperatorInstallation::of_commit(test, images, commit, &[&release.values()])
 }
 
 /// Waits until only the delay keeps the cluster at level 1.
-fn until_delayed(cluster: &RaftCluster<'_>) {
+fn until_delayed(cluster: &RaftClusterHandle<'_>) {
     eventually("the delay before the raise", || {
         let pending = cluster.condition("FeatureLevelPending")?;
         (pending.reason == "Delay")

@@ -12,15 +12,15 @@ use crate::requirements;
 /// The variable with the command.
 pub const VARIABLE: &str = "RAFT_TEST_NODE_FAULT";
 
-/// The command.
+/// Injects faults into Kubernetes nodes by running that command.
 #[derive(Debug, Clone)]
-pub struct Machines {
+pub struct KubeNodeFaultInjector {
     command: String,
 }
 
 /// A fault of a Kubernetes node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub enum KubeNodeFault {
     /// The host has no network. Its processes continue.
     Isolation,
     /// All processes on the host are killed at once.
@@ -29,15 +29,15 @@ pub enum Fault {
 
 /// A broken Kubernetes node, which is repaired when this is dropped.
 #[derive(Debug)]
-pub struct Broken<'a> {
-    machines: &'a Machines,
-    machine: String,
-    fault: Fault,
+pub struct KubeNodeFaultGuard<'a> {
+    injector: &'a KubeNodeFaultInjector,
+    kube_node: String,
+    fault: KubeNodeFault,
 }
 
-impl Machines {
+impl KubeNodeFaultInjector {
     /// Skips the test if no command is given.
-    pub fn given() -> Self {
+    pub fn from_env() -> Self {
         Self {
             command: requirements::variable(VARIABLE),
         }
@@ -47,14 +47,14 @@ impl Machines {
     ///
     /// # Panics
     /// When the command fails.
-    pub fn break_it(&self, machine: &str, fault: Fault) -> Broken<'_> {
+    pub fn inject(&self, machine: &str, fault: KubeNodeFault) -> KubeNodeFaultGuard<'_> {
         let verb = match fault {
-            Fault::Isolation => "isolate",
-            Fault::Crash => "crash",
+            KubeNodeFault::Isolation => "isolate",
+            KubeNodeFault::Crash => "crash",
         };
-        let broken = Broken {
-            machines: self,
-            machine: machine.to_owned(),
+        let broken = KubeNodeFaultGuard {
+            injector: self,
+            kube_node: machine.to_owned(),
             fault,
         };
         run(&self.command, &[machine, verb]);
@@ -62,21 +62,21 @@ impl Machines {
     }
 
     /// Prepares a command that runs a binary of this host in the network of a Kubernetes node.
-    pub fn inside(&self, machine: &str, binary: &str) -> Command {
+    pub fn command_in_network(&self, machine: &str, binary: &str) -> Command {
         let mut command = Command::new(&self.command);
         command.args([machine, "run", binary]).current_dir(root());
         command
     }
 }
 
-impl Drop for Broken<'_> {
+impl Drop for KubeNodeFaultGuard<'_> {
     fn drop(&mut self) {
         let verb = match self.fault {
-            Fault::Isolation => "heal",
-            Fault::Crash => "restart",
+            KubeNodeFault::Isolation => "heal",
+            KubeNodeFault::Crash => "restart",
         };
-        if let Err(why) = try_run(&self.machines.command, &[&self.machine, verb]) {
-            println!("{} stays broken: {why}", self.machine);
+        if let Err(why) = try_run(&self.injector.command, &[&self.kube_node, verb]) {
+            println!("{} stays broken: {why}", self.kube_node);
         }
     }
 }

@@ -6,23 +6,23 @@ use std::thread;
 
 /// The parsed lines so far, of one process or of several. Clones share them.
 #[derive(Debug)]
-pub struct Gathered<T>(Arc<Mutex<Vec<T>>>);
+pub struct OutputCollector<T>(Arc<Mutex<Vec<T>>>);
 
-impl<T> Clone for Gathered<T> {
+impl<T> Clone for OutputCollector<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<T> Default for Gathered<T> {
+impl<T> Default for OutputCollector<T> {
     fn default() -> Self {
         Self(Arc::default())
     }
 }
 
-impl<T: Send + 'static> Gathered<T> {
+impl<T: Send + 'static> OutputCollector<T> {
     /// Reads all lines in a thread, and keeps those that `parse` accepts.
-    pub fn gather(
+    pub fn collect_from(
         &self,
         from: Option<impl Read + Send + 'static>,
         parse: impl Fn(&str) -> Option<T> + Send + 'static,
