@@ -21,7 +21,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Parser;
-use processes::stateless::Stateless;
+use processes::stateless::PositionOnlyStateMachine;
 use raftlog_process::signals::ShutdownSignals;
 use state_machine::InMemory;
 
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
         BenchCommand::Timeouts(flags) => until_interrupted(timeouts::run(&flags)),
         BenchCommand::Outputs(flags) => until_interrupted(outputs::run(&flags)),
         BenchCommand::Failover(flags) => until_interrupted(failover::run(&flags)),
-        BenchCommand::ServeStateMachine => return state_machine::run(Stateless::default()),
+        BenchCommand::ServeStateMachine => return state_machine::run(PositionOnlyStateMachine::default()),
         BenchCommand::ServeEmitter => {
             return state_machine::run(InMemory::<outputs::EmittingStateMachine>::default());
         }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use processes::{ports::Ports, reaper::Registration};
+use processes::{ports::ReservedPorts, reaper::ReaperRegistration};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
@@ -58,7 +58,7 @@ struct BenchServerProcess {
     name: String,
     child: Child,
     log: PathBuf,
-    _registration: Registration,
+    _registration: ReaperRegistration,
 }
 
 impl BenchServerProcess {
@@ -89,7 +89,7 @@ pub(crate) struct BenchServers {
     /// The first field, so that the processes end before their directory is deleted.
     running: Vec<BenchServerProcess>,
     directory: TempDir,
-    ports: Ports,
+    ports: ReservedPorts,
     members: u16,
 }
 
@@ -118,7 +118,7 @@ impl BenchServers {
         Ok(Self {
             running: Vec::new(),
             directory,
-            ports: Ports::claim(),
+            ports: ReservedPorts::claim(),
             members,
         })
     }
@@ -160,7 +160,7 @@ impl BenchServers {
         let child = command.process_group(0).spawn();
         let child = child.with_context(|| format!("cannot start {name}, {}", binary.display()))?;
         self.running.push(BenchServerProcess {
-            _registration: Registration::new(child.id()),
+            _registration: ReaperRegistration::new(child.id()),
             name,
             child,
             log,

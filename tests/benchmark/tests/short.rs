@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use processes::{
     binaries,
-    process::{self, Finished, Process},
+    process::{self, FinishedProcess, TestProcess},
     wait::eventually,
 };
 use rustix::process::Signal;
@@ -33,7 +33,7 @@ fn is_empty(directory: &Path) -> bool {
 }
 
 /// Runs a command, which has to delete its data.
-async fn run(command: &str) -> Finished {
+async fn run(command: &str) -> FinishedProcess {
     let data = tempfile::tempdir().expect("a directory can be made");
     let finished = process::run(Path::new(BENCHMARK), &flags(command, data.path()), b"").await;
     assert!(is_empty(data.path()));
@@ -270,7 +270,7 @@ async fn failover_measures_the_gap() {
 async fn interrupted_run_stops_its_servers_and_deletes_its_data() {
     let data = tempfile::tempdir().expect("a directory can be made");
     let flags = flags("speed --members 1 --clients 1 --duration 1h", data.path());
-    let mut benchmark = Process::spawn("benchmark", Path::new(BENCHMARK), &flags);
+    let mut benchmark = TestProcess::spawn("benchmark", Path::new(BENCHMARK), &flags);
     let servers = eventually("a node and its replicator to start", async || {
         assert!(
             benchmark.is_running(),

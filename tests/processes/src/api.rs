@@ -1,7 +1,7 @@
-//! gRPC calls with the generated clients, without retries, so that a test sees each answer of the server.
+//! gRPC calls with the generated clients, without retries, so that a test sees each response of the server.
 
-use crate::address::Address;
-use crate::history::Logged;
+use crate::address::ServiceAddress;
+use crate::history::OperationInLog;
 use crate::wait::eventually;
 use bytes::Bytes;
 use raftlog_proto::error::reason_of;
@@ -23,7 +23,7 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// # Panics
 /// Never: the address is well-formed.
-pub fn channel(at: impl Into<Address>) -> Channel {
+pub fn channel(at: impl Into<ServiceAddress>) -> Channel {
     Endpoint::from_shared(format!("http://{}", at.into()))
         .expect("a well-formed address")
         .connect_timeout(Duration::from_secs(1))
@@ -31,17 +31,19 @@ pub fn channel(at: impl Into<Address>) -> Channel {
 }
 
 /// Returns a client of the Operations service at an address.
-pub fn operations(at: impl Into<Address>) -> OperationsClient<Channel> {
+pub fn operations(at: impl Into<ServiceAddress>) -> OperationsClient<Channel> {
     OperationsClient::new(channel(at)).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Waits for an answer for at most [`CALL_TIMEOUT`], also from a stopped process.
+/// Waits for a response for at most [`CALL_TIMEOUT`], also from a stopped process.
 ///
 /// # Errors
 /// The server's error, or `DEADLINE_EXCEEDED`.
-pub async fn call<T>(answer: impl Future<Output = Result<tonic::Response<T>, Status>>) -> Result<T, Status> {
-    match tokio::time::timeout(CALL_TIMEOUT, answer).await {
-        Ok(answer) => answer.map(tonic::Response::into_inner),
+pub async fn call<T>(
+    response: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, Status> {
+    match tokio::time::timeout(CALL_TIMEOUT, response).await {
+        Ok(response) => response.map(tonic::Response::into_inner),
         Err(_) => Err(Status::deadline_exceeded("no answer in time")),
     }
 }
@@ -49,18 +51,18 @@ pub async fn call<T>(answer: impl Future<Output = Result<tonic::Response<T>, Sta
 /// Returns the status of the node at an address.
 ///
 /// # Errors
-/// When it does not answer.
-pub async fn status(at: impl Into<Address>) -> Result<NodeStatus, Status> {
+/// When it does not respond.
+pub async fn status(at: impl Into<ServiceAddress>) -> Result<NodeStatus, Status> {
     status_from(&mut operations(at)).await
 }
 
 /// Like [`status`], over an existing connection.
 ///
 /// # Errors
-/// When it does not answer.
+/// When it does not respond.
 pub async fn status_from(client: &mut OperationsClient<Channel>) -> Result<NodeStatus, Status> {
-    let answer = call(client.get_status(Request::new(GetStatusRequest {}))).await?;
-    answer
+    let response = call(client.get_status(Request::new(GetStatusRequest {}))).await?;
+    response
         .status
         .ok_or_else(|| Status::internal("GetStatus answered without a status"))
 }
@@ -76,7 +78,7 @@ pub fn executed_index(status: &NodeStatus) -> u64 {
 /// # Errors
 /// The server's error.
 pub async fn submit(
-    at: impl Into<Address>,
+    at: impl Into<ServiceAddress>,
     operation: impl Into<Bytes>,
 ) -> Result<SubmitClientRequestResponse, Status> {
     let request = SubmitClientRequestRequest {
@@ -123,24 +125,25 @@ pub async fn query(
 }
 
 /// Returns a client of the `OperationLog` service at an address.
-pub fn operation_log(at: impl Into<Address>) -> OperationLogClient<Channel> {
+pub fn operation_log(at: impl Into<ServiceAddress>) -> OperationLogClient<Channel> {
     OperationLogClient::new(channel(at)).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// Returns all committed operations, by a linearizable read from a replicator.
 ///
-/// Unlike the other calls, it waits for a leader: a leader that was ready may hand over, for example after its replicator has restarted.
+/// Unlike the other calls, it waits for a leader: a leader that was ready may transfer leadership, for example after its replicator has
+/// restarted.
 ///
 /// # Errors
 /// Any other error of the server.
-pub async fn read_log(at: impl Into<Address>) -> Result<Vec<Logged>, Status> {
+pub async fn read_log(at: impl Into<ServiceAddress>) -> Result<Vec<OperationInLog>, Status> {
     let mut client = operation_log(at);
     eventually("a leader to confirm a read", async || {
         match read_from(&mut client, 1).await {
             Err(status) if reason_of(&status).as_deref() == Some(reason::NO_LEADER) => {
                 Err(status.to_string())
             }
-            answer => Ok(answer),
+            response => Ok(response),
         }
     })
     .await
@@ -150,7 +153,7 @@ pub async fn read_log(at: impl Into<Address>) -> Result<Vec<Logged>, Status> {
 ///
 /// # Errors
 /// The server's error, also if the replicator drops operations between the two calls.
-pub async fn read_retained(at: impl Into<Address>) -> Result<Vec<Logged>, Status> {
+pub async fn read_retained(at: impl Into<ServiceAddress>) -> Result<Vec<OperationInLog>, Status> {
     let mut client = operation_log(at);
     let status = call(client.get_log_status(GetLogStatusRequest::default())).await?;
     read_from(&mut client, status.first_index.max(1)).await
@@ -163,7 +166,7 @@ pub async fn read_retained(at: impl Into<Address>) -> Result<Vec<Logged>, Status
 pub async fn read_from(
     client: &mut OperationLogClient<Channel>,
     from_index: u64,
-) -> Result<Vec<Logged>, Status> {
+) -> Result<Vec<OperationInLog>, Status> {
     let request = ReadRequest {
         from_index,
         ..ReadRequest::default()
@@ -172,7 +175,7 @@ pub async fn read_from(
     let mut log = Vec::new();
     while let Some(message) = stream.message().await? {
         let operations = message.operations.into_iter();
-        log.extend(operations.map(|operation| Logged {
+        log.extend(operations.map(|operation| OperationInLog {
             index: operation.index,
             term: operation.term,
             data: operation.data,

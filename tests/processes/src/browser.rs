@@ -1,7 +1,7 @@
 //! Drives a headless Chromium, which shows a page as users see it.
 
-use crate::reaper::Registration;
-use crate::wait::PATIENCE;
+use crate::reaper::ReaperRegistration;
+use crate::wait::WAIT_TIMEOUT;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -14,10 +14,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// The browser reads commands from descriptor 3 and answers on descriptor 4.
+/// The browser reads commands from descriptor 3 and responds on descriptor 4.
 const SCRIPT: &str = r#"exec "$@" 3<&0 4>&1 < /dev/null > /dev/null 2>&1"#;
 
-/// It shows pages and does nothing else: no updates, no services of its vendor.
+/// With these flags the browser only shows pages: no updates, no services of its vendor.
 const FLAGS: [&str; 10] = [
     "--headless",
     "--disable-gpu",
@@ -33,20 +33,20 @@ const FLAGS: [&str; 10] = [
 
 /// A browser with one page. It ends when this is dropped.
 #[derive(Debug)]
-pub struct Browser {
+pub struct HeadlessBrowser {
     commands: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    responses: BufReader<ChildStdout>,
     last_id: u64,
     page: Option<String>,
     group: Pid,
     _child: Child,
-    _registration: Registration,
+    _registration: ReaperRegistration,
     _profile: TempDir,
 }
 
 /// How the page is shown.
 #[derive(Debug, Clone, Copy)]
-pub struct Screen {
+pub struct BrowserViewport {
     /// Width in pixels.
     pub width: u32,
     /// Height in pixels.
@@ -57,7 +57,7 @@ pub struct Screen {
     pub has_reduced_motion: bool,
 }
 
-impl Browser {
+impl HeadlessBrowser {
     /// Starts the browser, or skips the test.
     ///
     /// # Panics
@@ -81,12 +81,12 @@ impl Browser {
         let id = child.id().expect("a running child has an ID");
         let mut browser = Self {
             commands: child.stdin.take().expect("stdin is piped"),
-            answers: BufReader::new(child.stdout.take().expect("stdout is piped")),
+            responses: BufReader::new(child.stdout.take().expect("stdout is piped")),
             last_id: 0,
             page: None,
             group: Pid::from_raw(id.cast_signed()).expect("process IDs are not 0"),
             _child: child,
-            _registration: Registration::new(id),
+            _registration: ReaperRegistration::new(id),
             _profile: profile,
         };
         let target = browser
@@ -113,7 +113,7 @@ impl Browser {
     }
 
     /// Changes how the page is shown.
-    pub async fn show_on(&mut self, screen: Screen) {
+    pub async fn show_on(&mut self, screen: BrowserViewport) {
         let width = screen.width;
         let height = screen.height;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
@@ -138,10 +138,10 @@ impl Browser {
     /// When the expression throws, for example because the page has not been loaded.
     pub async fn evaluate(&mut self, expression: &str) -> Result<Value, String> {
         let parameters = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
-        let mut answer = self.call("Runtime.evaluate", parameters).await;
-        match answer.get("exceptionDetails") {
+        let mut response = self.call("Runtime.evaluate", parameters).await;
+        match response.get("exceptionDetails") {
             Some(exception) => Err(exception.to_string()),
-            None => Ok(answer["result"]["value"].take()),
+            None => Ok(response["result"]["value"].take()),
         }
     }
 
@@ -163,17 +163,17 @@ impl Browser {
     ///
     /// # Panics
     /// When the file cannot be written.
-    pub async fn save_picture(&mut self, file: &Path, is_whole: bool) {
+    pub async fn save_screenshot(&mut self, file: &Path, is_whole: bool) {
         let parameters = json!({"format": "png", "captureBeyondViewport": is_whole});
-        let answer = self.call("Page.captureScreenshot", parameters).await;
-        let data = answer["data"].as_str().expect("a picture");
+        let response = self.call("Page.captureScreenshot", parameters).await;
+        let data = response["data"].as_str().expect("a picture");
         let picture = BASE64_STANDARD.decode(data).expect("base64");
         std::fs::write(file, picture).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     }
 
     async fn call(&mut self, method: &str, parameters: Value) -> Value {
-        let answer = timeout(PATIENCE, self.exchange(method, parameters)).await;
-        answer.unwrap_or_else(|_| panic!("Chromium does not answer {method}"))
+        let response = timeout(WAIT_TIMEOUT, self.exchange(method, parameters)).await;
+        response.unwrap_or_else(|_| panic!("Chromium does not answer {method}"))
     }
 
     async fn exchange(&mut self, method: &str, parameters: Value) -> Value {
@@ -190,21 +190,21 @@ impl Browser {
             .expect("Chromium reads commands");
         loop {
             let mut message = Vec::new();
-            let read = self.answers.read_until(0, &mut message).await;
+            let read = self.responses.read_until(0, &mut message).await;
             assert!(
                 read.is_ok() && message.pop() == Some(0),
                 "Chromium ended before it answered {method}"
             );
-            let mut answer: Value = serde_json::from_slice(&message).expect("Chromium answers in JSON");
-            if answer["id"] == self.last_id {
-                assert!(answer.get("error").is_none(), "{method}: {answer}");
-                return answer["result"].take();
+            let mut response: Value = serde_json::from_slice(&message).expect("Chromium answers in JSON");
+            if response["id"] == self.last_id {
+                assert!(response.get("error").is_none(), "{method}: {response}");
+                return response["result"].take();
             }
         }
     }
 }
 
-impl Drop for Browser {
+impl Drop for HeadlessBrowser {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = kill_process_group(self.group, Signal::KILL);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 /// A directory with a CA for members, another for clients, and a certificate for all members.
-pub struct Certificates {
+pub struct TestCertificates {
     directory: PathBuf,
     /// The host names and addresses of the members.
     names: Vec<String>,
@@ -16,7 +16,7 @@ pub struct Certificates {
     clients: CertificateAuthority,
 }
 
-impl Certificates {
+impl TestCertificates {
     /// Creates them in a new directory, for members on this host.
     ///
     /// # Panics
@@ -63,12 +63,12 @@ impl Certificates {
             .peers
             .issue("members", &self.names, CertificatePurpose::Member, at);
         let pair = pair.expect("a certificate");
-        // Processes read both again, in between as well.
+        // Processes reload both files, possibly between the two writes.
         self.write("peer.crt", &pair.certificate);
         self.write("peer.key", &pair.key);
     }
 
-    /// Replaces the CA of the members. Both are trusted until [`Certificates::trust_only_the_new`].
+    /// Replaces the CA of the members. Both are trusted until [`TestCertificates::trust_only_new_ca`].
     ///
     /// # Panics
     /// When it cannot be created.
@@ -80,7 +80,7 @@ impl Certificates {
     }
 
     /// Ends the trust in earlier CAs of the members.
-    pub fn trust_only_the_new(&self) {
+    pub fn trust_only_new_ca(&self) {
         self.write("peer-ca.crt", &self.peers.pair().certificate);
     }
 
@@ -151,7 +151,7 @@ impl Certificates {
     ///
     /// # Panics
     /// When it cannot be created.
-    pub fn stranger(&self) -> TlsClient {
+    pub fn untrusted_client(&self) -> TlsClient {
         let ca = CertificateAuthority::create("strangers", SystemTime::now()).expect("a CA");
         self.client_of(
             &ca,

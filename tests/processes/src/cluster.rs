@@ -1,16 +1,16 @@
 //! A cluster of nodes and replicators on localhost.
 
-use crate::address::Address;
+use crate::address::ServiceAddress;
 use crate::api;
 use crate::binaries;
 use crate::executed_lines;
-use crate::history::{self, Acknowledged, Logged};
-use crate::http::{self, Answer};
-use crate::linearizability::{self, History};
-use crate::load::Load;
-use crate::ports::{BLOCK, Ports};
-use crate::process::{self, Finished, Process};
-use crate::room::Room;
+use crate::history::{self, AckedOperation, OperationInLog};
+use crate::http::{self, HttpProbeResponse};
+use crate::linearizability::{self, ClientHistory};
+use crate::load::WriteWorkload;
+use crate::permit::TestClusterPermit;
+use crate::ports::{BLOCK, ReservedPorts};
+use crate::process::{self, FinishedProcess, TestProcess};
 use crate::wait::eventually;
 use bytes::Bytes;
 use raftlog_client::{Client, Options as ClientOptions};
@@ -27,7 +27,7 @@ use tonic::Status;
 
 /// Settings of a cluster.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct TestClusterConfig {
     /// Number of nodes, 1 to 9, each with a replicator.
     pub nodes: u32,
     /// Additional flags for every node.
@@ -37,12 +37,12 @@ pub struct Options {
     /// Directories for the data of a node and its replicator, by node number, if they are not in the cluster's directory.
     pub volumes: BTreeMap<u32, PathBuf>,
     /// Hosts of nodes and their replicators, by node number.
-    pub hosts: BTreeMap<u32, Host>,
+    pub hosts: BTreeMap<u32, NamespaceHost>,
 }
 
 /// A host, which is a set of namespaces of this kernel.
 #[derive(Debug, Clone)]
-pub struct Host {
+pub struct NamespaceHost {
     /// Address for clients.
     pub address: Ipv4Addr,
     /// Address for its peers.
@@ -51,7 +51,7 @@ pub struct Host {
     pub launcher: Vec<String>,
 }
 
-impl Options {
+impl TestClusterConfig {
     /// Default timings.
     pub fn with_default_timings() -> Self {
         Self {
@@ -98,32 +98,32 @@ impl Options {
 
 /// A process that can be started again with the same flags, ports and data.
 #[derive(Debug)]
-pub struct Program {
+pub struct RestartableProcess {
     name: String,
     binary: PathBuf,
     launcher: Vec<String>,
     arguments: Vec<String>,
     directory: PathBuf,
-    runs: Vec<Process>,
+    runs: Vec<TestProcess>,
     /// The first run since its data directory was empty.
     first_run: usize,
 }
 
 /// Nodes, their replicators, and their data.
 #[derive(Debug)]
-pub struct Cluster {
-    nodes: BTreeMap<u32, Program>,
-    replicators: BTreeMap<u32, Program>,
-    ports: Ports,
+pub struct TestCluster {
+    nodes: BTreeMap<u32, RestartableProcess>,
+    replicators: BTreeMap<u32, RestartableProcess>,
+    ports: ReservedPorts,
     /// Still reserved, because the processes may look for each other there.
-    earlier_ports: Vec<Ports>,
-    options: Options,
+    earlier_ports: Vec<ReservedPorts>,
+    options: TestClusterConfig,
     // Dropped after the processes that write into it.
     directory: TempDir,
-    _room: Room,
+    _permit: TestClusterPermit,
 }
 
-impl Program {
+impl RestartableProcess {
     /// Prepares a process, which gets its data directory with `--data-dir`.
     pub fn new(name: String, binary: &'static str, directory: PathBuf, mut arguments: Vec<String>) -> Self {
         arguments.extend(["--data-dir".into(), directory.display().to_string()]);
@@ -156,14 +156,14 @@ impl Program {
         self.install_from(binaries::path(binary));
     }
 
-    /// Like [`Program::install`], for a binary that this workspace does not build.
+    /// Like [`RestartableProcess::install`], for a binary that this workspace does not build.
     pub fn install_from(&mut self, binary: &Path) {
         binary.clone_into(&mut self.binary);
     }
 
     /// Runs the process on a host.
     #[must_use]
-    pub fn on(mut self, host: Option<&Host>) -> Self {
+    pub fn on(mut self, host: Option<&NamespaceHost>) -> Self {
         self.launcher = host.map(|host| host.launcher.clone()).unwrap_or_default();
         self
     }
@@ -193,7 +193,7 @@ impl Program {
         command.extend(self.arguments.iter().cloned());
         let (program, arguments) = command.split_first().expect("it has at least the binary");
         self.runs
-            .push(Process::spawn(&self.name, Path::new(program), arguments));
+            .push(TestProcess::spawn(&self.name, Path::new(program), arguments));
     }
 
     /// Starts the process with a stdout that is never read: `PROGRAM | sleep`.
@@ -218,14 +218,14 @@ impl Program {
         arguments.push(self.binary.display().to_string());
         arguments.extend(self.arguments.iter().cloned());
         self.runs
-            .push(Process::spawn(&self.name, Path::new("/bin/sh"), &arguments));
+            .push(TestProcess::spawn(&self.name, Path::new("/bin/sh"), &arguments));
     }
 
     /// The latest process.
     ///
     /// # Panics
     /// Before the first start.
-    pub fn process(&mut self) -> &mut Process {
+    pub fn process(&mut self) -> &mut TestProcess {
         self.runs
             .last_mut()
             .unwrap_or_else(|| panic!("{} was never started", self.name))
@@ -233,7 +233,7 @@ impl Program {
 
     /// Whether the process was started and has not ended.
     pub fn is_running(&mut self) -> bool {
-        self.runs.last_mut().is_some_and(Process::is_running)
+        self.runs.last_mut().is_some_and(TestProcess::is_running)
     }
 
     /// Sends SIGKILL, and waits until the process has ended.
@@ -252,7 +252,7 @@ impl Program {
         self.runs
             .iter()
             .skip(self.first_run)
-            .map(Process::stdout)
+            .map(TestProcess::stdout)
             .collect()
     }
 
@@ -301,9 +301,9 @@ impl Program {
     }
 }
 
-impl Cluster {
+impl TestCluster {
     /// Starts a cluster and waits until all of it is ready.
-    pub async fn start(options: Options) -> Self {
+    pub async fn start(options: TestClusterConfig) -> Self {
         let mut cluster = Self::prepare(options).await;
         cluster.start_all();
         cluster.wait_until_ready().await;
@@ -311,10 +311,10 @@ impl Cluster {
     }
 
     /// Prepares a cluster without starting it. Waits while the clusters of this test process have too many members.
-    pub async fn prepare(options: Options) -> Self {
+    pub async fn prepare(options: TestClusterConfig) -> Self {
         binaries::path("raft-node");
-        let room = Room::for_members(options.nodes).await;
-        let ports = Ports::claim();
+        let room = TestClusterPermit::for_members(options.nodes).await;
+        let ports = ReservedPorts::claim();
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let peers: Vec<String> = (1..=options.nodes)
             .map(|node| {
@@ -350,7 +350,7 @@ impl Cluster {
             earlier_ports: vec![],
             options,
             directory,
-            _room: room,
+            _permit: room,
         }
     }
 
@@ -397,7 +397,7 @@ impl Cluster {
 
     /// Changes all ports from the next start on, as if each process had moved to another host with its data.
     pub fn move_to_new_ports(&mut self) {
-        let before = std::mem::replace(&mut self.ports, Ports::claim());
+        let before = std::mem::replace(&mut self.ports, ReservedPorts::claim());
         let after = &self.ports;
         let moved = |argument: &str| {
             (0..BLOCK).fold(argument.to_owned(), |argument, offset| {
@@ -460,24 +460,24 @@ impl Cluster {
     }
 
     /// A node.
-    pub fn node(&mut self, node: u32) -> &mut Program {
+    pub fn node(&mut self, node: u32) -> &mut RestartableProcess {
         self.nodes.get_mut(&node).expect("a node number of this cluster")
     }
 
     /// A node's replicator.
-    pub fn replicator(&mut self, node: u32) -> &mut Program {
+    pub fn replicator(&mut self, node: u32) -> &mut RestartableProcess {
         self.replicators
             .get_mut(&node)
             .expect("a node number of this cluster")
     }
 
     /// Several nodes.
-    pub fn nodes_of(&mut self, numbers: &BTreeSet<u32>) -> Vec<&mut Program> {
+    pub fn nodes_of(&mut self, numbers: &BTreeSet<u32>) -> Vec<&mut RestartableProcess> {
         select(&mut self.nodes, numbers)
     }
 
     /// Several replicators.
-    pub fn replicators_of(&mut self, numbers: &BTreeSet<u32>) -> Vec<&mut Program> {
+    pub fn replicators_of(&mut self, numbers: &BTreeSet<u32>) -> Vec<&mut RestartableProcess> {
         select(&mut self.replicators, numbers)
     }
 
@@ -487,16 +487,16 @@ impl Cluster {
     }
 
     /// The address of a node for clients.
-    pub fn address(&self, node: u32) -> Address {
+    pub fn address(&self, node: u32) -> ServiceAddress {
         self.at(node, self.port(node))
     }
 
     /// The address of a replicator for clients.
-    pub fn replicator_address(&self, node: u32) -> Address {
+    pub fn replicator_address(&self, node: u32) -> ServiceAddress {
         self.at(node, self.replicator_port(node))
     }
 
-    fn at(&self, node: u32, port: u16) -> Address {
+    fn at(&self, node: u32, port: u16) -> ServiceAddress {
         let host = self.options.hosts.get(&node);
         (host.map_or(Ipv4Addr::LOCALHOST, |host| host.address), port).into()
     }
@@ -579,16 +579,16 @@ impl Cluster {
     /// `/readyz` of a node.
     ///
     /// # Errors
-    /// When it does not answer.
-    pub async fn readiness(&self, node: u32) -> Result<Answer, String> {
+    /// When it does not respond.
+    pub async fn readiness(&self, node: u32) -> Result<HttpProbeResponse, String> {
         http::get(self.at(node, self.http_port(node)), "/readyz").await
     }
 
     /// `/readyz` of a replicator.
     ///
     /// # Errors
-    /// When it does not answer.
-    pub async fn replicator_readiness(&self, node: u32) -> Result<Answer, String> {
+    /// When it does not respond.
+    pub async fn replicator_readiness(&self, node: u32) -> Result<HttpProbeResponse, String> {
         http::get(self.at(node, self.replicator_http_port(node)), "/readyz").await
     }
 
@@ -611,12 +611,12 @@ impl Cluster {
         eventually(
             &format!("node {node} to be unready and name {words:?}"),
             async || {
-                let answer = self.readiness(node).await?;
-                let told = answer.status == 503 && words.iter().all(|word| answer.body.contains(word));
+                let response = self.readiness(node).await?;
+                let told = response.status == 503 && words.iter().all(|word| response.body.contains(word));
                 if told {
-                    Ok(answer.body)
+                    Ok(response.body)
                 } else {
-                    Err(format!("{answer:?}"))
+                    Err(format!("{response:?}"))
                 }
             },
         )
@@ -626,7 +626,7 @@ impl Cluster {
     /// The status of a node.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// When it does not respond.
     pub async fn status(&self, node: u32) -> Result<NodeStatus, Status> {
         api::status(self.address(node)).await
     }
@@ -656,7 +656,7 @@ impl Cluster {
             if agreed {
                 Ok(leader.clone())
             } else {
-                Err(format!("the nodes disagree: {}", brief(&views)))
+                Err(format!("the nodes disagree: {}", summarize_statuses(&views)))
             }
         })
         .await
@@ -692,7 +692,7 @@ impl Cluster {
     }
 
     /// The addresses of all nodes for clients.
-    pub fn addresses(&self) -> Vec<Address> {
+    pub fn addresses(&self) -> Vec<ServiceAddress> {
         self.nodes.keys().map(|&node| self.address(node)).collect()
     }
 
@@ -701,27 +701,27 @@ impl Cluster {
     /// # Panics
     /// When the options are invalid.
     pub fn client(&self, options: ClientOptions) -> Client {
-        let endpoints = self.addresses().into_iter().map(Address::endpoint);
+        let endpoints = self.addresses().into_iter().map(ServiceAddress::endpoint);
         Client::new(endpoints.collect(), options).expect("there are endpoints")
     }
 
     /// Starts clients that submit to all nodes, each in its own session.
-    pub fn load(&self, name: &str, clients: u64, seed: u64) -> Load {
-        Load::start(name, &self.addresses(), clients, seed)
+    pub fn load(&self, name: &str, clients: u64, seed: u64) -> WriteWorkload {
+        WriteWorkload::start(name, &self.addresses(), clients, seed)
     }
 
     /// Runs raftctl with the addresses of this cluster.
-    pub async fn raftctl(&self, arguments: &[&str]) -> Finished {
+    pub async fn raftctl(&self, arguments: &[&str]) -> FinishedProcess {
         self.raftctl_with(arguments, &[]).await
     }
 
     /// Runs raftctl with the addresses of this cluster and with `stdin`.
-    pub async fn raftctl_with(&self, arguments: &[&str], stdin: &[u8]) -> Finished {
+    pub async fn raftctl_with(&self, arguments: &[&str], stdin: &[u8]) -> FinishedProcess {
         process::run(binaries::path("raftctl"), &self.with_addresses(arguments), stdin).await
     }
 
     /// Runs raftctl with a stdout on a full disk.
-    pub async fn raftctl_to_a_full_disk(&self, arguments: &[&str]) -> Finished {
+    pub async fn raftctl_to_a_full_disk(&self, arguments: &[&str]) -> FinishedProcess {
         let mut all = vec!["-c".to_owned(), r#"exec "$@" > /dev/full"#.into(), "sh".into()];
         all.push(binaries::path("raftctl").display().to_string());
         all.extend(self.with_addresses(arguments));
@@ -729,14 +729,14 @@ impl Cluster {
     }
 
     /// Starts raftctl with the addresses of this cluster.
-    pub fn start_raftctl(&self, name: &str, arguments: &[&str]) -> Process {
-        Process::spawn(name, binaries::path("raftctl"), &self.with_addresses(arguments))
+    pub fn start_raftctl(&self, name: &str, arguments: &[&str]) -> TestProcess {
+        TestProcess::spawn(name, binaries::path("raftctl"), &self.with_addresses(arguments))
     }
 
     /// Starts raftctl with the addresses of this cluster, and with a file as its stdin.
-    pub fn start_raftctl_reading(&self, name: &str, arguments: &[&str], file: &Path) -> Process {
+    pub fn start_raftctl_reading(&self, name: &str, arguments: &[&str], file: &Path) -> TestProcess {
         let file = File::open(file).expect("the input can be read");
-        Process::spawn_with(
+        TestProcess::spawn_with(
             name,
             binaries::path("raftctl"),
             &self.with_addresses(arguments),
@@ -747,7 +747,7 @@ impl Cluster {
 
     /// The arguments of raftctl, after flags with the addresses of this cluster.
     pub fn with_addresses(&self, arguments: &[&str]) -> Vec<String> {
-        let addresses = |address: &dyn Fn(u32) -> Address| {
+        let addresses = |address: &dyn Fn(u32) -> ServiceAddress| {
             let all: Vec<String> = self.nodes.keys().map(|&node| address(node).to_string()).collect();
             all.join(",")
         };
@@ -761,21 +761,21 @@ impl Cluster {
     }
 
     /// Waits until these replicators have executed all committed operations, and returns their logs.
-    pub async fn settled_logs(&self, nodes: &[u32]) -> BTreeMap<u32, Vec<Logged>> {
+    pub async fn settled_logs(&self, nodes: &[u32]) -> BTreeMap<u32, Vec<OperationInLog>> {
         self.settled(nodes, api::read_log).await
     }
 
-    /// Like [`Cluster::settled_logs`] for all replicators, whose logs may begin after operation 1: a replicator drops its
+    /// Like [`TestCluster::settled_logs`] for all replicators, whose logs may begin after operation 1: a replicator drops its
     /// history when its disk is small or full.
-    pub async fn retained_logs(&self) -> BTreeMap<u32, Vec<Logged>> {
+    pub async fn retained_logs(&self) -> BTreeMap<u32, Vec<OperationInLog>> {
         self.settled(&self.numbers(), api::read_retained).await
     }
 
-    async fn settled<F: Future<Output = Result<Vec<Logged>, Status>>>(
+    async fn settled<F: Future<Output = Result<Vec<OperationInLog>, Status>>>(
         &self,
         nodes: &[u32],
-        read: impl Fn(Address) -> F,
-    ) -> BTreeMap<u32, Vec<Logged>> {
+        read: impl Fn(ServiceAddress) -> F,
+    ) -> BTreeMap<u32, Vec<OperationInLog>> {
         eventually(
             &format!("the replicators of nodes {nodes:?} to execute all committed operations"),
             async || {
@@ -815,7 +815,7 @@ impl Cluster {
     ///
     /// # Panics
     /// At a violation.
-    pub async fn check_history(&mut self, acknowledged: &[Acknowledged]) -> Vec<Logged> {
+    pub async fn check_history(&mut self, acknowledged: &[AckedOperation]) -> Vec<OperationInLog> {
         let logs = self.settled_logs(&self.numbers()).await;
         if let Err(violation) = history::check(acknowledged, &logs) {
             panic!("{violation:#?}");
@@ -823,11 +823,11 @@ impl Cluster {
         self.check_outputs(logs).await
     }
 
-    /// Like [`Cluster::check_history`], for everything that clients observed.
+    /// Like [`TestCluster::check_history`], for everything that clients observed.
     ///
     /// # Panics
     /// At a violation.
-    pub async fn check_linearizability(&mut self, history: &History) -> Vec<Logged> {
+    pub async fn check_linearizability(&mut self, history: &ClientHistory) -> Vec<OperationInLog> {
         let logs = self.settled_logs(&self.numbers()).await;
         if let Err(violation) = linearizability::check(history, &logs) {
             panic!("{violation:#?}");
@@ -835,7 +835,7 @@ impl Cluster {
         self.check_outputs(logs).await
     }
 
-    async fn check_outputs(&self, logs: BTreeMap<u32, Vec<Logged>>) -> Vec<Logged> {
+    async fn check_outputs(&self, logs: BTreeMap<u32, Vec<OperationInLog>>) -> Vec<OperationInLog> {
         for (node, log) in &logs {
             self.check_output(*node, log).await;
         }
@@ -843,7 +843,7 @@ impl Cluster {
     }
 
     /// Waits for the last lines, which may still be in the pipe. Every other violation fails immediately.
-    async fn check_output(&self, node: u32, log: &[Logged]) {
+    async fn check_output(&self, node: u32, log: &[OperationInLog]) {
         let program = self
             .replicators
             .get(&node)
@@ -852,7 +852,7 @@ impl Cluster {
             &format!("replicator {node} to print all executed operations"),
             async || match executed_lines::check(node, &program.outputs(), log) {
                 Ok(()) => Ok(()),
-                Err(unfinished @ executed_lines::Violation::Unfinished { .. }) => {
+                Err(unfinished @ executed_lines::ExecutionLineViolation::Unfinished { .. }) => {
                     Err(format!("{unfinished:?}"))
                 }
                 Err(violation) => panic!("replicator {node}: {violation:?}"),
@@ -863,7 +863,7 @@ impl Cluster {
 }
 
 /// Kills several processes at the same time, and waits until all have ended.
-pub async fn kill_together(mut programs: Vec<&mut Program>) {
+pub async fn kill_together(mut programs: Vec<&mut RestartableProcess>) {
     for program in &mut programs {
         program.process().kill_group();
     }
@@ -874,43 +874,43 @@ pub async fn kill_together(mut programs: Vec<&mut Program>) {
 
 /// The processes of several nodes.
 pub(crate) fn select<'a>(
-    programs: &'a mut BTreeMap<u32, Program>,
+    programs: &'a mut BTreeMap<u32, RestartableProcess>,
     nodes: &BTreeSet<u32>,
-) -> Vec<&'a mut Program> {
+) -> Vec<&'a mut RestartableProcess> {
     let chosen = programs.iter_mut().filter(|(node, _)| nodes.contains(node));
     chosen.map(|(_, program)| program).collect()
 }
 
 /// `membership` is the flag with the node's peers, or with its own address.
 fn node_program(
-    ports: &Ports,
+    ports: &ReservedPorts,
     node: u32,
     membership: [&str; 2],
     location: &Path,
-    host: Option<&Host>,
+    host: Option<&NamespaceHost>,
     more: &[String],
-) -> Program {
+) -> RestartableProcess {
     let mut flags = vec!["--id".into(), node.to_string()];
     flags.extend(["--listen".into(), listen(host, client_port(ports, node))]);
     flags.extend(["--http-listen".into(), listen(host, http_port(ports, node))]);
     flags.extend([
         "--replicator".into(),
-        format!("http://{}", Address::from(replicator_port(ports, node))),
+        format!("http://{}", ServiceAddress::from(replicator_port(ports, node))),
     ]);
     flags.extend(membership.map(str::to_owned));
     flags.extend(more.iter().cloned());
     let name = format!("node{node}");
     let directory = location.join(format!("node{node}"));
-    Program::new(name, "raft-node", directory, flags).on(host)
+    RestartableProcess::new(name, "raft-node", directory, flags).on(host)
 }
 
 fn replicator_program(
-    ports: &Ports,
+    ports: &ReservedPorts,
     node: u32,
     location: &Path,
-    host: Option<&Host>,
+    host: Option<&NamespaceHost>,
     more: &[String],
-) -> Program {
+) -> RestartableProcess {
     let mut flags = vec![
         "--id".into(),
         node.to_string(),
@@ -926,33 +926,33 @@ fn replicator_program(
     flags.extend(more.iter().map(|flag| flag.replace("{node}", &number)));
     let name = format!("q4node{node}");
     let directory = location.join(format!("q4node{node}"));
-    Program::new(name, "raft-replicator", directory, flags).on(host)
+    RestartableProcess::new(name, "raft-replicator", directory, flags).on(host)
 }
 
-fn reached_by_peers(host: Option<&Host>, port: u16) -> String {
+fn reached_by_peers(host: Option<&NamespaceHost>, port: u16) -> String {
     let address = host.map_or(Ipv4Addr::LOCALHOST, |host| host.peer_address);
     format!("{address}:{port}")
 }
 
 /// On a separate host, which only tests can reach, processes listen on all interfaces.
-fn listen(host: Option<&Host>, port: u16) -> String {
+fn listen(host: Option<&NamespaceHost>, port: u16) -> String {
     let address = host.map_or(Ipv4Addr::LOCALHOST, |_| Ipv4Addr::UNSPECIFIED);
     format!("{address}:{port}")
 }
 
-fn client_port(ports: &Ports, node: u32) -> u16 {
+fn client_port(ports: &ReservedPorts, node: u32) -> u16 {
     ports.at(offset(node))
 }
 
-fn replicator_port(ports: &Ports, node: u32) -> u16 {
+fn replicator_port(ports: &ReservedPorts, node: u32) -> u16 {
     ports.at(10 + offset(node))
 }
 
-fn http_port(ports: &Ports, node: u32) -> u16 {
+fn http_port(ports: &ReservedPorts, node: u32) -> u16 {
     ports.at(20 + offset(node))
 }
 
-fn replicator_http_port(ports: &Ports, node: u32) -> u16 {
+fn replicator_http_port(ports: &ReservedPorts, node: u32) -> u16 {
     ports.at(30 + offset(node))
 }
 
@@ -961,16 +961,16 @@ fn offset(node: u32) -> u16 {
     u16::try_from(node).expect("at most 9")
 }
 
-fn expect_ready(answer: Result<Answer, String>) -> Result<(), String> {
-    let answer = answer?;
-    if answer.status == 200 {
+fn expect_ready(response: Result<HttpProbeResponse, String>) -> Result<(), String> {
+    let response = response?;
+    if response.status == 200 {
         Ok(())
     } else {
-        Err(format!("{} {}", answer.status, answer.body.trim()))
+        Err(format!("{} {}", response.status, response.body.trim()))
     }
 }
 
-fn brief(views: &[NodeStatus]) -> String {
+fn summarize_statuses(views: &[NodeStatus]) -> String {
     let view = |view: &NodeStatus| {
         let leader = view.leader.as_ref().map_or(0, |leader| leader.node);
         format!(

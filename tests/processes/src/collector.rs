@@ -15,7 +15,7 @@ use tonic::transport::server::{Server, TcpIncoming};
 
 /// A received span.
 #[derive(Debug, Clone)]
-pub struct Span {
+pub struct CollectedSpan {
     /// ID of its trace, in hexadecimal digits.
     pub trace: String,
     /// Its ID.
@@ -32,14 +32,14 @@ pub struct Span {
 
 /// The server. It runs until the test's runtime ends.
 #[derive(Debug, Clone, Default)]
-pub struct Collector {
+pub struct MockOtlpCollector {
     /// Its URL, for gRPC. `/v1/traces` takes spans by HTTP. `/execute` takes operations, and fails at the first request.
     pub url: String,
-    spans: Arc<Mutex<Vec<Span>>>,
+    spans: Arc<Mutex<Vec<CollectedSpan>>>,
     executions: Arc<Mutex<Vec<HeaderMap>>>,
 }
 
-impl Collector {
+impl MockOtlpCollector {
     /// Starts it on loopback.
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -75,7 +75,7 @@ impl Collector {
     }
 
     /// All spans so far.
-    pub fn spans(&self) -> Vec<Span> {
+    pub fn spans(&self) -> Vec<CollectedSpan> {
         self.spans.lock().expect("no panic").clone()
     }
 
@@ -86,12 +86,17 @@ impl Collector {
 
     /// Waits for `count` spans of this name and their ancestors in a trace, up to the parent `root`. Returns each span with its
     /// ancestors after it.
-    pub async fn paths(&self, (trace, root): (&str, &str), name: &str, count: usize) -> Vec<Vec<Span>> {
+    pub async fn paths(
+        &self,
+        (trace, root): (&str, &str),
+        name: &str,
+        count: usize,
+    ) -> Vec<Vec<CollectedSpan>> {
         eventually("the spans of a trace", async || {
             let mut spans = self.spans();
             spans.retain(|span| span.trace == trace);
-            let parent = |child: &Span| spans.iter().find(|span| span.id == child.parent).cloned();
-            let paths: Vec<Vec<Span>> = spans
+            let parent = |child: &CollectedSpan| spans.iter().find(|span| span.id == child.parent).cloned();
+            let paths: Vec<Vec<CollectedSpan>> = spans
                 .iter()
                 .filter(|span| span.name == name)
                 .map(|span| std::iter::successors(Some(span.clone()), parent).collect::<Vec<_>>())
@@ -122,7 +127,7 @@ impl Collector {
         {
             let resource = group.resource.expect("a resource").attributes;
             for span in group.scope_spans.into_iter().flat_map(|scope| scope.spans) {
-                self.spans.lock().expect("no panic").push(Span {
+                self.spans.lock().expect("no panic").push(CollectedSpan {
                     trace: hexadecimal(&span.trace_id),
                     id: hexadecimal(&span.span_id),
                     parent: hexadecimal(&span.parent_span_id),

@@ -1,8 +1,8 @@
 //! Builds images, and runs containers with a separate container runtime for each test.
 
 use crate::binaries;
-use crate::process::{self, Finished, Process};
-use crate::reaper::Registration;
+use crate::process::{self, FinishedProcess, TestProcess};
+use crate::reaper::ReaperRegistration;
 use crate::wait::eventually;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,18 +17,18 @@ const DEFAULT_BASE_IMAGE: &str = "gcr.io/distroless/cc-debian13:nonroot";
 
 /// A containerd with data, state and socket in a temporary directory.
 #[derive(Debug)]
-pub struct Containerd {
-    tools: Tools,
+pub struct TestContainerd {
+    tools: ContainerTools,
     base_image: String,
     containers: Vec<String>,
     images: Vec<String>,
     // Dropped after the containers, and before the directory that it writes into.
-    daemon: Process,
+    daemon: TestProcess,
     directory: TempDir,
 }
 
 #[derive(Debug)]
-struct Tools {
+struct ContainerTools {
     buildah: PathBuf,
     containerd: PathBuf,
     ctr: PathBuf,
@@ -36,19 +36,19 @@ struct Tools {
 
 /// A running container.
 #[derive(Debug)]
-pub struct Container {
+pub struct RunningContainer {
     /// The `ctr` process in the foreground. It passes on the container's output, signals and exit code.
-    pub client: Process,
+    pub client: TestProcess,
     /// The process ID of the container's first process on the host.
     pub id: i32,
-    _registrations: [Registration; 2],
+    _registrations: [ReaperRegistration; 2],
 }
 
-impl Containerd {
+impl TestContainerd {
     /// Starts containerd. Skips the test if a tool or the base image is missing.
     pub async fn start() -> Self {
         let base_image = std::env::var(BASE_IMAGE).unwrap_or_else(|_| DEFAULT_BASE_IMAGE.into());
-        let tools = Tools::find(&base_image).await;
+        let tools = ContainerTools::find(&base_image).await;
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let location = directory.path().display();
         let configuration = format!(
@@ -58,7 +58,7 @@ impl Containerd {
         let file = directory.path().join("config.toml");
         fs::write(&file, configuration).expect("the temporary directory can be written");
         let file = file.display().to_string();
-        let daemon = Process::spawn("containerd", &tools.containerd, &["--config", &file]);
+        let daemon = TestProcess::spawn("containerd", &tools.containerd, &["--config", &file]);
         let this = Self {
             tools,
             base_image,
@@ -126,7 +126,7 @@ impl Containerd {
         image: &str,
         environment: &[(&str, String)],
         command: &[&str],
-    ) -> Container {
+    ) -> RunningContainer {
         self.containers.push(name.to_owned());
         let pid_file = self.directory.path().join(format!("{name}.pid"));
         let mut arguments = self.with_address(&["run", "--rm", "--net-host", "--pid-file"]);
@@ -140,7 +140,7 @@ impl Containerd {
         }
         arguments.extend([image.to_owned(), name.to_owned()]);
         arguments.extend(command.iter().map(|&word| word.to_owned()));
-        let mut client = Process::spawn_with(name, &self.tools.ctr, &arguments, &[], Stdio::null());
+        let mut client = TestProcess::spawn_with(name, &self.tools.ctr, &arguments, &[], Stdio::null());
         let id = eventually(&format!("container {name} to run"), async || {
             assert!(
                 client.is_running(),
@@ -151,8 +151,8 @@ impl Containerd {
             text.trim().parse::<i32>().map_err(|error| error.to_string())
         })
         .await;
-        let group = |id: i32| Registration::new(u32::try_from(id).expect("process IDs are positive"));
-        Container {
+        let group = |id: i32| ReaperRegistration::new(u32::try_from(id).expect("process IDs are positive"));
+        RunningContainer {
             client,
             id,
             _registrations: [group(id), group(parent(id))],
@@ -160,13 +160,13 @@ impl Containerd {
     }
 
     /// Runs a command in a new container, and waits for its end.
-    pub async fn run_to_end(&mut self, name: &str, image: &str, command: &[&str]) -> Finished {
+    pub async fn run_to_end(&mut self, name: &str, image: &str, command: &[&str]) -> FinishedProcess {
         self.containers.push(name.to_owned());
         self.ctr(&[&["run", "--rm", "--net-host", image, name], command].concat())
             .await
     }
 
-    async fn ctr(&self, arguments: &[&str]) -> Finished {
+    async fn ctr(&self, arguments: &[&str]) -> FinishedProcess {
         process::run(&self.tools.ctr, &self.with_address(arguments), b"").await
     }
 
@@ -179,14 +179,14 @@ impl Containerd {
         all
     }
 
-    async fn buildah(&self, arguments: &[&str]) -> Finished {
+    async fn buildah(&self, arguments: &[&str]) -> FinishedProcess {
         let finished = process::run(&self.tools.buildah, arguments, b"").await;
         assert_eq!(finished.code, 0, "buildah {arguments:?}: {:#?}", finished.stderr);
         finished
     }
 }
 
-impl Drop for Containerd {
+impl Drop for TestContainerd {
     fn drop(&mut self) {
         let quietly = |tool: &Path, arguments: &[String]| {
             let _ = Command::new(tool)
@@ -211,7 +211,7 @@ impl Drop for Containerd {
     }
 }
 
-impl Tools {
+impl ContainerTools {
     async fn find(base_image: &str) -> Self {
         requirements::root("run containers");
         requirements::binary("runc");

@@ -1,6 +1,6 @@
 //! `Append` and reads by subject with the generated clients, without retries.
 
-use crate::address::Address;
+use crate::address::ServiceAddress;
 use crate::api;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::{
@@ -40,7 +40,7 @@ pub fn request(submissions: impl Into<Vec<AppendSubmission>>) -> AppendRequest {
 /// # Errors
 /// The error of the call.
 pub async fn append(
-    at: impl Into<Address>,
+    at: impl Into<ServiceAddress>,
     request: AppendRequest,
 ) -> Result<Vec<SubmissionOutcome>, Status> {
     Ok(api::operations(at).append(request).await?.into_inner().outcomes)
@@ -67,8 +67,8 @@ pub async fn read(
 /// All operations of a replicator with their attributes, by a linearizable read.
 ///
 /// # Panics
-/// When the replicator does not answer in time.
-pub async fn log(at: Address) -> Vec<LoggedOperation> {
+/// When the replicator does not respond in time.
+pub async fn log(at: ServiceAddress) -> Vec<LoggedOperation> {
     let request = ReadRequest {
         from_index: 1,
         ..ReadRequest::default()

@@ -1,12 +1,12 @@
 //! Checks the execution lines of a replicator in all its runs against the log.
 
-use crate::history::Logged;
+use crate::history::OperationInLog;
 
 /// A violation in the output of a replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Violation {
+pub enum ExecutionLineViolation {
     /// The indexes within a run have a gap or a repeat.
-    NotDense {
+    NotContiguous {
         /// The number of the run, from 0.
         run: usize,
         /// The expected index.
@@ -44,7 +44,7 @@ pub enum Violation {
 ///
 /// # Errors
 /// The first violation.
-pub fn check(node: u32, runs: &[Vec<String>], log: &[Logged]) -> Result<(), Violation> {
+pub fn check(node: u32, runs: &[Vec<String>], log: &[OperationInLog]) -> Result<(), ExecutionLineViolation> {
     let mut lowest = 1;
     let mut highest = 1;
     for (run, lines) in runs.iter().enumerate() {
@@ -55,7 +55,7 @@ pub fn check(node: u32, runs: &[Vec<String>], log: &[Logged]) -> Result<(), Viol
             };
             if expected.is_none() {
                 if !(lowest..=highest).contains(&index) {
-                    return Err(Violation::BadStart {
+                    return Err(ExecutionLineViolation::BadStart {
                         run,
                         found: index,
                         lowest,
@@ -66,7 +66,7 @@ pub fn check(node: u32, runs: &[Vec<String>], log: &[Logged]) -> Result<(), Viol
             }
             let due = *expected.get_or_insert(index);
             if index != due {
-                return Err(Violation::NotDense {
+                return Err(ExecutionLineViolation::NotContiguous {
                     run,
                     expected: due,
                     line: line.clone(),
@@ -82,7 +82,7 @@ pub fn check(node: u32, runs: &[Vec<String>], log: &[Logged]) -> Result<(), Viol
     if last == expected {
         Ok(())
     } else {
-        Err(Violation::Unfinished { last, expected })
+        Err(ExecutionLineViolation::Unfinished { last, expected })
     }
 }
 
@@ -92,7 +92,12 @@ fn executed_index(node: u32, line: &str) -> Option<u64> {
     rest.rsplit_once(" at index=")?.1.parse().ok()
 }
 
-fn check_operation(node: u32, index: u64, line: &str, log: &[Logged]) -> Result<(), Violation> {
+fn check_operation(
+    node: u32,
+    index: u64,
+    line: &str,
+    log: &[OperationInLog],
+) -> Result<(), ExecutionLineViolation> {
     let position = usize::try_from(index).ok().and_then(|index| index.checked_sub(1));
     let logged = position.and_then(|position| log.get(position));
     let told = logged.map(|logged| {
@@ -104,7 +109,7 @@ fn check_operation(node: u32, index: u64, line: &str, log: &[Logged]) -> Result<
     if told.as_deref() == Some(line) {
         Ok(())
     } else {
-        Err(Violation::WrongOperation(line.to_owned()))
+        Err(ExecutionLineViolation::WrongOperation(line.to_owned()))
     }
 }
 
@@ -113,9 +118,9 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    fn log(length: u64) -> Vec<Logged> {
+    fn log(length: u64) -> Vec<OperationInLog> {
         (1..=length)
-            .map(|index| Logged {
+            .map(|index| OperationInLog {
                 index,
                 term: 1,
                 data: Bytes::from(format!("op-{index}")),
@@ -130,7 +135,7 @@ mod tests {
         lines
     }
 
-    fn check_runs(runs: &[&[u64]], length: u64) -> Result<(), Violation> {
+    fn check_runs(runs: &[&[u64]], length: u64) -> Result<(), ExecutionLineViolation> {
         let runs: Vec<Vec<String>> = runs.iter().map(|indexes| run(indexes)).collect();
         check(2, &runs, &log(length))
     }
@@ -158,7 +163,7 @@ mod tests {
             let line = format!("Node 2 executes op=op-{0} at index={0}", bad[1]);
             assert_eq!(
                 found,
-                Err(Violation::NotDense {
+                Err(ExecutionLineViolation::NotContiguous {
                     run: 0,
                     expected: 2,
                     line
@@ -170,7 +175,7 @@ mod tests {
     #[test]
     fn a_run_with_a_wrong_first_index_is_found() {
         let bad = |run, found, lowest, highest| {
-            Err(Violation::BadStart {
+            Err(ExecutionLineViolation::BadStart {
                 run,
                 found,
                 lowest,
@@ -188,11 +193,11 @@ mod tests {
     fn a_line_that_differs_from_the_log_is_found() {
         let line = "Node 2 executes op=other at index=1".to_owned();
         let found = check(2, &[vec![line.clone()]], &log(1));
-        assert_eq!(found, Err(Violation::WrongOperation(line)));
+        assert_eq!(found, Err(ExecutionLineViolation::WrongOperation(line)));
         let beyond = check_runs(&[&[1, 2]], 1);
         assert_eq!(
             beyond,
-            Err(Violation::WrongOperation(
+            Err(ExecutionLineViolation::WrongOperation(
                 "Node 2 executes op=op-2 at index=2".into()
             ))
         );
@@ -202,7 +207,7 @@ mod tests {
     fn missing_last_lines_are_found() {
         assert_eq!(
             check_runs(&[&[1, 2]], 3),
-            Err(Violation::Unfinished { last: 2, expected: 3 })
+            Err(ExecutionLineViolation::Unfinished { last: 2, expected: 3 })
         );
     }
 
@@ -211,7 +216,7 @@ mod tests {
         let lines = vec!["Node 1 executes op=op-1 at index=1".to_owned()];
         assert_eq!(
             check(2, &[lines], &log(1)),
-            Err(Violation::Unfinished { last: 0, expected: 1 })
+            Err(ExecutionLineViolation::Unfinished { last: 0, expected: 1 })
         );
     }
 }

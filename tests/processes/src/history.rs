@@ -1,12 +1,12 @@
 //! Checks the acknowledgements of clients against the logs of replicators.
 
-use crate::real_time::{self, Span};
+use crate::real_time::{self, RealTimeInterval};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// An acknowledged operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acknowledged {
+pub struct AckedOperation {
     /// Session.
     pub client: String,
     /// Sequence within the session.
@@ -23,9 +23,9 @@ pub struct Acknowledged {
     pub result: Option<Bytes>,
 }
 
-/// An operation whose client stopped without an answer. It may be in the log or not.
+/// An operation whose client stopped without a response. It may be in the log or not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unanswered {
+pub struct IndeterminateOperation {
     /// The data of the operation.
     pub data: Bytes,
     /// When it was submitted for the first time, in microseconds since the load began.
@@ -34,7 +34,7 @@ pub struct Unanswered {
 
 /// An operation in a replicator's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Logged {
+pub struct OperationInLog {
     /// Operation index.
     pub index: u64,
     /// Term of the entry.
@@ -45,9 +45,9 @@ pub struct Logged {
 
 /// A violation of the guarantees.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Violation {
+pub enum LogSafetyViolation {
     /// A log skips or repeats an index.
-    NotDense {
+    NotContiguous {
         /// Node number of the replicator.
         replicator: u32,
         /// The expected index.
@@ -79,15 +79,15 @@ pub enum Violation {
         second: u64,
     },
     /// An acknowledged operation is not at its index.
-    Lost(Box<Acknowledged>),
+    Lost(Box<AckedOperation>),
     /// A sequence was acknowledged with two indexes.
-    AnsweredTwice(Box<[Acknowledged; 2]>),
+    AckedAtTwoIndexes(Box<[AckedOperation; 2]>),
     /// An operation that was submitted after the acknowledgement of another is ahead of it in the log.
     OutOfRealTimeOrder {
         /// The operation that was acknowledged first.
-        earlier: Box<Acknowledged>,
+        earlier: Box<AckedOperation>,
         /// The operation that was submitted after that.
-        later: Box<Acknowledged>,
+        later: Box<AckedOperation>,
     },
 }
 
@@ -100,9 +100,12 @@ pub enum Violation {
 ///
 /// # Panics
 /// Without a log to check.
-pub fn check(acknowledged: &[Acknowledged], logs: &BTreeMap<u32, Vec<Logged>>) -> Result<(), Violation> {
+pub fn check(
+    acknowledged: &[AckedOperation],
+    logs: &BTreeMap<u32, Vec<OperationInLog>>,
+) -> Result<(), LogSafetyViolation> {
     logs.iter()
-        .try_for_each(|(&replicator, log)| check_dense(replicator, log))?;
+        .try_for_each(|(&replicator, log)| check_contiguous(replicator, log))?;
     check_equal(logs)?;
     let log = logs
         .values()
@@ -110,22 +113,22 @@ pub fn check(acknowledged: &[Acknowledged], logs: &BTreeMap<u32, Vec<Logged>>) -
         .expect("a history is checked against at least one replicator");
     check_no_operation_twice(log)?;
     check_acknowledged(acknowledged, log)?;
-    check_answered_once(acknowledged)?;
+    check_acked_at_one_index(acknowledged)?;
     check_real_time_order(acknowledged)
 }
 
-fn check_dense(replicator: u32, log: &[Logged]) -> Result<(), Violation> {
+fn check_contiguous(replicator: u32, log: &[OperationInLog]) -> Result<(), LogSafetyViolation> {
     let mut term = 0;
     for (expected, logged) in (1..).zip(log) {
         if logged.index != expected {
-            return Err(Violation::NotDense {
+            return Err(LogSafetyViolation::NotContiguous {
                 replicator,
                 expected,
                 found: logged.index,
             });
         }
         if logged.term < term {
-            return Err(Violation::TermWentBack {
+            return Err(LogSafetyViolation::TermWentBack {
                 replicator,
                 index: logged.index,
             });
@@ -135,7 +138,7 @@ fn check_dense(replicator: u32, log: &[Logged]) -> Result<(), Violation> {
     Ok(())
 }
 
-fn check_equal(logs: &BTreeMap<u32, Vec<Logged>>) -> Result<(), Violation> {
+fn check_equal(logs: &BTreeMap<u32, Vec<OperationInLog>>) -> Result<(), LogSafetyViolation> {
     let mut logs = logs.iter();
     let Some((&one, reference)) = logs.next() else {
         return Ok(());
@@ -143,7 +146,7 @@ fn check_equal(logs: &BTreeMap<u32, Vec<Logged>>) -> Result<(), Violation> {
     for (&other, log) in logs {
         let longer = reference.len().max(log.len());
         if let Some(position) = (0..longer).find(|&position| reference.get(position) != log.get(position)) {
-            return Err(Violation::Diverged {
+            return Err(LogSafetyViolation::Diverged {
                 one,
                 other,
                 index: position as u64 + 1,
@@ -153,11 +156,11 @@ fn check_equal(logs: &BTreeMap<u32, Vec<Logged>>) -> Result<(), Violation> {
     Ok(())
 }
 
-fn check_no_operation_twice(log: &[Logged]) -> Result<(), Violation> {
+fn check_no_operation_twice(log: &[OperationInLog]) -> Result<(), LogSafetyViolation> {
     let mut seen = BTreeMap::new();
     for logged in log {
         if let Some(first) = seen.insert(&logged.data, logged.index) {
-            return Err(Violation::AppendedTwice {
+            return Err(LogSafetyViolation::AppendedTwice {
                 first,
                 second: logged.index,
             });
@@ -166,22 +169,27 @@ fn check_no_operation_twice(log: &[Logged]) -> Result<(), Violation> {
     Ok(())
 }
 
-fn check_acknowledged(acknowledged: &[Acknowledged], log: &[Logged]) -> Result<(), Violation> {
+fn check_acknowledged(
+    acknowledged: &[AckedOperation],
+    log: &[OperationInLog],
+) -> Result<(), LogSafetyViolation> {
     let by_index: BTreeMap<u64, &Bytes> = log.iter().map(|logged| (logged.index, &logged.data)).collect();
     let lost = acknowledged
         .iter()
-        .find(|answer| by_index.get(&answer.index) != Some(&&answer.data));
-    lost.map_or(Ok(()), |answer| Err(Violation::Lost(Box::new(answer.clone()))))
+        .find(|response| by_index.get(&response.index) != Some(&&response.data));
+    lost.map_or(Ok(()), |response| {
+        Err(LogSafetyViolation::Lost(Box::new(response.clone())))
+    })
 }
 
-fn check_answered_once(acknowledged: &[Acknowledged]) -> Result<(), Violation> {
-    let mut seen: BTreeMap<(&str, u64), &Acknowledged> = BTreeMap::new();
-    for answer in acknowledged {
-        match seen.insert((&answer.client, answer.sequence), answer) {
-            Some(first) if first.index != answer.index => {
-                return Err(Violation::AnsweredTwice(Box::new([
+fn check_acked_at_one_index(acknowledged: &[AckedOperation]) -> Result<(), LogSafetyViolation> {
+    let mut seen: BTreeMap<(&str, u64), &AckedOperation> = BTreeMap::new();
+    for response in acknowledged {
+        match seen.insert((&response.client, response.sequence), response) {
+            Some(first) if first.index != response.index => {
+                return Err(LogSafetyViolation::AckedAtTwoIndexes(Box::new([
                     first.clone(),
-                    answer.clone(),
+                    response.clone(),
                 ])));
             }
             _ => {}
@@ -190,20 +198,20 @@ fn check_answered_once(acknowledged: &[Acknowledged]) -> Result<(), Violation> {
     Ok(())
 }
 
-fn check_real_time_order(acknowledged: &[Acknowledged]) -> Result<(), Violation> {
-    let spans: Vec<Span<&Acknowledged>> = acknowledged.iter().map(appended).collect();
-    real_time::check(&spans).map_err(|(earlier, later)| Violation::OutOfRealTimeOrder {
+fn check_real_time_order(acknowledged: &[AckedOperation]) -> Result<(), LogSafetyViolation> {
+    let spans: Vec<RealTimeInterval<&AckedOperation>> = acknowledged.iter().map(appended).collect();
+    real_time::check(&spans).map_err(|(earlier, later)| LogSafetyViolation::OutOfRealTimeOrder {
         earlier: Box::new((*earlier).clone()),
         later: Box::new((*later).clone()),
     })
 }
 
-fn appended(answer: &Acknowledged) -> Span<&Acknowledged> {
-    Span {
-        event: answer,
-        began: Some(answer.submitted_micros),
-        ended: Some(answer.acknowledged_micros),
-        position: real_time::append_position(answer.index),
+fn appended(response: &AckedOperation) -> RealTimeInterval<&AckedOperation> {
+    RealTimeInterval {
+        event: response,
+        began: Some(response.submitted_micros),
+        ended: Some(response.acknowledged_micros),
+        position: real_time::append_position(response.index),
     }
 }
 
@@ -211,8 +219,8 @@ fn appended(answer: &Acknowledged) -> Span<&Acknowledged> {
 mod tests {
     use super::*;
 
-    fn logged(index: u64, term: u64, data: &'static str) -> Logged {
-        Logged {
+    fn logged(index: u64, term: u64, data: &'static str) -> OperationInLog {
+        OperationInLog {
             index,
             term,
             data: Bytes::from_static(data.as_bytes()),
@@ -220,8 +228,8 @@ mod tests {
     }
 
     /// `times` are those of the submission and of the acknowledgement.
-    fn acknowledged(sequence: u64, data: &'static str, index: u64, times: (u64, u64)) -> Acknowledged {
-        Acknowledged {
+    fn acknowledged(sequence: u64, data: &'static str, index: u64, times: (u64, u64)) -> AckedOperation {
+        AckedOperation {
             client: "c".into(),
             sequence,
             data: Bytes::from_static(data.as_bytes()),
@@ -232,43 +240,43 @@ mod tests {
         }
     }
 
-    fn good_log() -> Vec<Logged> {
+    fn good_log() -> Vec<OperationInLog> {
         vec![logged(1, 1, "a"), logged(2, 1, "b"), logged(3, 4, "c")]
     }
 
-    fn on_two(one: Vec<Logged>, other: Vec<Logged>) -> BTreeMap<u32, Vec<Logged>> {
+    fn on_two(one: Vec<OperationInLog>, other: Vec<OperationInLog>) -> BTreeMap<u32, Vec<OperationInLog>> {
         BTreeMap::from([(1, one), (2, other)])
     }
 
-    fn violation(acknowledged: &[Acknowledged], log: &[Logged]) -> Violation {
+    fn violation(acknowledged: &[AckedOperation], log: &[OperationInLog]) -> LogSafetyViolation {
         check(acknowledged, &on_two(log.to_vec(), log.to_vec())).expect_err("a bad history passed")
     }
 
     #[test]
     fn a_correct_history_passes() {
         // The client of "b" was killed before an acknowledgement, which is no violation.
-        let answers = [
+        let responses = [
             acknowledged(1, "a", 1, (0, 10)),
             acknowledged(3, "c", 3, (11, 20)),
         ];
-        assert_eq!(check(&answers, &on_two(good_log(), good_log())), Ok(()));
+        assert_eq!(check(&responses, &on_two(good_log(), good_log())), Ok(()));
         assert_eq!(check(&[], &on_two(vec![], vec![])), Ok(()));
     }
 
     #[test]
     fn concurrent_operations_may_be_in_any_order() {
-        let answers = [
+        let responses = [
             acknowledged(1, "b", 2, (0, 30)),
             acknowledged(2, "a", 1, (10, 20)),
             acknowledged(3, "c", 3, (20, 30)),
         ];
-        assert_eq!(check(&answers, &on_two(good_log(), good_log())), Ok(()));
+        assert_eq!(check(&responses, &on_two(good_log(), good_log())), Ok(()));
     }
 
     #[test]
     fn a_repeated_acknowledgement_passes() {
-        let answers = [acknowledged(1, "a", 1, (0, 10)), acknowledged(1, "a", 1, (0, 50))];
-        assert_eq!(check(&answers, &on_two(good_log(), good_log())), Ok(()));
+        let responses = [acknowledged(1, "a", 1, (0, 10)), acknowledged(1, "a", 1, (0, 50))];
+        assert_eq!(check(&responses, &on_two(good_log(), good_log())), Ok(()));
     }
 
     #[test]
@@ -276,7 +284,7 @@ mod tests {
         let gap = [logged(1, 1, "a"), logged(3, 1, "b")];
         assert_eq!(
             violation(&[], &gap),
-            Violation::NotDense {
+            LogSafetyViolation::NotContiguous {
                 replicator: 1,
                 expected: 2,
                 found: 3
@@ -285,7 +293,7 @@ mod tests {
         let repeat = [logged(1, 1, "a"), logged(1, 1, "a")];
         assert_eq!(
             violation(&[], &repeat),
-            Violation::NotDense {
+            LogSafetyViolation::NotContiguous {
                 replicator: 1,
                 expected: 2,
                 found: 1
@@ -294,7 +302,7 @@ mod tests {
         let late = [logged(2, 1, "b")];
         assert_eq!(
             violation(&[], &late),
-            Violation::NotDense {
+            LogSafetyViolation::NotContiguous {
                 replicator: 1,
                 expected: 1,
                 found: 2
@@ -307,7 +315,7 @@ mod tests {
         let log = [logged(1, 3, "a"), logged(2, 2, "b")];
         assert_eq!(
             violation(&[], &log),
-            Violation::TermWentBack {
+            LogSafetyViolation::TermWentBack {
                 replicator: 1,
                 index: 2
             }
@@ -321,14 +329,14 @@ mod tests {
         let found = check(&[], &on_two(good_log(), other));
         assert_eq!(
             found,
-            Err(Violation::Diverged {
+            Err(LogSafetyViolation::Diverged {
                 one: 1,
                 other: 2,
                 index: 2
             })
         );
         let short = good_log()[..2].to_vec();
-        let expected = Err(Violation::Diverged {
+        let expected = Err(LogSafetyViolation::Diverged {
             one: 1,
             other: 2,
             index: 3,
@@ -345,7 +353,7 @@ mod tests {
         let log = [logged(1, 1, "a"), logged(2, 1, "b"), logged(3, 1, "a")];
         assert_eq!(
             violation(&[], &log),
-            Violation::AppendedTwice { first: 1, second: 3 }
+            LogSafetyViolation::AppendedTwice { first: 1, second: 3 }
         );
     }
 
@@ -359,7 +367,7 @@ mod tests {
         ] {
             assert_eq!(
                 violation(std::slice::from_ref(&lost), &good_log()),
-                Violation::Lost(Box::new(lost))
+                LogSafetyViolation::Lost(Box::new(lost))
             );
         }
     }
@@ -369,7 +377,10 @@ mod tests {
         let one = acknowledged(1, "a", 1, (0, 1));
         let other = acknowledged(1, "b", 2, (0, 1));
         let found = violation(&[one.clone(), other.clone()], &good_log());
-        assert_eq!(found, Violation::AnsweredTwice(Box::new([one, other])));
+        assert_eq!(
+            found,
+            LogSafetyViolation::AckedAtTwoIndexes(Box::new([one, other]))
+        );
     }
 
     #[test]
@@ -379,6 +390,6 @@ mod tests {
         let found = violation(&[later.clone(), earlier.clone()], &good_log());
         let earlier = Box::new(earlier);
         let later = Box::new(later);
-        assert_eq!(found, Violation::OutOfRealTimeOrder { earlier, later });
+        assert_eq!(found, LogSafetyViolation::OutOfRealTimeOrder { earlier, later });
     }
 }

@@ -2,20 +2,20 @@
 //! balances.
 
 use crate::binaries;
-use crate::history::{Acknowledged, Unanswered};
-use crate::load::Commands;
+use crate::history::{AckedOperation, IndeterminateOperation};
+use crate::load::CommandGenerator;
 use bytes::Bytes;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-pub use crate::python::Python;
+pub use crate::python::PythonInterpreter;
 
 /// Number of accounts.
 pub const ACCOUNTS: u64 = 6;
 /// Initial balance of each account.
-pub const OPENED: u64 = 1_000;
+pub const OPENING_BALANCE: u64 = 1_000;
 /// Highest amount of a transfer, which sometimes exceeds the balance.
 const AMOUNT_MAX: u64 = 1_200;
 
@@ -31,9 +31,9 @@ pub fn account(number: u64) -> String {
 
 /// Transfers random amounts between random accounts.
 #[derive(Debug, Clone, Copy)]
-pub struct Transfers;
+pub struct LedgerTransferGenerator;
 
-impl Commands for Transfers {
+impl CommandGenerator for LedgerTransferGenerator {
     fn next(&mut self, client: &str, sequence: u64, random: &mut ChaCha8Rng) -> Bytes {
         let from = random.random_range(0..ACCOUNTS);
         let to = (from + random.random_range(1..ACCOUNTS)) % ACCOUNTS;
@@ -48,14 +48,14 @@ impl Commands for Transfers {
 
 /// A transfer in the journal of a ledger.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct LedgerJournalEntry {
     /// Operation index.
     pub operation: u64,
     /// `ID FROM TO AMOUNT`.
     pub transfer: String,
 }
 
-impl Entry {
+impl LedgerJournalEntry {
     /// Parses a line of the journal.
     pub fn parse(line: &str) -> Option<Self> {
         let (operation, transfer) = line.split_once(' ')?;
@@ -68,19 +68,19 @@ impl Entry {
 
 /// A violation of the ledger's guarantees.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Violation {
+pub enum LedgerViolation {
     /// A completed transfer is not at its index in the journal.
-    Lost(Box<Acknowledged>),
-    /// A refused transfer is in the journal.
-    AppliedAfterRefusal(Box<Acknowledged>),
-    /// A result is neither `done` nor a refusal.
-    Answer(Box<Acknowledged>),
+    Lost(Box<AckedOperation>),
+    /// A rejected transfer is in the journal.
+    AppliedAfterRejection(Box<AckedOperation>),
+    /// A result is neither `done` nor a rejection.
+    UnexpectedResult(Box<AckedOperation>),
     /// A transfer is in the journal twice.
-    Twice(Entry),
+    AppliedTwice(LedgerJournalEntry),
     /// A transfer in the journal was not submitted, or was acknowledged with another index.
-    NotSubmitted(Entry),
+    NotSubmitted(LedgerJournalEntry),
     /// A transfer exceeds the balance.
-    Overdrawn(Entry),
+    Overdrawn(LedgerJournalEntry),
     /// The balance of an account does not follow from the journal.
     Balance {
         /// The account.
@@ -92,31 +92,32 @@ pub enum Violation {
     },
 }
 
-/// Checks a ledger after the last operation: each completed transfer is in the journal once, at its index; refused
-/// transfers, and transfers that were not submitted, are not in it; and the balances follow from the journal.
+/// Checks a ledger after the last operation: each completed transfer is in the journal once, at its index; rejected transfers, and
+/// transfers that were not submitted, are not in it; and the balances follow from the journal.
 ///
 /// # Errors
 /// The first violation.
 pub fn check(
-    acknowledged: &[Acknowledged],
-    unanswered: &[Unanswered],
-    journal: &[Entry],
+    acknowledged: &[AckedOperation],
+    unanswered: &[IndeterminateOperation],
+    journal: &[LedgerJournalEntry],
     balances: &BTreeMap<String, u64>,
-) -> Result<(), Violation> {
+) -> Result<(), LedgerViolation> {
     check_journal(acknowledged, unanswered, journal)?;
-    let at: BTreeMap<u64, &Entry> = journal.iter().map(|entry| (entry.operation, entry)).collect();
-    for answer in acknowledged {
+    let at: BTreeMap<u64, &LedgerJournalEntry> =
+        journal.iter().map(|entry| (entry.operation, entry)).collect();
+    for response in acknowledged {
         let is_there = at
-            .get(&answer.index)
-            .is_some_and(|entry| submitted(&entry.transfer) == answer.data);
-        let result = answer.result.as_deref().map(String::from_utf8_lossy);
+            .get(&response.index)
+            .is_some_and(|entry| submitted(&entry.transfer) == response.data);
+        let result = response.result.as_deref().map(String::from_utf8_lossy);
         match result.as_deref() {
-            Some("done") if !is_there => return Err(Violation::Lost(Box::new(answer.clone()))),
-            Some(refused) if refused.starts_with("refused: ") && is_there => {
-                return Err(Violation::AppliedAfterRefusal(Box::new(answer.clone())));
+            Some("done") if !is_there => return Err(LedgerViolation::Lost(Box::new(response.clone()))),
+            Some(rejected) if rejected.starts_with("refused: ") && is_there => {
+                return Err(LedgerViolation::AppliedAfterRejection(Box::new(response.clone())));
             }
             Some(other) if other != "done" && !other.starts_with("refused: ") => {
-                return Err(Violation::Answer(Box::new(answer.clone())));
+                return Err(LedgerViolation::UnexpectedResult(Box::new(response.clone())));
             }
             // The result was lost with a killed replicator.
             _ => {}
@@ -130,39 +131,46 @@ fn submitted(transfer: &str) -> String {
 }
 
 fn check_journal(
-    acknowledged: &[Acknowledged],
-    unanswered: &[Unanswered],
-    journal: &[Entry],
-) -> Result<(), Violation> {
+    acknowledged: &[AckedOperation],
+    unanswered: &[IndeterminateOperation],
+    journal: &[LedgerJournalEntry],
+) -> Result<(), LedgerViolation> {
     let known = acknowledged
         .iter()
-        .map(|answer| (&answer.data, Some(answer.index)));
+        .map(|response| (&response.data, Some(response.index)));
     let given_up = unanswered.iter().map(|operation| (&operation.data, None));
     let mut left: BTreeMap<&Bytes, Option<u64>> = known.chain(given_up).collect();
     let mut done: BTreeSet<Bytes> = BTreeSet::new();
     for entry in journal {
         let data = Bytes::from(submitted(&entry.transfer));
         if done.contains(&data) {
-            return Err(Violation::Twice(entry.clone()));
+            return Err(LedgerViolation::AppliedTwice(entry.clone()));
         }
-        let index = left.remove(&data).ok_or(Violation::NotSubmitted(entry.clone()))?;
+        let index = left
+            .remove(&data)
+            .ok_or(LedgerViolation::NotSubmitted(entry.clone()))?;
         if index.is_some_and(|index| index != entry.operation) {
-            return Err(Violation::NotSubmitted(entry.clone()));
+            return Err(LedgerViolation::NotSubmitted(entry.clone()));
         }
         done.insert(data);
     }
     Ok(())
 }
 
-fn check_balances(journal: &[Entry], balances: &BTreeMap<String, u64>) -> Result<(), Violation> {
-    let mut expected: BTreeMap<String, u64> = (0..ACCOUNTS).map(|number| (account(number), OPENED)).collect();
+fn check_balances(
+    journal: &[LedgerJournalEntry],
+    balances: &BTreeMap<String, u64>,
+) -> Result<(), LedgerViolation> {
+    let mut expected: BTreeMap<String, u64> = (0..ACCOUNTS)
+        .map(|number| (account(number), OPENING_BALANCE))
+        .collect();
     for entry in journal {
-        move_money(&mut expected, &entry.transfer).ok_or(Violation::Overdrawn(entry.clone()))?;
+        move_money(&mut expected, &entry.transfer).ok_or(LedgerViolation::Overdrawn(entry.clone()))?;
     }
     for (account, expected) in expected {
         let found = balances.get(&account).copied().unwrap_or_default();
         if found != expected {
-            return Err(Violation::Balance {
+            return Err(LedgerViolation::Balance {
                 account,
                 expected,
                 found,
@@ -187,8 +195,8 @@ fn move_money(balances: &mut BTreeMap<String, u64>, transfer: &str) -> Option<()
 mod tests {
     use super::*;
 
-    fn acknowledged(id: &str, rest: &str, index: u64, result: Option<&'static str>) -> Acknowledged {
-        Acknowledged {
+    fn acknowledged(id: &str, rest: &str, index: u64, result: Option<&'static str>) -> AckedOperation {
+        AckedOperation {
             client: "c".into(),
             sequence: index,
             data: format!("transfer {id} {rest}").into(),
@@ -199,34 +207,35 @@ mod tests {
         }
     }
 
-    fn entry(operation: u64, transfer: &str) -> Entry {
-        Entry {
+    fn entry(operation: u64, transfer: &str) -> LedgerJournalEntry {
+        LedgerJournalEntry {
             operation,
             transfer: transfer.into(),
         }
     }
 
-    /// a and e are completed, b is refused, the result of c is unknown, and d has no answer.
-    struct Outcome {
-        acknowledged: Vec<Acknowledged>,
-        unanswered: Vec<Unanswered>,
-        journal: Vec<Entry>,
+    /// a and e are completed, b is rejected, the result of c is unknown, and d has no response.
+    struct LedgerCheckFixture {
+        acknowledged: Vec<AckedOperation>,
+        indeterminate: Vec<IndeterminateOperation>,
+        journal: Vec<LedgerJournalEntry>,
         balances: BTreeMap<String, u64>,
     }
 
-    fn outcome() -> Outcome {
-        let mut balances: BTreeMap<String, u64> =
-            (0..ACCOUNTS).map(|number| (account(number), OPENED)).collect();
+    fn fixture() -> LedgerCheckFixture {
+        let mut balances: BTreeMap<String, u64> = (0..ACCOUNTS)
+            .map(|number| (account(number), OPENING_BALANCE))
+            .collect();
         balances.insert(account(0), 995);
         balances.insert(account(1), 1005);
-        Outcome {
+        LedgerCheckFixture {
             acknowledged: vec![
                 acknowledged("a", "account-0 account-1 10", 7, Some("done")),
                 acknowledged("b", "account-0 account-1 2000", 8, Some("refused: it has 990")),
                 acknowledged("c", "account-1 account-0 2", 9, None),
                 acknowledged("e", "account-1 account-0 3", 11, Some("done")),
             ],
-            unanswered: vec![Unanswered {
+            indeterminate: vec![IndeterminateOperation {
                 data: "transfer d account-0 account-1 1".into(),
                 submitted_micros: 0,
             }],
@@ -239,12 +248,12 @@ mod tests {
         }
     }
 
-    fn checked(change: impl FnOnce(&mut Outcome)) -> Result<(), Violation> {
-        let mut outcome = outcome();
+    fn checked(change: impl FnOnce(&mut LedgerCheckFixture)) -> Result<(), LedgerViolation> {
+        let mut outcome = fixture();
         change(&mut outcome);
         check(
             &outcome.acknowledged,
-            &outcome.unanswered,
+            &outcome.indeterminate,
             &outcome.journal,
             &outcome.balances,
         )
@@ -266,35 +275,44 @@ mod tests {
     #[test]
     fn every_violation_is_found() {
         let lost = checked(|outcome| drop(outcome.journal.remove(0)));
-        assert!(matches!(lost, Err(Violation::Lost(_))), "{lost:?}");
+        assert!(matches!(lost, Err(LedgerViolation::Lost(_))), "{lost:?}");
         let moved = checked(|outcome| outcome.journal[0].operation = 6);
-        assert!(matches!(moved, Err(Violation::NotSubmitted(_))), "{moved:?}");
+        assert!(
+            matches!(moved, Err(LedgerViolation::NotSubmitted(_))),
+            "{moved:?}"
+        );
         let other = checked(|outcome| outcome.journal[0].transfer = "a account-0 account-1 11".into());
-        assert!(matches!(other, Err(Violation::NotSubmitted(_))), "{other:?}");
-        let refused = checked(|outcome| {
+        assert!(
+            matches!(other, Err(LedgerViolation::NotSubmitted(_))),
+            "{other:?}"
+        );
+        let rejected = checked(|outcome| {
             outcome.acknowledged[0].result = Some(Bytes::from_static(b"refused: it has 1"));
         });
         assert!(
-            matches!(refused, Err(Violation::AppliedAfterRefusal(_))),
-            "{refused:?}"
+            matches!(rejected, Err(LedgerViolation::AppliedAfterRejection(_))),
+            "{rejected:?}"
         );
-        let answer = checked(|outcome| outcome.acknowledged[0].result = Some(Bytes::from_static(b"ok")));
-        assert!(matches!(answer, Err(Violation::Answer(_))), "{answer:?}");
+        let response = checked(|outcome| outcome.acknowledged[0].result = Some(Bytes::from_static(b"ok")));
+        assert!(
+            matches!(response, Err(LedgerViolation::UnexpectedResult(_))),
+            "{response:?}"
+        );
         let twice = entry(12, "a account-0 account-1 10");
         let found = checked(|outcome| outcome.journal.push(twice.clone()));
-        assert_eq!(found, Err(Violation::Twice(twice)));
+        assert_eq!(found, Err(LedgerViolation::AppliedTwice(twice)));
         let poor = entry(8, "b account-0 account-1 2000");
         let found = checked(|outcome| {
             outcome.acknowledged[1].result = None;
             outcome.journal.insert(1, poor.clone());
         });
-        assert_eq!(found, Err(Violation::Overdrawn(poor)));
+        assert_eq!(found, Err(LedgerViolation::Overdrawn(poor)));
         let found = checked(|outcome| outcome.balances.extend([(account(3), 999)]));
         assert_eq!(
             found,
-            Err(Violation::Balance {
+            Err(LedgerViolation::Balance {
                 account: account(3),
-                expected: OPENED,
+                expected: OPENING_BALANCE,
                 found: 999
             })
         );

@@ -1,44 +1,44 @@
 //! Checks everything that clients observed against the final log.
 //!
 //! The log gives the order of all operations, so no order has to be searched. The check is whether this order explains
-//! every answer, and whether it agrees with the clock.
+//! every response, and whether it agrees with the clock.
 
-use crate::history::{self, Acknowledged, Logged, Unanswered};
-use crate::real_time::{self, Span, append_position, seen_position};
+use crate::history::{self, AckedOperation, IndeterminateOperation, OperationInLog};
+use crate::real_time::{self, RealTimeInterval, append_position, read_position};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Observations of clients. Times are in microseconds since the start of the run.
 #[derive(Debug, Clone, Default)]
-pub struct History {
+pub struct ClientHistory {
     /// Acknowledged operations.
-    pub acknowledged: Vec<Acknowledged>,
-    /// Operations without an answer. Together with the acknowledged operations, these are all submissions.
-    pub unanswered: Vec<Unanswered>,
+    pub acknowledged: Vec<AckedOperation>,
+    /// Operations without a response. Together with the acknowledged operations, these are all submissions.
+    pub indeterminate: Vec<IndeterminateOperation>,
     /// Linearizable reads.
-    pub reads: Vec<Read>,
+    pub reads: Vec<ObservedRead>,
     /// Statuses of nodes.
-    pub views: Vec<View>,
+    pub statuses: Vec<ObservedNodeStatus>,
 }
 
 /// A linearizable read through a replicator, from an index to the end of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Read {
+pub struct ObservedRead {
     /// Node number of the replicator.
     pub replicator: u32,
     /// The first index.
     pub from_index: u64,
-    /// The operations in the answer.
-    pub operations: Vec<Logged>,
+    /// The operations in the response.
+    pub operations: Vec<OperationInLog>,
     /// When the read began.
     pub began_micros: u64,
-    /// When the answer was complete.
+    /// When the response was complete.
     pub ended_micros: u64,
 }
 
 /// The status of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct View {
+pub struct ObservedNodeStatus {
     /// Node number.
     pub node: u32,
     /// Its identity: a node that lost its disk comes back as another member.
@@ -51,105 +51,110 @@ pub struct View {
     pub commit_index: u64,
     /// When the request began.
     pub began_micros: u64,
-    /// When the answer arrived.
+    /// When the response arrived.
     pub ended_micros: u64,
 }
 
 /// A violation of linearizability.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Violation {
+pub enum LinearizabilityViolation {
     /// The acknowledgements contradict the logs.
-    Log(history::Violation),
+    Log(history::LogSafetyViolation),
     /// The log contains an operation that was not submitted.
-    NotSubmitted(Logged),
+    NotSubmitted(OperationInLog),
     /// A read differs from the log.
     WrongRead {
         /// The first different index.
         index: u64,
         /// The read.
-        read: Box<Read>,
+        read: Box<ObservedRead>,
     },
     /// A node reported a commit index beyond the end of the log.
-    CommitBeyondLog(View),
+    CommitBeyondLog(ObservedNodeStatus),
     /// Two members reported that they lead the same term.
-    TwoLeaders(Box<[View; 2]>),
+    TwoLeaders(Box<[ObservedNodeStatus; 2]>),
     /// The term of a member decreased between two statuses.
-    TermWentBack(Box<[View; 2]>),
+    TermWentBack(Box<[ObservedNodeStatus; 2]>),
     /// An event that began after the end of another event is ahead of it in the log.
     OutOfRealTimeOrder {
         /// The event that ended first.
-        earlier: Box<Seen>,
+        earlier: Box<ClientObservation>,
         /// The event that began after that.
-        later: Box<Seen>,
+        later: Box<ClientObservation>,
     },
 }
 
 /// An event in real-time order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Seen {
+pub enum ClientObservation {
     /// An acknowledged operation.
-    Acknowledged(Acknowledged),
-    /// An unanswered operation that is in the log.
-    Unanswered(Unanswered),
+    Acknowledged(AckedOperation),
+    /// An operation without a response that is in the log.
+    Indeterminate(IndeterminateOperation),
     /// A read.
-    Read(Read),
+    Read(ObservedRead),
     /// The commit index in a node's status.
-    View(View),
+    Status(ObservedNodeStatus),
 }
 
-/// A borrowed [`Seen`].
+/// A borrowed [`ClientObservation`].
 #[derive(Debug, Clone, Copy)]
-enum Event<'a> {
-    Acknowledged(&'a Acknowledged),
-    Unanswered(&'a Unanswered),
-    Read(&'a Read),
-    View(&'a View),
+enum ClientObservationRef<'a> {
+    Acknowledged(&'a AckedOperation),
+    Indeterminate(&'a IndeterminateOperation),
+    Read(&'a ObservedRead),
+    Status(&'a ObservedNodeStatus),
 }
 
-impl Event<'_> {
-    fn seen(self) -> Seen {
+impl ClientObservationRef<'_> {
+    fn to_observation(self) -> ClientObservation {
         match self {
-            Self::Acknowledged(it) => Seen::Acknowledged(it.clone()),
-            Self::Unanswered(it) => Seen::Unanswered(it.clone()),
-            Self::Read(it) => Seen::Read(it.clone()),
-            Self::View(it) => Seen::View(it.clone()),
+            Self::Acknowledged(it) => ClientObservation::Acknowledged(it.clone()),
+            Self::Indeterminate(it) => ClientObservation::Indeterminate(it.clone()),
+            Self::Read(it) => ClientObservation::Read(it.clone()),
+            Self::Status(it) => ClientObservation::Status(it.clone()),
         }
     }
 }
 
-/// Makes the checks of [`history::check`]. Also checks that every operation in the log was submitted, that reads agree
-/// with the log, that each term has one leader, that terms never decrease, and that unanswered operations in the log,
-/// reads and reported commit indexes are in real-time order, too.
+/// Makes the checks of [`history::check`]. Also checks that every operation in the log was submitted, that reads agree with the log, that
+/// each term has one leader, that terms never decrease, and that indeterminate operations in the log, reads and reported commit indexes are
+/// in real-time order, too.
 ///
 /// # Errors
 /// The first violation.
 ///
 /// # Panics
 /// Without a log to check.
-pub fn check(history: &History, logs: &BTreeMap<u32, Vec<Logged>>) -> Result<(), Violation> {
-    history::check(&history.acknowledged, logs).map_err(Violation::Log)?;
+pub fn check(
+    history: &ClientHistory,
+    logs: &BTreeMap<u32, Vec<OperationInLog>>,
+) -> Result<(), LinearizabilityViolation> {
+    history::check(&history.acknowledged, logs).map_err(LinearizabilityViolation::Log)?;
     let log = logs
         .values()
         .next()
         .expect("a history is checked against at least one replicator");
     check_submitted(history, log)?;
     history.reads.iter().try_for_each(|read| check_read(read, log))?;
-    check_views(&history.views, log)?;
+    check_statuses(&history.statuses, log)?;
     check_real_time_order(history, log)
 }
 
-fn check_submitted(history: &History, log: &[Logged]) -> Result<(), Violation> {
-    let acknowledged = history.acknowledged.iter().map(|answer| &answer.data);
-    let unanswered = history.unanswered.iter().map(|operation| &operation.data);
+fn check_submitted(history: &ClientHistory, log: &[OperationInLog]) -> Result<(), LinearizabilityViolation> {
+    let acknowledged = history.acknowledged.iter().map(|response| &response.data);
+    let unanswered = history.indeterminate.iter().map(|operation| &operation.data);
     let submitted: BTreeSet<&Bytes> = acknowledged.chain(unanswered).collect();
     let invented = log.iter().find(|logged| !submitted.contains(&logged.data));
-    invented.map_or(Ok(()), |logged| Err(Violation::NotSubmitted(logged.clone())))
+    invented.map_or(Ok(()), |logged| {
+        Err(LinearizabilityViolation::NotSubmitted(logged.clone()))
+    })
 }
 
-fn check_read(read: &Read, log: &[Logged]) -> Result<(), Violation> {
+fn check_read(read: &ObservedRead, log: &[OperationInLog]) -> Result<(), LinearizabilityViolation> {
     for (index, operation) in (read.from_index..).zip(&read.operations) {
         if logged_at(log, index) != Some(operation) {
-            return Err(Violation::WrongRead {
+            return Err(LinearizabilityViolation::WrongRead {
                 index,
                 read: Box::new(read.clone()),
             });
@@ -158,21 +163,27 @@ fn check_read(read: &Read, log: &[Logged]) -> Result<(), Violation> {
     Ok(())
 }
 
-fn logged_at(log: &[Logged], index: u64) -> Option<&Logged> {
+fn logged_at(log: &[OperationInLog], index: u64) -> Option<&OperationInLog> {
     let position = usize::try_from(index.checked_sub(1)?).ok()?;
     log.get(position)
 }
 
-fn check_views(views: &[View], log: &[Logged]) -> Result<(), Violation> {
+fn check_statuses(
+    views: &[ObservedNodeStatus],
+    log: &[OperationInLog],
+) -> Result<(), LinearizabilityViolation> {
     let last = log.last().map_or(0, |logged| logged.index);
     if let Some(view) = views.iter().find(|view| view.commit_index > last) {
-        return Err(Violation::CommitBeyondLog(view.clone()));
+        return Err(LinearizabilityViolation::CommitBeyondLog(view.clone()));
     }
-    let mut leaders: BTreeMap<u64, &View> = BTreeMap::new();
+    let mut leaders: BTreeMap<u64, &ObservedNodeStatus> = BTreeMap::new();
     for view in views.iter().filter(|view| view.leads) {
         let first = *leaders.entry(view.term).or_insert(view);
         if first.member != view.member {
-            return Err(Violation::TwoLeaders(Box::new([first.clone(), view.clone()])));
+            return Err(LinearizabilityViolation::TwoLeaders(Box::new([
+                first.clone(),
+                view.clone(),
+            ])));
         }
     }
     let members: BTreeSet<u64> = views.iter().map(|view| view.member).collect();
@@ -181,58 +192,63 @@ fn check_views(views: &[View], log: &[Logged]) -> Result<(), Violation> {
         .try_for_each(|member| check_terms(member, views))
 }
 
-fn check_terms(member: u64, views: &[View]) -> Result<(), Violation> {
+fn check_terms(member: u64, views: &[ObservedNodeStatus]) -> Result<(), LinearizabilityViolation> {
     let of_member = views.iter().filter(|view| view.member == member);
-    let spans: Vec<Span<&View>> = of_member
-        .map(|view| Span {
+    let spans: Vec<RealTimeInterval<&ObservedNodeStatus>> = of_member
+        .map(|view| RealTimeInterval {
             event: view,
             began: Some(view.began_micros),
             ended: Some(view.ended_micros),
             position: view.term,
         })
         .collect();
-    real_time::check(&spans)
-        .map_err(|(earlier, later)| Violation::TermWentBack(Box::new([earlier.clone(), later.clone()])))
+    real_time::check(&spans).map_err(|(earlier, later)| {
+        LinearizabilityViolation::TermWentBack(Box::new([earlier.clone(), later.clone()]))
+    })
 }
 
-fn check_real_time_order(history: &History, log: &[Logged]) -> Result<(), Violation> {
+fn check_real_time_order(
+    history: &ClientHistory,
+    log: &[OperationInLog],
+) -> Result<(), LinearizabilityViolation> {
     let indexes: BTreeMap<&Bytes, u64> = log.iter().map(|logged| (&logged.data, logged.index)).collect();
-    let acknowledged = history.acknowledged.iter().map(|answer| Span {
-        event: Event::Acknowledged(answer),
-        began: Some(answer.submitted_micros),
-        ended: Some(answer.acknowledged_micros),
-        position: append_position(answer.index),
+    let acknowledged = history.acknowledged.iter().map(|response| RealTimeInterval {
+        event: ClientObservationRef::Acknowledged(response),
+        began: Some(response.submitted_micros),
+        ended: Some(response.acknowledged_micros),
+        position: append_position(response.index),
     });
-    let unanswered = history.unanswered.iter().filter_map(|operation| {
-        Some(Span {
-            event: Event::Unanswered(operation),
+    let unanswered = history.indeterminate.iter().filter_map(|operation| {
+        Some(RealTimeInterval {
+            event: ClientObservationRef::Indeterminate(operation),
             began: Some(operation.submitted_micros),
             ended: None,
             position: append_position(*indexes.get(&operation.data)?),
         })
     });
-    let reads = history.reads.iter().map(|read| Span {
-        event: Event::Read(read),
+    let reads = history.reads.iter().map(|read| RealTimeInterval {
+        event: ClientObservationRef::Read(read),
         began: Some(read.began_micros),
         ended: Some(read.ended_micros),
-        position: seen_position(last_read(read)),
+        position: read_position(last_read(read)),
     });
     // A node may lag behind without limit, but operations up to its commit index are committed.
-    let views = history.views.iter().map(|view| Span {
-        event: Event::View(view),
+    let views = history.statuses.iter().map(|view| RealTimeInterval {
+        event: ClientObservationRef::Status(view),
         began: None,
         ended: Some(view.ended_micros),
-        position: seen_position(view.commit_index),
+        position: read_position(view.commit_index),
     });
-    let spans: Vec<Span<Event>> = acknowledged.chain(unanswered).chain(reads).chain(views).collect();
-    real_time::check(&spans).map_err(|(earlier, later)| Violation::OutOfRealTimeOrder {
-        earlier: Box::new(earlier.seen()),
-        later: Box::new(later.seen()),
+    let spans: Vec<RealTimeInterval<ClientObservationRef>> =
+        acknowledged.chain(unanswered).chain(reads).chain(views).collect();
+    real_time::check(&spans).map_err(|(earlier, later)| LinearizabilityViolation::OutOfRealTimeOrder {
+        earlier: Box::new(earlier.to_observation()),
+        later: Box::new(later.to_observation()),
     })
 }
 
-/// The last index in the answer to a read.
-fn last_read(read: &Read) -> u64 {
+/// The last index in the response to a read.
+fn last_read(read: &ObservedRead) -> u64 {
     read.operations
         .last()
         .map_or(read.from_index.saturating_sub(1), |last| last.index)
@@ -242,20 +258,20 @@ fn last_read(read: &Read) -> u64 {
 mod tests {
     use super::*;
 
-    fn logged(index: u64, data: &'static str) -> Logged {
-        Logged {
+    fn logged(index: u64, data: &'static str) -> OperationInLog {
+        OperationInLog {
             index,
             term: 1,
             data: Bytes::from_static(data.as_bytes()),
         }
     }
 
-    fn log() -> Vec<Logged> {
+    fn log() -> Vec<OperationInLog> {
         vec![logged(1, "a"), logged(2, "b"), logged(3, "c")]
     }
 
-    fn acknowledged(data: &'static str, index: u64, times: (u64, u64)) -> Acknowledged {
-        Acknowledged {
+    fn acknowledged(data: &'static str, index: u64, times: (u64, u64)) -> AckedOperation {
+        AckedOperation {
             client: "c".into(),
             sequence: index,
             data: Bytes::from_static(data.as_bytes()),
@@ -266,15 +282,15 @@ mod tests {
         }
     }
 
-    fn unanswered(data: &'static str, submitted_micros: u64) -> Unanswered {
-        Unanswered {
+    fn indeterminate(data: &'static str, submitted_micros: u64) -> IndeterminateOperation {
+        IndeterminateOperation {
             data: Bytes::from_static(data.as_bytes()),
             submitted_micros,
         }
     }
 
-    fn read(from_index: u64, operations: Vec<Logged>, times: (u64, u64)) -> Read {
-        Read {
+    fn read(from_index: u64, operations: Vec<OperationInLog>, times: (u64, u64)) -> ObservedRead {
+        ObservedRead {
             replicator: 1,
             from_index,
             operations,
@@ -283,8 +299,8 @@ mod tests {
         }
     }
 
-    fn view(node: u32, term: u64, leads: bool, commit_index: u64, times: (u64, u64)) -> View {
-        View {
+    fn status(node: u32, term: u64, leads: bool, commit_index: u64, times: (u64, u64)) -> ObservedNodeStatus {
+        ObservedNodeStatus {
             node,
             member: node.into(),
             term,
@@ -295,23 +311,23 @@ mod tests {
         }
     }
 
-    /// "a" and "c" are acknowledged. "b" and "z" have no answer, and "b" is in the log.
-    fn good() -> History {
-        History {
+    /// "a" and "c" are acknowledged. "b" and "z" have no response, and "b" is in the log.
+    fn good() -> ClientHistory {
+        ClientHistory {
             acknowledged: vec![acknowledged("a", 1, (0, 10)), acknowledged("c", 3, (20, 30))],
-            unanswered: vec![unanswered("b", 5), unanswered("z", 5)],
+            indeterminate: vec![indeterminate("b", 5), indeterminate("z", 5)],
             reads: vec![],
-            views: vec![],
+            statuses: vec![],
         }
     }
 
-    fn violation(change: impl FnOnce(&mut History)) -> Violation {
+    fn violation(change: impl FnOnce(&mut ClientHistory)) -> LinearizabilityViolation {
         let mut history = good();
         change(&mut history);
         check(&history, &BTreeMap::from([(1, log())])).expect_err("a bad history passed")
     }
 
-    fn passes(change: impl FnOnce(&mut History)) {
+    fn passes(change: impl FnOnce(&mut ClientHistory)) {
         let mut history = good();
         change(&mut history);
         assert_eq!(check(&history, &BTreeMap::from([(1, log())])), Ok(()));
@@ -329,33 +345,39 @@ mod tests {
                 read(3, vec![logged(3, "c")], (31, 32)),
                 read(4, vec![], (31, 32)),
             ];
-            history.views = vec![
-                view(1, 1, true, 1, (10, 20)),
+            history.statuses = vec![
+                status(1, 1, true, 1, (10, 20)),
                 // A replaced leader that does not know its successor yet, and lags behind.
-                view(1, 1, true, 0, (40, 50)),
-                view(2, 2, true, 3, (40, 50)),
-                view(1, 2, false, 3, (45, 55)),
+                status(1, 1, true, 0, (40, 50)),
+                status(2, 2, true, 3, (40, 50)),
+                status(1, 2, false, 3, (45, 55)),
             ];
         });
-        assert_eq!(check(&History::default(), &BTreeMap::from([(1, vec![])])), Ok(()));
+        assert_eq!(
+            check(&ClientHistory::default(), &BTreeMap::from([(1, vec![])])),
+            Ok(())
+        );
     }
 
     #[test]
     fn violations_of_the_log_are_found() {
         let lost = acknowledged("z", 2, (0, 10));
         let found = violation(|history| history.acknowledged.push(lost.clone()));
-        assert_eq!(found, Violation::Log(history::Violation::Lost(Box::new(lost))));
+        assert_eq!(
+            found,
+            LinearizabilityViolation::Log(history::LogSafetyViolation::Lost(Box::new(lost)))
+        );
     }
 
     #[test]
     fn an_operation_without_a_submission_is_found() {
-        let found = violation(|history| history.unanswered.clear());
-        assert_eq!(found, Violation::NotSubmitted(logged(2, "b")));
+        let found = violation(|history| history.indeterminate.clear());
+        assert_eq!(found, LinearizabilityViolation::NotSubmitted(logged(2, "b")));
     }
 
     #[test]
     fn reads_that_differ_from_the_log_are_found() {
-        let another_term = Logged {
+        let another_term = OperationInLog {
             term: 2,
             ..logged(2, "b")
         };
@@ -369,14 +391,14 @@ mod tests {
             let bad = read(from, operations, (40, 50));
             let found = violation(|history| history.reads.push(bad.clone()));
             let read = Box::new(bad);
-            assert_eq!(found, Violation::WrongRead { index, read });
+            assert_eq!(found, LinearizabilityViolation::WrongRead { index, read });
         }
     }
 
-    fn out_of_order(earlier: Seen, later: Seen) -> Violation {
+    fn out_of_order(earlier: ClientObservation, later: ClientObservation) -> LinearizabilityViolation {
         let earlier = Box::new(earlier);
         let later = Box::new(later);
-        Violation::OutOfRealTimeOrder { earlier, later }
+        LinearizabilityViolation::OutOfRealTimeOrder { earlier, later }
     }
 
     #[test]
@@ -388,8 +410,8 @@ mod tests {
         ] {
             let stale = read(from, operations, (31, 40));
             let found = violation(|history| history.reads.push(stale.clone()));
-            let acknowledged = Seen::Acknowledged(acknowledged("c", 3, (20, 30)));
-            assert_eq!(found, out_of_order(acknowledged, Seen::Read(stale)));
+            let acknowledged = ClientObservation::Acknowledged(acknowledged("c", 3, (20, 30)));
+            assert_eq!(found, out_of_order(acknowledged, ClientObservation::Read(stale)));
         }
     }
 
@@ -398,57 +420,66 @@ mod tests {
         let more = read(2, vec![logged(2, "b")], (11, 12));
         let less = read(1, vec![logged(1, "a")], (13, 14));
         let found = violation(|history| history.reads = vec![less.clone(), more.clone()]);
-        assert_eq!(found, out_of_order(Seen::Read(more), Seen::Read(less)));
+        assert_eq!(
+            found,
+            out_of_order(ClientObservation::Read(more), ClientObservation::Read(less))
+        );
     }
 
     #[test]
     fn a_read_of_an_operation_that_is_submitted_later_is_found() {
         let early = read(1, log(), (11, 12));
         let found = violation(|history| history.reads.push(early.clone()));
-        let later = Seen::Acknowledged(acknowledged("c", 3, (20, 30)));
-        assert_eq!(found, out_of_order(Seen::Read(early), later));
+        let later = ClientObservation::Acknowledged(acknowledged("c", 3, (20, 30)));
+        assert_eq!(found, out_of_order(ClientObservation::Read(early), later));
         // Also without an acknowledgement.
         let early = read(1, vec![logged(1, "a"), logged(2, "b")], (2, 4));
         let found = violation(|history| history.reads.push(early.clone()));
-        let later = Seen::Unanswered(unanswered("b", 5));
-        assert_eq!(found, out_of_order(Seen::Read(early), later));
+        let later = ClientObservation::Indeterminate(indeterminate("b", 5));
+        assert_eq!(found, out_of_order(ClientObservation::Read(early), later));
     }
 
     #[test]
     fn an_unanswered_operation_at_an_earlier_index_is_found() {
-        let late = unanswered("b", 31);
-        let found = violation(|history| history.unanswered = vec![late.clone()]);
-        let earlier = Seen::Acknowledged(acknowledged("c", 3, (20, 30)));
-        assert_eq!(found, out_of_order(earlier, Seen::Unanswered(late)));
+        let late = indeterminate("b", 31);
+        let found = violation(|history| history.indeterminate = vec![late.clone()]);
+        let earlier = ClientObservation::Acknowledged(acknowledged("c", 3, (20, 30)));
+        assert_eq!(
+            found,
+            out_of_order(earlier, ClientObservation::Indeterminate(late))
+        );
     }
 
     #[test]
     fn commit_indexes_that_are_too_high_are_found() {
-        let beyond = view(1, 1, false, 4, (40, 50));
-        let found = violation(|history| history.views.push(beyond.clone()));
-        assert_eq!(found, Violation::CommitBeyondLog(beyond));
+        let beyond = status(1, 1, false, 4, (40, 50));
+        let found = violation(|history| history.statuses.push(beyond.clone()));
+        assert_eq!(found, LinearizabilityViolation::CommitBeyondLog(beyond));
         // An operation that is submitted later cannot be committed.
-        let early = view(1, 1, true, 3, (11, 12));
-        let found = violation(|history| history.views.push(early.clone()));
-        let later = Seen::Acknowledged(acknowledged("c", 3, (20, 30)));
-        assert_eq!(found, out_of_order(Seen::View(early), later));
+        let early = status(1, 1, true, 3, (11, 12));
+        let found = violation(|history| history.statuses.push(early.clone()));
+        let later = ClientObservation::Acknowledged(acknowledged("c", 3, (20, 30)));
+        assert_eq!(found, out_of_order(ClientObservation::Status(early), later));
     }
 
     #[test]
     fn two_leaders_in_a_term_and_decreasing_terms_are_found() {
-        let one = view(1, 7, true, 0, (0, 1));
-        let other = view(2, 7, true, 0, (90, 91));
-        let found = violation(|history| history.views = vec![one.clone(), other.clone()]);
-        assert_eq!(found, Violation::TwoLeaders(Box::new([one, other])));
-        let high = view(1, 7, false, 0, (0, 1));
-        let low = view(1, 6, false, 0, (2, 3));
-        let found = violation(|history| history.views = vec![low.clone(), high.clone()]);
+        let one = status(1, 7, true, 0, (0, 1));
+        let other = status(2, 7, true, 0, (90, 91));
+        let found = violation(|history| history.statuses = vec![one.clone(), other.clone()]);
         assert_eq!(
             found,
-            Violation::TermWentBack(Box::new([high.clone(), low.clone()]))
+            LinearizabilityViolation::TwoLeaders(Box::new([one, other]))
+        );
+        let high = status(1, 7, false, 0, (0, 1));
+        let low = status(1, 6, false, 0, (2, 3));
+        let found = violation(|history| history.statuses = vec![low.clone(), high.clone()]);
+        assert_eq!(
+            found,
+            LinearizabilityViolation::TermWentBack(Box::new([high.clone(), low.clone()]))
         );
         // The node lost its disk, and is a new member without a term.
-        let reborn = View { member: 9, ..low };
-        passes(|history| history.views = vec![reborn, high]);
+        let reborn = ObservedNodeStatus { member: 9, ..low };
+        passes(|history| history.statuses = vec![reborn, high]);
     }
 }

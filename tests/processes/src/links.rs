@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The direction from one node number to another. It applies to all data that the first node sends, on any connection.
-pub type Link = (u32, u32);
+pub type DirectedLink = (u32, u32);
 
 /// The address of a pod.
 pub fn pod_address(node: u32) -> Ipv4Addr {
@@ -34,7 +34,7 @@ fn host_byte(node: u32) -> u8 {
 }
 
 /// All links from any of `from` to any of `to`.
-pub fn between(from: &BTreeSet<u32>, to: &BTreeSet<u32>) -> Vec<Link> {
+pub fn between(from: &BTreeSet<u32>, to: &BTreeSet<u32>) -> Vec<DirectedLink> {
     let links = from
         .iter()
         .flat_map(|&one| to.iter().map(move |&other| (one, other)));
@@ -43,13 +43,13 @@ pub fn between(from: &BTreeSet<u32>, to: &BTreeSet<u32>) -> Vec<Link> {
 
 /// Links that lose packets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Losses {
-    percent: BTreeMap<Link, u32>,
+pub struct LinkPacketLosses {
+    percent: BTreeMap<DirectedLink, u32>,
 }
 
-impl Losses {
+impl LinkPacketLosses {
     /// Sets the packet loss of a link in percent; 100 cuts the link. A lower loss than before has no effect.
-    pub fn lose(&mut self, link: Link, percent: u32) {
+    pub fn lose(&mut self, link: DirectedLink, percent: u32) {
         assert!(percent <= 100, "a loss of {percent} percent is impossible");
         let lost = self.percent.entry(link).or_default();
         *lost = percent.max(*lost);
@@ -83,14 +83,14 @@ pub fn dropped(saved: &str) -> u64 {
 
 /// Current delays of links, shared with the relay.
 #[derive(Debug, Clone, Default)]
-pub struct Delays {
-    links: Arc<Mutex<BTreeMap<Link, Duration>>>,
+pub struct LinkDelays {
+    links: Arc<Mutex<BTreeMap<DirectedLink, Duration>>>,
     late: Arc<AtomicU64>,
 }
 
-impl Delays {
+impl LinkDelays {
     /// Sets the delay of a link.
-    pub fn set(&self, link: Link, delay: Duration) {
+    pub fn set(&self, link: DirectedLink, delay: Duration) {
         self.lock().insert(link, delay);
     }
 
@@ -105,7 +105,7 @@ impl Delays {
     }
 
     /// Returns the delay of the next chunk on a link.
-    pub(crate) fn next(&self, link: Link) -> Duration {
+    pub(crate) fn next(&self, link: DirectedLink) -> Duration {
         let delay = self.of(link);
         if !delay.is_zero() {
             self.late.fetch_add(1, Ordering::Relaxed);
@@ -113,11 +113,11 @@ impl Delays {
         delay
     }
 
-    fn of(&self, link: Link) -> Duration {
+    fn of(&self, link: DirectedLink) -> Duration {
         self.lock().get(&link).copied().unwrap_or_default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Link, Duration>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<DirectedLink, Duration>> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn the_highest_loss_of_a_link_applies() {
-        let mut losses = Losses::default();
+        let mut losses = LinkPacketLosses::default();
         losses.lose((1, 2), 100);
         losses.lose((1, 2), 7);
         losses.lose((3, 1), 7);
@@ -154,7 +154,7 @@ mod tests {
             COMMIT\n";
         assert_eq!(losses.rules(), expected);
         assert_eq!(
-            Losses::default().rules(),
+            LinkPacketLosses::default().rules(),
             "*filter\n:INPUT ACCEPT [0:0]\nCOMMIT\n"
         );
     }

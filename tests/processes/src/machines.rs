@@ -1,7 +1,7 @@
 //! State machines, which run next to each replicator and apply its operations.
 
-use crate::cluster::{self, Cluster, Options, Program};
-use crate::ledger::Python;
+use crate::cluster::{self, RestartableProcess, TestCluster, TestClusterConfig};
+use crate::ledger::PythonInterpreter;
 use crate::{api, binaries, http};
 use raftlog_proto::v1::QueryResponse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,29 +10,29 @@ use tempfile::TempDir;
 
 /// The binary of the state machines.
 #[derive(Debug)]
-pub enum Kind {
+pub enum ExampleStateMachine {
     /// The key-value store in Rust.
     KeyValue,
     /// The ledger in Python.
-    Ledger(Python),
+    Ledger(PythonInterpreter),
 }
 
 /// The state machines of a cluster, one for each node.
 #[derive(Debug)]
-pub struct Machines {
-    programs: BTreeMap<u32, Program>,
+pub struct StateMachineProcesses {
+    programs: BTreeMap<u32, RestartableProcess>,
     // Files that the processes need while they run.
-    _kind: Kind,
+    _kind: ExampleStateMachine,
     _directory: TempDir,
 }
 
-impl Machines {
+impl StateMachineProcesses {
     /// Prepares state machines for a cluster that has not started yet, and configures its replicators to use them.
     /// Their data are on the volumes of their nodes, if there are any.
     ///
     /// # Panics
     /// When no directory can be created.
-    pub fn beside(options: &mut Options, kind: Kind) -> Self {
+    pub fn beside(options: &mut TestClusterConfig, kind: ExampleStateMachine) -> Self {
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let url = format!("unix://{}/{{node}}", directory.path().display());
         let flags = ["--executor", "state-machine", "--state-machine", &url];
@@ -52,15 +52,15 @@ impl Machines {
                 format!("STATE_MACHINE_DATA_DIR={}", data.display()),
             ]);
             let binary = match &kind {
-                Kind::KeyValue => binaries::path("key-value").to_owned(),
-                Kind::Ledger(python) => {
+                ExampleStateMachine::KeyValue => binaries::path("key-value").to_owned(),
+                ExampleStateMachine::Ledger(python) => {
                     launcher.extend(python.launcher());
                     crate::ledger::file("ledger.py")
                 }
             };
             (
                 node,
-                Program::launched(format!("machine{node}"), launcher, binary, data),
+                RestartableProcess::launched(format!("machine{node}"), launcher, binary, data),
             )
         };
         Self {
@@ -83,32 +83,32 @@ impl Machines {
     ///
     /// # Panics
     /// Without such a node.
-    pub fn of(&mut self, node: u32) -> &mut Program {
+    pub fn of(&mut self, node: u32) -> &mut RestartableProcess {
         self.programs
             .get_mut(&node)
             .expect("a node number of this cluster")
     }
 
     /// The state machines of several nodes.
-    pub fn of_all(&mut self, nodes: &BTreeSet<u32>) -> Vec<&mut Program> {
+    pub fn of_all(&mut self, nodes: &BTreeSet<u32>) -> Vec<&mut RestartableProcess> {
         cluster::select(&mut self.programs, nodes)
     }
 }
 
-/// The answer of a node's own state machine to a stale query.
+/// The response of a node's own state machine to a stale query.
 ///
 /// # Errors
-/// There is no answer, or another member may have given it.
-pub async fn own_answer(cluster: &Cluster, node: u32, query: &str) -> Result<QueryResponse, String> {
+/// There is no response, or another member may have given it.
+pub async fn query_locally(cluster: &TestCluster, node: u32, query: &str) -> Result<QueryResponse, String> {
     let before = forwarded_queries(cluster, node).await?;
-    let answer = api::query(&mut api::operations(cluster.address(node)), query, true).await;
+    let response = api::query(&mut api::operations(cluster.address(node)), query, true).await;
     if forwarded_queries(cluster, node).await? != before {
         return Err(format!("node {node} forwards queries"));
     }
-    answer.map_err(|status| format!("node {node}: {status}"))
+    response.map_err(|status| format!("node {node}: {status}"))
 }
 
-async fn forwarded_queries(cluster: &Cluster, node: u32) -> Result<Option<String>, String> {
+async fn forwarded_queries(cluster: &TestCluster, node: u32) -> Result<Option<String>, String> {
     let metrics = http::get(cluster.http_port(node), "/metrics").await?.body;
     let line = metrics
         .lines()

@@ -1,7 +1,7 @@
 //! The examples in the manual, so that tests run what users paste.
 
 use crate::binaries;
-use crate::process::Process;
+use crate::process::TestProcess;
 use serde_json::Value;
 use std::path::Path;
 
@@ -24,7 +24,7 @@ pub fn blocks(page: &str, language: &str) -> Vec<String> {
 /// # Panics
 /// When a command fails, or the operation does not come.
 pub async fn follow(commands: &str, data: &str) {
-    let mut shell = Process::spawn("terminal", Path::new("/bin/sh"), &["-e", "-c", commands]);
+    let mut shell = TestProcess::spawn("terminal", Path::new("/bin/sh"), &["-e", "-c", commands]);
     let is_it = |line: &str| serde_json::from_str(line).is_ok_and(|line: Value| line["data"] == data);
     shell.wait_for_line_after(0, data, is_it).await;
     assert!(shell.is_running(), "the last command does not follow: {commands}");

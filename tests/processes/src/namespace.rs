@@ -1,7 +1,7 @@
 //! Network and mount namespaces that exist as long as a process of the test holds them. They have no names, so nothing
 //! remains, even if the test is killed.
 
-use crate::reaper::Registration;
+use crate::reaper::ReaperRegistration;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -15,12 +15,12 @@ const HOLDER: &str = "echo ready; exec cat";
 
 /// The namespaces. After the drop, they disappear with the last process in them.
 #[derive(Debug)]
-pub struct Namespace {
+pub struct LinuxNamespace {
     holder: Child,
-    _registration: Registration,
+    _registration: ReaperRegistration,
 }
 
-impl Namespace {
+impl LinuxNamespace {
     /// Creates a network namespace, in which all devices are down.
     ///
     /// # Errors
@@ -47,7 +47,7 @@ impl Namespace {
             .process_group(0)
             .spawn()
             .map_err(|error| format!("cannot run unshare: {error}"))?;
-        let registration = Registration::new(holder.id());
+        let registration = ReaperRegistration::new(holder.id());
         let mut line = String::new();
         let stdout = holder.stdout.take().expect("stdout is piped");
         BufReader::new(stdout)
@@ -56,7 +56,7 @@ impl Namespace {
         if line != "ready\n" {
             return Err(format!(
                 "unshare failed: {}",
-                said(
+                stderr_text(
                     &holder
                         .wait_with_output()
                         .map_err(|error| error.to_string())?
@@ -123,20 +123,20 @@ impl Namespace {
             .wait_with_output()
             .map_err(|error| told(error.to_string()))?;
         if !output.status.success() {
-            return Err(told(said(&output.stderr)));
+            return Err(told(stderr_text(&output.stderr)));
         }
         written.map_err(|error| told(error.to_string()))?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
 
-impl Drop for Namespace {
+impl Drop for LinuxNamespace {
     fn drop(&mut self) {
         let _ = self.holder.kill();
         let _ = self.holder.wait();
     }
 }
 
-fn said(stderr: &[u8]) -> String {
+fn stderr_text(stderr: &[u8]) -> String {
     String::from_utf8_lossy(stderr).trim().replace('\n', "; ")
 }

@@ -4,10 +4,10 @@
 //!
 //! A thread in the namespace of the bridge reaches every pod directly, so faults between pods do not affect clients.
 
-use crate::cluster::Host;
-use crate::links::{self, Delays, Losses, peer_address, pod_address};
-use crate::namespace::Namespace;
-use crate::relay::Relay;
+use crate::cluster::NamespaceHost;
+use crate::links::{self, LinkDelays, LinkPacketLosses, peer_address, pod_address};
+use crate::namespace::LinuxNamespace;
+use crate::relay::DelayingRelay;
 use crate::volume;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -28,15 +28,15 @@ const TOOLS: [&str; 6] = [
 
 /// The namespaces of the pods and of the bridge.
 #[derive(Debug)]
-pub struct Network {
-    pods: BTreeMap<u32, Namespace>,
-    hub: Namespace,
-    delays: Delays,
-    relay: Option<Relay>,
+pub struct NamespaceNetwork {
+    pods: BTreeMap<u32, LinuxNamespace>,
+    hub: LinuxNamespace,
+    delays: LinkDelays,
+    relay: Option<DelayingRelay>,
     directory: TempDir,
 }
 
-impl Network {
+impl NamespaceNetwork {
     /// Creates a network with `nodes` pods, each with a disk of `mebibytes`, and moves the calling thread to the
     /// bridge. Skips the test if that is impossible.
     pub fn make(nodes: u32, mebibytes: u32) -> Self {
@@ -48,13 +48,13 @@ impl Network {
     }
 
     fn try_make(nodes: u32, mebibytes: u32) -> Result<Self, String> {
-        let hub = Namespace::network()?;
+        let hub = LinuxNamespace::network()?;
         let directory = tempfile::tempdir().map_err(|error| format!("cannot make a directory: {error}"))?;
         hub.enter_network()?;
         hub.run(&["ip", "-batch", "-"], &hub_devices(nodes))?;
         let mut pods = BTreeMap::new();
         for node in 1..=nodes {
-            let pod = Namespace::network_and_mounts()?;
+            let pod = LinuxNamespace::network_and_mounts()?;
             hub.run(&["ip", "-batch", "-"], &link_to(node, pod.holder()))?;
             pod.run(&["ip", "-batch", "-"], &pod_devices(node))?;
             mount(&pod, &disk(directory.path(), node), mebibytes)?;
@@ -63,15 +63,15 @@ impl Network {
         let network = Self {
             pods,
             hub,
-            delays: Delays::default(),
+            delays: LinkDelays::default(),
             relay: None,
             directory,
         };
         // Checks that the kernel supports random packet loss.
-        let mut losses = Losses::default();
+        let mut losses = LinkPacketLosses::default();
         losses.lose((1, 2), 50);
         network.try_set(&losses)?;
-        network.try_set(&Losses::default())?;
+        network.try_set(&LinkPacketLosses::default())?;
         Ok(network)
     }
 
@@ -80,14 +80,14 @@ impl Network {
     /// # Panics
     /// When it cannot listen.
     pub async fn relay(&mut self, ports: &[(u32, u16)]) {
-        let relay = Relay::start(ports, &self.delays).await;
+        let relay = DelayingRelay::start(ports, &self.delays).await;
         self.relay = Some(relay.unwrap_or_else(|why| panic!("{why}")));
     }
 
     /// The hosts of all pods, by node number.
-    pub fn hosts(&self) -> BTreeMap<u32, Host> {
-        let host = |(&node, pod): (&u32, &Namespace)| {
-            let host = Host {
+    pub fn hosts(&self) -> BTreeMap<u32, NamespaceHost> {
+        let host = |(&node, pod): (&u32, &LinuxNamespace)| {
+            let host = NamespaceHost {
                 address: pod_address(node),
                 peer_address: peer_address(node),
                 launcher: pod.launcher(),
@@ -107,11 +107,11 @@ impl Network {
     ///
     /// # Panics
     /// When the kernel rejects the rules.
-    pub fn set_losses(&self, losses: &Losses) {
+    pub fn set_losses(&self, losses: &LinkPacketLosses) {
         self.try_set(losses).unwrap_or_else(|why| panic!("{why}"));
     }
 
-    fn try_set(&self, losses: &Losses) -> Result<(), String> {
+    fn try_set(&self, losses: &LinkPacketLosses) -> Result<(), String> {
         self.hub
             .run(&["iptables-restore", "--wait"], &losses.rules())
             .map(drop)
@@ -129,7 +129,7 @@ impl Network {
     }
 
     /// The delays of links.
-    pub fn delays(&self) -> &Delays {
+    pub fn delays(&self) -> &LinkDelays {
         &self.delays
     }
 
@@ -138,9 +138,9 @@ impl Network {
         volume::fill(&self.disk_from_outside(node), 0);
     }
 
-    /// Frees the space that [`Network::fill_disk`] took.
-    pub fn make_room(&self, node: u32) {
-        volume::make_room(&self.disk_from_outside(node));
+    /// Frees the space that [`NamespaceNetwork::fill_disk`] took.
+    pub fn free_disk_space(&self, node: u32) {
+        volume::free_space(&self.disk_from_outside(node));
     }
 
     fn disk_from_outside(&self, node: u32) -> PathBuf {
@@ -171,7 +171,7 @@ fn disk(directory: &Path, node: u32) -> PathBuf {
     directory.join(format!("pod{node}"))
 }
 
-fn mount(pod: &Namespace, disk: &Path, mebibytes: u32) -> Result<(), String> {
+fn mount(pod: &LinuxNamespace, disk: &Path, mebibytes: u32) -> Result<(), String> {
     fs::create_dir(disk).map_err(|error| format!("cannot make {}: {error}", disk.display()))?;
     let disk = disk
         .to_str()

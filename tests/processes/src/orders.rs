@@ -6,7 +6,7 @@ use rand_chacha::ChaCha8Rng;
 
 /// The events of each order, in their order.
 pub const EVENT_TYPES: [&str; 5] = ["placed", "paid", "packed", "shipped", "delivered"];
-/// This many orders take turns, so the events of one are too far apart to be compressed or read together.
+/// The events of this many orders are interleaved, so those of one order are too far apart to be compressed or read together.
 pub const OPEN_ORDERS: u64 = 1_000;
 /// The number of events after which all open orders are complete.
 pub const ROUND_EVENTS: u64 = OPEN_ORDERS * EVENT_TYPES.len() as u64;
@@ -17,14 +17,14 @@ const CITIES: [&str; 8] = [
 
 /// An event of an order.
 #[derive(Debug)]
-pub struct Event {
+pub struct SampleOrderEvent {
     /// The number of its order.
     pub order: u64,
     /// One line of JSON.
     pub data: String,
 }
 
-impl Event {
+impl SampleOrderEvent {
     /// The event with this number, from 0 on. It is the same in every run.
     pub fn new(number: u64) -> Self {
         let order = number / ROUND_EVENTS * OPEN_ORDERS + number % OPEN_ORDERS;

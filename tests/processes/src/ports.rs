@@ -12,14 +12,14 @@ pub const BLOCK: u16 = 50;
 
 /// A block of ports, reserved until it is dropped. A restarted process can use its old port again.
 #[derive(Debug)]
-pub struct Ports {
+pub struct ReservedPorts {
     base: u16,
     /// An abstract socket for each block, with the block in its name. It is exclusive within the network namespace,
     /// like the ports, and disappears with the process that holds it.
     _claims: Vec<UnixListener>,
 }
 
-impl Ports {
+impl ReservedPorts {
     /// Claims a free block.
     ///
     /// # Panics
@@ -82,11 +82,11 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
     fn blocks_never_overlap() {
-        let held: Vec<Ports> = (0..8).map(|_| Ports::claim()).collect();
+        let held: Vec<ReservedPorts> = (0..8).map(|_| ReservedPorts::claim()).collect();
         let mut bases: Vec<u16> = held.iter().map(|ports| ports.at(0)).collect();
         bases.sort_unstable();
         assert!(
@@ -97,13 +97,13 @@ mod tests {
 
     #[test]
     fn a_claimed_block_is_unavailable_until_it_is_dropped() {
-        let held = Ports::claim();
+        let held = ReservedPorts::claim();
         let base = held.at(0);
-        assert!(Ports::try_claim(base, &[]).is_none());
+        assert!(ReservedPorts::try_claim(base, &[]).is_none());
         drop(held);
         // A parallel test may hold it for a moment.
-        eventually_within(PATIENCE, "the block to be free", || {
-            let claimed = Ports::try_claim(base, &[]);
+        eventually_within(WAIT_TIMEOUT, "the block to be free", || {
+            let claimed = ReservedPorts::try_claim(base, &[]);
             claimed.ok_or_else(|| format!("{base} is claimed"))
         });
     }

@@ -1,7 +1,7 @@
 //! Starts a process, captures its output, and sends it signals.
 
-use crate::reaper::Registration;
-use crate::wait::{PATIENCE, eventually};
+use crate::reaper::ReaperRegistration;
+use crate::wait::{WAIT_TIMEOUT, eventually};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::ffi::OsStr;
 use std::path::Path;
@@ -17,38 +17,38 @@ use tokio::time::timeout;
 /// Lines of each stream that a failed test shows, heartbeats aside.
 const TAIL_LINES: usize = 60;
 /// Compilers and the test suites of SDKs compute for half a minute, which takes far longer on a busy host.
-const TOOL_PATIENCE: Duration = Duration::from_mins(5);
+const TOOL_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// A process in its own process group, which is killed when this is dropped. A failing test prints the end of its
 /// output.
 #[derive(Debug)]
-pub struct Process {
+pub struct TestProcess {
     name: String,
     command: String,
     child: Child,
     group: Pid,
     status: Option<ExitStatus>,
-    output: Output,
+    output: CapturedOutput,
     readers: Vec<JoinHandle<()>>,
-    _registration: Registration,
+    _registration: ReaperRegistration,
 }
 
 /// The streams of a process, as far as they have been read.
 #[derive(Debug, Clone, Default)]
-struct Output {
-    stdout: Arc<Mutex<Stream>>,
-    stderr: Arc<Mutex<Stream>>,
+struct CapturedOutput {
+    stdout: Arc<Mutex<CapturedLines>>,
+    stderr: Arc<Mutex<CapturedLines>>,
 }
 
 #[derive(Debug, Default)]
-struct Stream {
+struct CapturedLines {
     /// Whole lines, without their newlines.
     lines: Vec<String>,
     /// Bytes after the last newline: a killed process may leave a torn line.
     torn: String,
 }
 
-impl Process {
+impl TestProcess {
     /// Starts `binary`. Of this process's environment only PATH, HOME and TMPDIR are passed on.
     ///
     /// # Panics
@@ -57,7 +57,7 @@ impl Process {
         Self::spawn_with(name, binary, arguments, &[], Stdio::null())
     }
 
-    /// As [`Process::spawn`], with more environment variables and a standard input.
+    /// As [`TestProcess::spawn`], with more environment variables and a standard input.
     pub fn spawn_with<A: AsRef<OsStr>>(
         name: &str,
         binary: &Path,
@@ -71,7 +71,7 @@ impl Process {
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {shown}: {error}"));
         let id = child.id().expect("a running child has an ID");
-        let output = Output::default();
+        let output = CapturedOutput::default();
         let stdout = child.stdout.take().expect("stdout is piped");
         let stderr = child.stderr.take().expect("stderr is piped");
         let readers = vec![
@@ -87,7 +87,7 @@ impl Process {
             status: None,
             output,
             readers,
-            _registration: Registration::new(id),
+            _registration: ReaperRegistration::new(id),
         }
     }
 
@@ -139,14 +139,14 @@ impl Process {
     /// host, some of them continue for a moment.
     ///
     /// # Panics
-    /// When it does not stop within [`PATIENCE`].
+    /// When it does not stop within [`WAIT_TIMEOUT`].
     pub fn signal(&mut self, signal: Signal) {
         if self.is_running() {
             kill_process(self.group, signal).expect("a running child can be signalled");
         }
         let since = Instant::now();
         while signal == Signal::STOP && self.is_running() && !is_stopped(self.id()) {
-            assert!(since.elapsed() < PATIENCE, "{} does not stop", self.name);
+            assert!(since.elapsed() < WAIT_TIMEOUT, "{} does not stop", self.name);
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -154,14 +154,14 @@ impl Process {
     /// Waits until the process has ended and its output is read completely.
     ///
     /// # Panics
-    /// When it takes longer than [`PATIENCE`].
+    /// When it takes longer than [`WAIT_TIMEOUT`].
     pub async fn wait(&mut self) -> ExitStatus {
-        let ended = timeout(PATIENCE, self.child.wait()).await;
-        let status = ended.unwrap_or_else(|_| panic!("{} still runs after {PATIENCE:?}", self.name));
+        let ended = timeout(WAIT_TIMEOUT, self.child.wait()).await;
+        let status = ended.unwrap_or_else(|_| panic!("{} still runs after {WAIT_TIMEOUT:?}", self.name));
         let status = status.expect("a child can be waited for");
         self.status = Some(status);
         for reader in self.readers.drain(..) {
-            let read = timeout(PATIENCE, reader).await;
+            let read = timeout(WAIT_TIMEOUT, reader).await;
             read.unwrap_or_else(|_| {
                 panic!("a remaining child process of {} keeps its output open", self.name)
             })
@@ -193,7 +193,7 @@ impl Process {
         lock(&self.output.stderr).lines.clone()
     }
 
-    /// The number of lines on stdout so far, for [`Process::wait_for_line_after`].
+    /// The number of lines on stdout so far, for [`TestProcess::wait_for_line_after`].
     pub fn mark(&self) -> usize {
         lock(&self.output.stdout).lines.len()
     }
@@ -207,7 +207,7 @@ impl Process {
     /// Waits for a line on stdout that `wanted` accepts, after the first `mark` lines, and returns it.
     ///
     /// # Panics
-    /// After [`PATIENCE`], or as soon as the process has ended without it.
+    /// After [`WAIT_TIMEOUT`], or as soon as the process has ended without it.
     pub async fn wait_for_line_after(
         &mut self,
         mark: usize,
@@ -255,7 +255,7 @@ fn is_heartbeat(line: &str) -> bool {
     line.contains("sends AppendEntries (Heartbeat)") || line.contains("runs RPC AppendEntries called by")
 }
 
-impl Drop for Process {
+impl Drop for TestProcess {
     fn drop(&mut self) {
         // If the process left child processes, they keep its output open, and the group still exists. Otherwise the ID
         // of an ended process may already belong to another process.
@@ -305,7 +305,10 @@ fn prepare<A: AsRef<OsStr>>(
     (command, shown)
 }
 
-fn capture(stream: impl AsyncRead + Unpin + Send + 'static, into: Arc<Mutex<Stream>>) -> JoinHandle<()> {
+fn capture(
+    stream: impl AsyncRead + Unpin + Send + 'static,
+    into: Arc<Mutex<CapturedLines>>,
+) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut reader = BufReader::new(stream);
         let mut bytes = Vec::new();
@@ -330,13 +333,13 @@ fn capture(stream: impl AsyncRead + Unpin + Send + 'static, into: Arc<Mutex<Stre
     })
 }
 
-fn lock(stream: &Mutex<Stream>) -> MutexGuard<'_, Stream> {
+fn lock(stream: &Mutex<CapturedLines>) -> MutexGuard<'_, CapturedLines> {
     stream.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The outcome of a process that has ended.
 #[derive(Debug)]
-pub struct Finished {
+pub struct FinishedProcess {
     /// Exit code.
     pub code: i32,
     /// The bytes of stdout.
@@ -345,7 +348,7 @@ pub struct Finished {
     pub stderr: Vec<String>,
 }
 
-impl Finished {
+impl FinishedProcess {
     /// stdout as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
@@ -391,8 +394,8 @@ impl Finished {
 /// Runs `binary` with `stdin`, and waits for its end.
 ///
 /// # Panics
-/// When it does not end within [`PATIENCE`], ends by a signal, or panics.
-pub async fn run<A: AsRef<OsStr>>(binary: &Path, arguments: &[A], stdin: &[u8]) -> Finished {
+/// When it does not end within [`WAIT_TIMEOUT`], ends by a signal, or panics.
+pub async fn run<A: AsRef<OsStr>>(binary: &Path, arguments: &[A], stdin: &[u8]) -> FinishedProcess {
     run_with(binary, arguments, &[], stdin).await
 }
 
@@ -405,13 +408,13 @@ pub async fn run_with<A: AsRef<OsStr>>(
     arguments: &[A],
     environment: &[(&str, &str)],
     stdin: &[u8],
-) -> Finished {
-    run_within(PATIENCE, binary, arguments, environment, stdin).await
+) -> FinishedProcess {
+    run_within(WAIT_TIMEOUT, binary, arguments, environment, stdin).await
 }
 
 /// As [`run`], with more time, for a compiler or a suite of tests.
-pub async fn run_tool<A: AsRef<OsStr>>(binary: &Path, arguments: &[A]) -> Finished {
-    run_within(TOOL_PATIENCE, binary, arguments, &[], &[]).await
+pub async fn run_tool<A: AsRef<OsStr>>(binary: &Path, arguments: &[A]) -> FinishedProcess {
+    run_within(TOOL_TIMEOUT, binary, arguments, &[], &[]).await
 }
 
 async fn run_within<A: AsRef<OsStr>>(
@@ -420,13 +423,13 @@ async fn run_within<A: AsRef<OsStr>>(
     arguments: &[A],
     environment: &[(&str, &str)],
     stdin: &[u8],
-) -> Finished {
+) -> FinishedProcess {
     let (mut command, shown) = prepare(binary, arguments, environment);
     let mut child = command
         .stdin(Stdio::piped())
         .spawn()
         .unwrap_or_else(|error| panic!("cannot start {shown}: {error}"));
-    let _registration = Registration::new(child.id().expect("a running child has an ID"));
+    let _registration = ReaperRegistration::new(child.id().expect("a running child has an ID"));
     let mut input = child.stdin.take().expect("stdin is piped");
     let stdin = stdin.to_vec();
     let writer = tokio::spawn(async move {
@@ -442,7 +445,7 @@ async fn run_within<A: AsRef<OsStr>>(
         .lines()
         .map(str::to_owned)
         .collect();
-    let finished = Finished {
+    let finished = FinishedProcess {
         code: output
             .status
             .code()

@@ -7,25 +7,25 @@ use test_support::requirements;
 
 /// A Python interpreter that can import the SDK.
 #[derive(Debug, Clone)]
-pub struct Python {
+pub struct PythonInterpreter {
     interpreter: PathBuf,
 }
 
 /// A version of grpcio.
 #[derive(Debug, Clone, Copy)]
-pub enum Grpcio {
-    /// That of Debian.
+pub enum GrpcioVersion {
+    /// The version in Debian.
     Oldest,
-    /// That of `sdk/python/requirements-newest.txt`.
+    /// The version in `sdk/python/requirements-newest.txt`.
     Newest,
 }
 
-impl Python {
+impl PythonInterpreter {
     /// The interpreter with this version, and with `sdk/python/requirements-settings.txt`. Skips the test without it.
-    pub fn with(grpcio: Grpcio) -> Self {
+    pub fn with(grpcio: GrpcioVersion) -> Self {
         let name = match grpcio {
-            Grpcio::Oldest => "oldest",
-            Grpcio::Newest => "newest",
+            GrpcioVersion::Oldest => "oldest",
+            GrpcioVersion::Newest => "newest",
         };
         let interpreter = requirements::installed(&format!("python_settings/{name}/bin/python"));
         Self { interpreter }

@@ -1,9 +1,9 @@
-//! Clients that read, and record the answers with their times.
+//! Clients that read, and record the responses with their times.
 
-use crate::address::Address;
+use crate::address::ServiceAddress;
 use crate::api;
-use crate::history::Logged;
-use crate::linearizability::{Read, View};
+use crate::history::OperationInLog;
+use crate::linearizability::{ObservedNodeStatus, ObservedRead};
 use crate::real_time::micros_since;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
@@ -26,24 +26,24 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Running readers.
 #[derive(Debug)]
-pub struct Readers {
-    shared: Arc<Shared>,
-    readers: JoinSet<Seen>,
+pub struct ReadWorkload {
+    shared: Arc<ReadWorkloadState>,
+    readers: JoinSet<ReadObservations>,
 }
 
-/// The answers that readers received.
+/// The responses that readers received.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct ReadObservations {
     /// Reads from replicators.
-    pub reads: Vec<Read>,
+    pub reads: Vec<ObservedRead>,
     /// Queries for the last executed operation, through nodes.
-    pub queries: Vec<Read>,
+    pub queries: Vec<ObservedRead>,
     /// Statuses of nodes.
-    pub views: Vec<View>,
+    pub statuses: Vec<ObservedNodeStatus>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ReadWorkloadState {
     began: Instant,
     stop: AtomicBool,
     /// The node that reported most recently that it leads; 0 if there was none.
@@ -51,28 +51,33 @@ struct Shared {
 }
 
 /// A reader, which sends a request at a time.
-struct Reader {
+struct ReadWorkloadClient {
     logs: Vec<(u32, OperationLogClient<Channel>)>,
     nodes: Vec<(u32, OperationsClient<Channel>)>,
     random: ChaCha8Rng,
-    shared: Arc<Shared>,
-    seen: Seen,
-    /// The highest index in an answer.
+    shared: Arc<ReadWorkloadState>,
+    observations: ReadObservations,
+    /// The highest index in a response.
     highest: u64,
 }
 
-impl Readers {
+impl ReadWorkload {
     /// Starts `count` readers of these nodes and replicators, given as node number and both addresses. Times are
     /// relative to `began`.
-    pub fn start(pods: &[(u32, Address, Address)], count: u64, began: Instant, seed: u64) -> Self {
-        let shared = Arc::new(Shared {
+    pub fn start(
+        pods: &[(u32, ServiceAddress, ServiceAddress)],
+        count: u64,
+        began: Instant,
+        seed: u64,
+    ) -> Self {
+        let shared = Arc::new(ReadWorkloadState {
             began,
             stop: AtomicBool::new(false),
             leader: AtomicU64::new(0),
         });
         let mut readers = JoinSet::new();
         for number in 1..=count {
-            let reader = Reader {
+            let reader = ReadWorkloadClient {
                 logs: pods
                     .iter()
                     .map(|&(node, _, log)| (node, api::operation_log(log)))
@@ -83,7 +88,7 @@ impl Readers {
                     .collect(),
                 random: ChaCha8Rng::seed_from_u64(seed.wrapping_sub(number)),
                 shared: Arc::clone(&shared),
-                seen: Seen::default(),
+                observations: ReadObservations::default(),
                 highest: 0,
             };
             readers.spawn(reader.run());
@@ -97,35 +102,35 @@ impl Readers {
         u32::try_from(leader).ok().filter(|&leader| leader > 0)
     }
 
-    /// Stops the readers, and returns their answers.
+    /// Stops the readers, and returns their responses.
     ///
     /// # Panics
     /// When a reader received an unexpected error.
-    pub async fn finish(mut self) -> Seen {
+    pub async fn finish(mut self) -> ReadObservations {
         self.shared.stop.store(true, Ordering::Relaxed);
-        let mut all = Seen::default();
+        let mut all = ReadObservations::default();
         while let Some(seen) = self.readers.join_next().await {
             let seen = seen.expect("a reader failed");
             all.reads.extend(seen.reads);
             all.queries.extend(seen.queries);
-            all.views.extend(seen.views);
+            all.statuses.extend(seen.statuses);
         }
         all
     }
 }
 
-impl Reader {
-    async fn run(mut self) -> Seen {
+impl ReadWorkloadClient {
+    async fn run(mut self) -> ReadObservations {
         while !self.shared.stop.load(Ordering::Relaxed) {
             match self.random.random_range(0..3) {
                 0 => self.read().await,
                 1 => self.query().await,
-                _ => self.view().await,
+                _ => self.get_status().await,
             }
             let pause = self.random.random_range(5..40);
             sleep(Duration::from_millis(pause)).await;
         }
-        self.seen
+        self.observations
     }
 
     async fn read(&mut self) {
@@ -138,9 +143,9 @@ impl Reader {
         // Reads that fail or take too long are ignored, except for an error that no fault explains.
         match timeout(READ_TIMEOUT, api::read_from(client, from_index)).await {
             Ok(Ok(operations)) => {
-                let last = operations.last().map_or(0, |last: &Logged| last.index);
+                let last = operations.last().map_or(0, |last: &OperationInLog| last.index);
                 self.highest = last.max(self.highest);
-                self.seen.reads.push(Read {
+                self.observations.reads.push(ObservedRead {
                     replicator,
                     from_index,
                     operations,
@@ -160,12 +165,12 @@ impl Reader {
         // Queries that fail or take too long are ignored.
         if let Ok(QueryResponse { result, index, term }) = api::query(client, "last", false).await {
             self.highest = index.max(self.highest);
-            let last = Logged {
+            let last = OperationInLog {
                 index,
                 term,
                 data: result,
             };
-            self.seen.queries.push(Read {
+            self.observations.queries.push(ObservedRead {
                 replicator: *node,
                 from_index: index.max(1),
                 operations: (index > 0).then_some(last).into_iter().collect(),
@@ -175,7 +180,7 @@ impl Reader {
         }
     }
 
-    async fn view(&mut self) {
+    async fn get_status(&mut self) {
         let at = self.random.random_range(0..self.nodes.len());
         let (node, client) = self.nodes.get_mut(at).expect("the index is in range");
         let began_micros = micros_since(self.shared.began);
@@ -184,7 +189,7 @@ impl Reader {
             if leads {
                 self.shared.leader.store((*node).into(), Ordering::Relaxed);
             }
-            self.seen.views.push(View {
+            self.observations.statuses.push(ObservedNodeStatus {
                 node: *node,
                 member: status.member_id,
                 term: status.term,

@@ -13,13 +13,13 @@ pub(crate) fn micros_since(began: Instant) -> u64 {
 
 /// An event with its duration and its position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Span<T> {
+pub(crate) struct RealTimeInterval<T> {
     pub(crate) event: T,
     /// When it began, in microseconds; `None` if earlier events do not restrict its position.
     pub(crate) began: Option<u64>,
-    /// When it ended; `None` without an answer.
+    /// When it ended; `None` without a response.
     pub(crate) ended: Option<u64>,
-    /// From [`append_position`] or [`seen_position`].
+    /// From [`append_position`] or [`read_position`].
     pub(crate) position: u64,
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn append_position(index: u64) -> u64 {
 }
 
 /// The position of a read that includes all operations up to `last`.
-pub(crate) fn seen_position(last: u64) -> u64 {
+pub(crate) fn read_position(last: u64) -> u64 {
     2 * last + 1
 }
 
@@ -37,19 +37,19 @@ pub(crate) fn seen_position(last: u64) -> u64 {
 ///
 /// # Errors
 /// Two events in the wrong order, with the earlier event first.
-pub(crate) fn check<T: Copy>(spans: &[Span<T>]) -> Result<(), (T, T)> {
-    let mut beginnings: Vec<(u64, &Span<T>)> = spans
+pub(crate) fn check<T: Copy>(spans: &[RealTimeInterval<T>]) -> Result<(), (T, T)> {
+    let mut beginnings: Vec<(u64, &RealTimeInterval<T>)> = spans
         .iter()
         .filter_map(|span| Some((span.began?, span)))
         .collect();
-    let mut ends: Vec<(u64, &Span<T>)> = spans
+    let mut ends: Vec<(u64, &RealTimeInterval<T>)> = spans
         .iter()
         .filter_map(|span| Some((span.ended?, span)))
         .collect();
     beginnings.sort_by_key(|(at, _)| *at);
     ends.sort_by_key(|(at, _)| *at);
     let mut ends = ends.into_iter().peekable();
-    let mut highest: Option<&Span<T>> = None;
+    let mut highest: Option<&RealTimeInterval<T>> = None;
     for (began, later) in beginnings {
         while let Some((_, span)) = ends.next_if(|(ended, _)| *ended < began) {
             if highest.is_none_or(|highest| span.position > highest.position) {
@@ -67,8 +67,8 @@ pub(crate) fn check<T: Copy>(spans: &[Span<T>]) -> Result<(), (T, T)> {
 mod tests {
     use super::*;
 
-    fn span(event: &'static str, times: (u64, u64), position: u64) -> Span<&'static str> {
-        Span {
+    fn span(event: &'static str, times: (u64, u64), position: u64) -> RealTimeInterval<&'static str> {
+        RealTimeInterval {
             event,
             began: Some(times.0),
             ended: Some(times.1),
@@ -91,7 +91,7 @@ mod tests {
         let first = (0, 10);
         let then = (11, 20);
         let append = append_position;
-        let seen = seen_position;
+        let seen = read_position;
         for (earlier, later, good) in [
             (append(1), append(2), true),
             (append(2), append(1), false),
@@ -114,21 +114,21 @@ mod tests {
 
     #[test]
     fn an_event_without_a_beginning_or_an_end_is_compared_by_its_known_time() {
-        let stale = Span {
+        let stale = RealTimeInterval {
             began: None,
-            ..span("stale", (0, 20), seen_position(1))
+            ..span("stale", (0, 20), read_position(1))
         };
         let before = span("before", (0, 10), append_position(2));
         assert_eq!(check(&[before, stale]), Ok(()));
         let after = span("after", (21, 30), append_position(1));
         assert_eq!(check(&[stale, after]), Err(("stale", "after")));
 
-        let unanswered = Span {
+        let unanswered = RealTimeInterval {
             ended: None,
             ..span("unanswered", (11, 0), append_position(1))
         };
         assert_eq!(check(&[before, unanswered]), Err(("before", "unanswered")));
-        let later = span("later", (30, 40), seen_position(0));
+        let later = span("later", (30, 40), read_position(0));
         assert_eq!(check(&[unanswered, later]), Ok(()));
     }
 

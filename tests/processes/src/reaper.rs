@@ -20,9 +20,9 @@ for group in $groups; do kill -s KILL -- "-$group"; done 2>/dev/null
 
 /// Registers a process group for as long as the value lives.
 #[derive(Debug)]
-pub struct Registration(u32);
+pub struct ReaperRegistration(u32);
 
-impl Registration {
+impl ReaperRegistration {
     /// Registers a process group.
     ///
     /// # Panics
@@ -32,18 +32,18 @@ impl Registration {
             group > 1,
             "killing group {group} would kill processes that this test has not started"
         );
-        tell("add", group);
+        notify_reaper("add", group);
         Self(group)
     }
 }
 
-impl Drop for Registration {
+impl Drop for ReaperRegistration {
     fn drop(&mut self) {
-        tell("remove", self.0);
+        notify_reaper("remove", self.0);
     }
 }
 
-fn tell(change: &str, group: u32) {
+fn notify_reaper(change: &str, group: u32) {
     static SHELL: OnceLock<Mutex<Child>> = OnceLock::new();
     let shell = SHELL.get_or_init(|| Mutex::new(start()));
     let mut shell = shell.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
 //! Relays the connections between pods, and can delay their data. It listens at each [`peer_address`], identifies the
 //! sender by its source address, and connects to the receiver from the sender's [`peer_address`].
 
-use crate::links::{Delays, Link, node_at, peer_address, pod_address};
+use crate::links::{DirectedLink, LinkDelays, node_at, peer_address, pod_address};
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -21,16 +21,16 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// The listeners and their connections, which are closed when this is dropped.
 #[derive(Debug)]
-pub struct Relay {
+pub struct DelayingRelay {
     _listeners: JoinSet<()>,
 }
 
-impl Relay {
+impl DelayingRelay {
     /// Starts a relay for pods that listen on these ports, given as node number and port.
     ///
     /// # Errors
     /// When it cannot listen.
-    pub async fn start(ports: &[(u32, u16)], delays: &Delays) -> Result<Self, String> {
+    pub async fn start(ports: &[(u32, u16)], delays: &LinkDelays) -> Result<Self, String> {
         let mut listeners = JoinSet::new();
         for &(to, port) in ports {
             let at = SocketAddr::from((peer_address(to), port));
@@ -45,7 +45,7 @@ impl Relay {
     }
 }
 
-async fn accept(listener: TcpListener, to: u32, port: u16, delays: Delays) {
+async fn accept(listener: TcpListener, to: u32, port: u16, delays: LinkDelays) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -63,7 +63,7 @@ async fn accept(listener: TcpListener, to: u32, port: u16, delays: Delays) {
 }
 
 /// Copies data in both directions until a side fails or both have closed.
-async fn relay(near: TcpStream, link: Link, port: u16, delays: Delays) -> io::Result<()> {
+async fn relay(near: TcpStream, link: DirectedLink, port: u16, delays: LinkDelays) -> io::Result<()> {
     let (from, to) = link;
     sleep(delays.next(link)).await;
     let socket = TcpSocket::new_v4()?;
@@ -74,17 +74,17 @@ async fn relay(near: TcpStream, link: Link, port: u16, delays: Delays) -> io::Re
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
     tokio::try_join!(
-        carry(near_read, far_write, link, &delays),
-        carry(far_read, near_write, (to, from), &delays),
+        forward(near_read, far_write, link, &delays),
+        forward(far_read, near_write, (to, from), &delays),
     )?;
     Ok(())
 }
 
-async fn carry(
+async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    link: Link,
-    delays: &Delays,
+    link: DirectedLink,
+    delays: &LinkDelays,
 ) -> io::Result<()> {
     let (queue, mut due) = mpsc::channel::<(Instant, Bytes)>(CHUNKS_MAX);
     let read = async move {

@@ -8,14 +8,14 @@ use std::sync::{Mutex, PoisonError};
 
 use test_support::requirements;
 
-use crate::cluster::{Cluster, Options};
+use crate::cluster::{TestCluster, TestClusterConfig};
 
 /// The directory that has each binary as `COMMIT/bin/NAME.xz`.
 const RELEASED: &str = "RAFT_TEST_RELEASED";
 
 /// A released version.
 #[derive(Debug, Clone, Copy)]
-pub enum Version {
+pub enum ReleasedVersion {
     /// The last commit of version 0.1.0, which has feature level 1.
     V0_1,
     /// Version 0.2.0, which has feature level 3.
@@ -26,7 +26,7 @@ pub enum Version {
     V0_4,
 }
 
-impl Version {
+impl ReleasedVersion {
     fn commit(self) -> &'static str {
         match self {
             Self::V0_1 => "93444da",
@@ -38,12 +38,12 @@ impl Version {
 }
 
 /// The directory with the unpacked binaries of a version.
-pub struct Released(PathBuf);
+pub struct ReleasedBinaries(PathBuf);
 
-impl Released {
+impl ReleasedBinaries {
     /// Unpacks `raft-node`, `raft-replicator`, `raftctl` and `key-value` next to the test binary, unless an earlier test has done so. Skips
     /// the test if the host does not have them.
-    pub fn unpack(version: Version) -> Self {
+    pub fn unpack(version: ReleasedVersion) -> Self {
         static UNPACKING: Mutex<()> = Mutex::new(());
         let releases = std::env::var_os(RELEASED)
             .unwrap_or_else(|| requirements::skip(&format!("{RELEASED} is not set")));
@@ -59,9 +59,9 @@ impl Released {
         Self(directory)
     }
 
-    /// Starts a cluster that this version has founded, and that can still return to it, because it has its feature level.
-    pub async fn start_upgraded(&self, options: Options) -> Cluster {
-        let mut cluster = Cluster::prepare(options).await;
+    /// Starts an upgraded cluster that this version has created. It keeps this version's feature level, so it can still be rolled back.
+    pub async fn start_upgraded(&self, options: TestClusterConfig) -> TestCluster {
+        let mut cluster = TestCluster::prepare(options).await;
         for node in cluster.numbers() {
             cluster.node(node).install_from(&self.path("raft-node"));
             cluster
@@ -111,7 +111,7 @@ fn unpack_into(directory: &Path, packed: &Path) {
 }
 
 /// Kills all members, and starts them with the binaries under test.
-pub async fn upgrade_at_once(cluster: &mut Cluster) {
+pub async fn upgrade_at_once(cluster: &mut TestCluster) {
     cluster.kill_all().await;
     for node in cluster.numbers() {
         cluster.node(node).install("raft-node");

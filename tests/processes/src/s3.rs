@@ -7,9 +7,9 @@ use rustix::process::Signal;
 use test_support::requirements;
 
 use crate::binaries;
-use crate::cluster::Cluster;
+use crate::cluster::TestCluster;
 use crate::http;
-use crate::process::{self, Finished, Process};
+use crate::process::{self, FinishedProcess, TestProcess};
 use crate::wait::eventually;
 
 /// The binary, from the Go module `github.com/versity/versitygw`.
@@ -23,39 +23,39 @@ pub const SECRET: &str = "a-secret-of-the-test";
 
 /// An S3 server, which keeps its buckets when it is killed and started again.
 #[derive(Debug)]
-pub struct S3 {
+pub struct TestS3Server {
     program: PathBuf,
     directory: PathBuf,
     port: u16,
-    more: Vec<String>,
-    process: Option<Process>,
+    extra_flags: Vec<String>,
+    process: Option<TestProcess>,
 }
 
-impl S3 {
+impl TestS3Server {
     /// Starts a server for a cluster, with its buckets in `directory`. Skips the test if its binary is missing.
-    pub async fn start(cluster: &Cluster, directory: &Path, more: &[&str]) -> Self {
+    pub async fn start(cluster: &TestCluster, directory: &Path, more: &[&str]) -> Self {
         let program = requirements::go_binary(PROGRAM);
         std::fs::create_dir_all(directory.join(BUCKET)).expect("a bucket can be created");
         let mut server = Self {
             program,
             directory: directory.to_owned(),
             port: cluster.spare_port(0),
-            more: more.iter().map(|&flag| flag.to_owned()).collect(),
+            extra_flags: more.iter().map(|&flag| flag.to_owned()).collect(),
             process: None,
         };
         server.restart().await;
         server
     }
 
-    /// Starts the server again, and waits until it answers.
+    /// Starts the server again, and waits until it responds.
     pub async fn restart(&mut self) {
         let address = format!("127.0.0.1:{}", self.port);
         let mut arguments = vec!["--port", &address, "--health", "/health"];
-        arguments.extend(self.more.iter().map(String::as_str));
+        arguments.extend(self.extra_flags.iter().map(String::as_str));
         let directory = self.directory.display().to_string();
         arguments.extend(["posix", &directory]);
         let environment = [("ROOT_ACCESS_KEY", KEY), ("ROOT_SECRET_KEY", SECRET)];
-        let process = Process::spawn_with("s3", &self.program, &arguments, &environment, Stdio::null());
+        let process = TestProcess::spawn_with("s3", &self.program, &arguments, &environment, Stdio::null());
         self.process = Some(process);
         if !self.is_secured() {
             let port = self.port;
@@ -67,7 +67,7 @@ impl S3 {
     }
 
     fn is_secured(&self) -> bool {
-        self.more.iter().any(|flag| flag == "--cert")
+        self.extra_flags.iter().any(|flag| flag == "--cert")
     }
 
     /// Sends SIGKILL, and waits for the end.
@@ -107,10 +107,10 @@ impl S3 {
     /// Runs `raftctl archive` with other variables too.
     pub async fn archive_with(
         &self,
-        cluster: &Cluster,
+        cluster: &TestCluster,
         arguments: &[&str],
         more: &[(&'static str, &str)],
-    ) -> Finished {
+    ) -> FinishedProcess {
         let mut environment = self.environment();
         environment.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
         let arguments = cluster.with_addresses(&[&["archive"], arguments].concat());
@@ -124,12 +124,12 @@ impl S3 {
     }
 
     /// Runs `raftctl archive`.
-    pub async fn archive(&self, cluster: &Cluster, arguments: &[&str]) -> Finished {
+    pub async fn archive(&self, cluster: &TestCluster, arguments: &[&str]) -> FinishedProcess {
         self.archive_with(cluster, arguments, &[]).await
     }
 
     /// Starts `raftctl archive`.
-    pub fn start_archive(&self, name: &str, cluster: &Cluster, arguments: &[&str]) -> Process {
+    pub fn start_archive(&self, name: &str, cluster: &TestCluster, arguments: &[&str]) -> TestProcess {
         self.start_archive_with(name, cluster, arguments, &[])
     }
 
@@ -137,14 +137,14 @@ impl S3 {
     pub fn start_archive_with(
         &self,
         name: &str,
-        cluster: &Cluster,
+        cluster: &TestCluster,
         arguments: &[&str],
         more: &[(&'static str, &str)],
-    ) -> Process {
+    ) -> TestProcess {
         let arguments = cluster.with_addresses(&[&["archive"], arguments].concat());
         let environment = self.environment();
         let raftctl = binaries::path("raftctl");
-        Process::spawn_with(
+        TestProcess::spawn_with(
             name,
             raftctl,
             &arguments,

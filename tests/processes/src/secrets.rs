@@ -45,11 +45,11 @@ fn has(bytes: &[u8], secret: &[u8]) -> bool {
         .collect();
     is_in(bytes)
         || is_in(&payloads.concat())
-        || memmem::find_iter(bytes, &ZSTD_MAGIC).any(|at| is_in(&expand(&bytes[at..])))
+        || memmem::find_iter(bytes, &ZSTD_MAGIC).any(|at| is_in(&decompress(&bytes[at..])))
 }
 
-/// As much of the frame at the start as can be expanded.
-fn expand(bytes: &[u8]) -> Vec<u8> {
+/// Decompresses as much as possible of the zstd frame at the start.
+fn decompress(bytes: &[u8]) -> Vec<u8> {
     let mut plain = Vec::new();
     let decoder = zstd::Decoder::with_buffer(bytes).expect("there is memory");
     let _ = decoder.single_frame().read_to_end(&mut plain);

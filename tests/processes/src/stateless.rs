@@ -4,11 +4,11 @@ use std::io::Read;
 
 use state_machine::{Batch, Failed, Position, QueryError, Snapshot, StateMachine};
 
-/// Keeps only its position, and answers every operation with `done`.
+/// Keeps only its position, and returns `done` for every operation.
 #[derive(Default)]
-pub struct Stateless(Position);
+pub struct PositionOnlyStateMachine(Position);
 
-impl StateMachine for Stateless {
+impl StateMachine for PositionOnlyStateMachine {
     fn position(&mut self) -> Result<Position, Failed> {
         Ok(self.0)
     }

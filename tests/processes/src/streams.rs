@@ -1,7 +1,7 @@
 //! Clients that submit by streams, each in its own session. Acknowledgements are counted, but not
 //! recorded.
 
-use crate::address::Address;
+use crate::address::ServiceAddress;
 use bytes::Bytes;
 use raftlog_client::{Client, Options, Session};
 use std::sync::Arc;
@@ -10,18 +10,18 @@ use tokio::task::JoinSet;
 
 /// Running streams.
 #[derive(Debug)]
-pub struct Streams {
+pub struct StreamingWorkload {
     acknowledged: Arc<AtomicU64>,
     streams: JoinSet<()>,
 }
 
-impl Streams {
+impl StreamingWorkload {
     /// Starts `streams` streams, which together submit `operations` operations of `bytes` bytes each.
     ///
     /// # Panics
     /// When no session can be opened.
-    pub async fn start(nodes: &[Address], streams: u64, operations: u64, bytes: usize) -> Self {
-        let endpoints: Vec<_> = nodes.iter().copied().map(Address::endpoint).collect();
+    pub async fn start(nodes: &[ServiceAddress], streams: u64, operations: u64, bytes: usize) -> Self {
+        let endpoints: Vec<_> = nodes.iter().copied().map(ServiceAddress::endpoint).collect();
         let acknowledged = Arc::new(AtomicU64::new(0));
         let operation = Bytes::from(vec![b'.'; bytes]);
         let mut tasks = JoinSet::new();

@@ -10,7 +10,7 @@ use test_support::requirements;
 
 /// A mounted file system, which is unmounted when this is dropped.
 #[derive(Debug)]
-pub struct Volume {
+pub struct TestVolume {
     directory: tempfile::TempDir,
     /// The image file of a disk that can be frozen.
     _image: Option<tempfile::NamedTempFile>,
@@ -18,11 +18,11 @@ pub struct Volume {
 
 /// A frozen disk, which completes no writes until this is dropped.
 #[derive(Debug)]
-pub struct Frozen {
+pub struct FrozenDiskGuard {
     freezer: Child,
 }
 
-impl Volume {
+impl TestVolume {
     /// Mounts a file system of `mebibytes`. Like the other constructors, it skips the test if this process may not mount.
     pub fn mount(mebibytes: u32) -> Self {
         Self::mount_with(&format!("size={mebibytes}m,mode=0755"))
@@ -64,7 +64,7 @@ impl Volume {
 
     /// Freezes the disk, so that no write completes. The disk also thaws when this process has ended, because processes
     /// that wait for a frozen disk cannot be killed.
-    pub fn freeze(&self) -> Frozen {
+    pub fn freeze(&self) -> FrozenDiskGuard {
         let script = r#"fsfreeze --freeze "$0" && echo frozen && cat; fsfreeze --unfreeze "$0""#;
         let mut freezer = Command::new("sh")
             .args(["-c", script])
@@ -79,7 +79,7 @@ impl Volume {
             .read_line(&mut said)
             .expect("sh can be read");
         assert_eq!(said, "frozen\n", "fsfreeze failed on {}", self.path().display());
-        Frozen { freezer }
+        FrozenDiskGuard { freezer }
     }
 
     fn mount_with(options: &str) -> Self {
@@ -115,9 +115,9 @@ impl Volume {
         fill(self.path(), spare);
     }
 
-    /// Frees the space that [`Volume::fill`] took.
-    pub fn make_room(&self) {
-        make_room(self.path());
+    /// Frees the space that [`TestVolume::fill`] took.
+    pub fn free_space(&self) {
+        free_space(self.path());
     }
 }
 
@@ -133,8 +133,8 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
 }
 
 /// The directories of volumes, by node number.
-pub fn directories(volumes: &BTreeMap<u32, Volume>) -> BTreeMap<u32, PathBuf> {
-    let directory = |(&node, volume): (&u32, &Volume)| (node, volume.path().to_owned());
+pub fn directories(volumes: &BTreeMap<u32, TestVolume>) -> BTreeMap<u32, PathBuf> {
+    let directory = |(&node, volume): (&u32, &TestVolume)| (node, volume.path().to_owned());
     volumes.iter().map(directory).collect()
 }
 
@@ -146,7 +146,7 @@ pub fn fill(directory: &Path, spare: usize) {
     let mut file = File::options()
         .append(true)
         .create(true)
-        .open(ballast(directory))
+        .open(filler_file(directory))
         .expect("cannot make the ballast");
     let mut chunk = vec![0xbb; 1 << 20];
     loop {
@@ -167,8 +167,8 @@ pub fn fill(directory: &Path, spare: usize) {
 ///
 /// # Panics
 /// When nothing was filled.
-pub fn make_room(directory: &Path) {
-    fs::remove_file(ballast(directory)).expect("cannot remove the ballast");
+pub fn free_space(directory: &Path) {
+    fs::remove_file(filler_file(directory)).expect("cannot remove the ballast");
 }
 
 /// Bytes that the files of a directory take on disk.
@@ -192,11 +192,11 @@ pub fn files(directory: &Path) -> BTreeMap<PathBuf, u64> {
     sized.collect()
 }
 
-fn ballast(directory: &Path) -> PathBuf {
+fn filler_file(directory: &Path) -> PathBuf {
     directory.join("ballast")
 }
 
-impl Drop for Frozen {
+impl Drop for FrozenDiskGuard {
     fn drop(&mut self) {
         // The script thaws the disk at the end of its stdin.
         drop(self.freezer.stdin.take());
@@ -207,7 +207,7 @@ impl Drop for Frozen {
     }
 }
 
-impl Drop for Volume {
+impl Drop for TestVolume {
     fn drop(&mut self) {
         let unmounted = Command::new("umount").arg("--lazy").arg(self.path()).status();
         if !unmounted.is_ok_and(|status| status.success()) {

@@ -4,16 +4,16 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Time limit for conditions. It is generous, because only failing tests reach it.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls `condition` until it returns `Ok`, and returns the value.
 ///
 /// # Panics
-/// After [`PATIENCE`], with `what` and the last error.
+/// After [`WAIT_TIMEOUT`], with `what` and the last error.
 pub async fn eventually<T>(what: &str, condition: impl AsyncFnMut() -> Result<T, String>) -> T {
-    eventually_within(PATIENCE, what, condition).await
+    eventually_within(WAIT_TIMEOUT, what, condition).await
 }
 
 /// Like [`eventually`], with another time limit, for conditions that must be met in time.

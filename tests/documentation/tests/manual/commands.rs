@@ -5,9 +5,9 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
 use documentation::root;
-use processes::namespace::Namespace;
-use processes::python::Python;
-use processes::reaper::Registration;
+use processes::namespace::LinuxNamespace;
+use processes::python::PythonInterpreter;
+use processes::reaper::ReaperRegistration;
 use processes::{manual, network};
 use regex::Regex;
 use test_support::process::{Signal, signal_group};
@@ -62,7 +62,7 @@ fn commands_of_the_event_store_guide_pass() {
 /// pip would download the dependencies, so the SDK of the checkout takes the place of the block that installs it.
 #[test_support::test]
 fn commands_of_the_consume_guide_pass() {
-    let python = Python::find().launcher().join("' '");
+    let python = PythonInterpreter::find().launcher().join("' '");
     let _network = network();
     let page = "docs/guides/consume.md";
     let mut blocks = blocks(page);
@@ -147,9 +147,9 @@ fn commands_of_the_http_guide_pass() {
 }
 
 /// A network for this thread and its child processes, so that the default ports are free.
-pub(crate) fn network() -> Namespace {
+pub(crate) fn network() -> LinuxNamespace {
     requirements::root("create a network namespace");
-    let network = Namespace::network_and_mounts().unwrap_or_else(|why| panic!("{why}"));
+    let network = LinuxNamespace::network_and_mounts().unwrap_or_else(|why| panic!("{why}"));
     network.enter_network().unwrap_or_else(|why| panic!("{why}"));
     let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
     assert!(up.is_ok_and(|status| status.success()), "cannot use loopback");
@@ -182,7 +182,7 @@ pub(crate) fn run(page: &str, script: &str) -> String {
         .spawn()
         .unwrap();
     // Processes that the script leaves running end with this test, even if it fails.
-    let _registration = Registration::new(child.id());
+    let _registration = ReaperRegistration::new(child.id());
     let status = child.wait().unwrap();
     let text = fs::read_to_string(output.path()).unwrap_or_default();
     assert!(status.success(), "a command of {page} failed ({status}):\n{text}");
@@ -192,7 +192,7 @@ pub(crate) fn run(page: &str, script: &str) -> String {
 /// The demo in its own terminal.
 struct QuickstartDemoProcess {
     child: Child,
-    _registration: Registration,
+    _registration: ReaperRegistration,
 }
 
 impl QuickstartDemoProcess {
@@ -202,7 +202,7 @@ impl QuickstartDemoProcess {
             .process_group(0)
             .spawn()
             .unwrap();
-        let registration = Registration::new(child.id());
+        let registration = ReaperRegistration::new(child.id());
         let demo = Self {
             child,
             _registration: registration,

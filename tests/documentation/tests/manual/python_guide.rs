@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use processes::python::Python;
+use processes::python::PythonInterpreter;
 use regex::Regex;
 use test_support::requirements;
 
@@ -14,7 +14,7 @@ const PAGE: &str = "docs/guides/python.md";
 
 #[test_support::test]
 fn commands_of_the_python_guide_pass_and_print_what_their_comments_say() {
-    let python = Python::find();
+    let python = PythonInterpreter::find();
     let blocks = blocks(PAGE);
     let install = if std::env::var_os("RAFT_TEST_REAL_BUILD").is_some() {
         blocks[1].clone()

@@ -1,22 +1,22 @@
-//! Checks the answers of the clients against the final log.
+//! Checks the responses of the clients against the final log.
 
-use super::{ACCOUNT, Answer, Attempt, COUNTER, value};
+use super::{ACCOUNT, COUNTER, RecordedAppend, RecordedAppendOutcome, value};
 use bytes::Bytes;
 use raftlog_proto::v1::LoggedOperation;
 use std::collections::BTreeMap;
 
 /// A violation of the guarantees of `Append`. Numbers are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Violation {
+pub enum AppendViolation {
     /// A submission was acknowledged at this index, and is not there.
     Lost(u64),
     /// The operation repeats an earlier operation.
-    Doubled(u64),
+    Duplicated(u64),
     /// The submission that begins here is incomplete or interrupted, or its end is marked wrongly.
     Torn(u64),
-    /// The submission that begins here was refused.
-    RefusedButAppended(u64),
-    /// A submission was refused because of this operation, which contradicts none of its conditions.
+    /// The submission that begins here was rejected.
+    RejectedButAppended(u64),
+    /// A submission was rejected because of this operation, which contradicts none of its conditions.
     FalseConflict(u64),
     /// A submission was appended although another had changed the state on which it rests.
     TwoWinners {
@@ -37,11 +37,11 @@ pub enum Violation {
 ///
 /// # Errors
 /// The first violation.
-pub fn check(attempts: &[Attempt], log: &[LoggedOperation]) -> Result<(), Violation> {
-    let mut positions = Positions::default();
+pub fn check(attempts: &[RecordedAppend], log: &[LoggedOperation]) -> Result<(), AppendViolation> {
+    let mut positions = LogLookupTables::default();
     for operation in log.iter().filter(|operation| !operation.subject.is_empty()) {
         if positions.by_data.insert(&operation.data, operation).is_some() {
-            return Err(Violation::Doubled(operation.index));
+            return Err(AppendViolation::Duplicated(operation.index));
         }
         positions
             .by_subject
@@ -54,39 +54,41 @@ pub fn check(attempts: &[Attempt], log: &[LoggedOperation]) -> Result<(), Violat
 }
 
 #[derive(Default)]
-struct Positions<'a> {
+struct LogLookupTables<'a> {
     by_data: BTreeMap<&'a Bytes, &'a LoggedOperation>,
     /// Ascending indexes.
     by_subject: BTreeMap<&'a str, Vec<u64>>,
 }
 
-impl Positions<'_> {
+impl LogLookupTables<'_> {
     fn of(&self, subject: &str) -> &[u64] {
         self.by_subject.get(subject).map_or(&[], Vec::as_slice)
     }
 
     fn check(
         &self,
-        Attempt {
-            submission, answer, ..
-        }: &Attempt,
-    ) -> Result<(), Violation> {
+        RecordedAppend {
+            submission, outcome, ..
+        }: &RecordedAppend,
+    ) -> Result<(), AppendViolation> {
         let operations = submission.operations.iter();
         let logged: Vec<_> = operations
             .filter_map(|operation| self.by_data.get(&operation.data))
             .collect();
         let first = logged.first().map(|first| first.index);
-        match (answer, first) {
-            (Answer::Committed(index), _) if first != Some(*index) => return Err(Violation::Lost(*index)),
-            (Answer::Conflict(..) | Answer::NotAppended, Some(first)) => {
-                return Err(Violation::RefusedButAppended(first));
+        match (outcome, first) {
+            (RecordedAppendOutcome::Committed(index), _) if first != Some(*index) => {
+                return Err(AppendViolation::Lost(*index));
             }
-            (Answer::Conflict(index, subject), None) => {
+            (RecordedAppendOutcome::Conflict(..) | RecordedAppendOutcome::NotAppended, Some(first)) => {
+                return Err(AppendViolation::RejectedButAppended(first));
+            }
+            (RecordedAppendOutcome::Conflict(index, subject), None) => {
                 let mut conditions = submission.conditions.iter();
                 let is_later = conditions
                     .any(|condition| condition.subject == *subject && condition.unchanged_since < *index);
                 if !is_later || self.of(subject).binary_search(index).is_err() {
-                    return Err(Violation::FalseConflict(*index));
+                    return Err(AppendViolation::FalseConflict(*index));
                 }
             }
             _ => {}
@@ -97,13 +99,13 @@ impl Positions<'_> {
             .iter()
             .map(|operation| (operation.index, operation.submission_continues));
         if !positions.eq((first..end).map(|index| (index, index + 1 < end))) {
-            return Err(Violation::Torn(first));
+            return Err(AppendViolation::Torn(first));
         }
         for condition in &submission.conditions {
             let indexes = self.of(&condition.subject);
             let next = indexes.get(indexes.partition_point(|&index| index <= condition.unchanged_since));
             if let Some(&earlier) = next.filter(|&&next| next < first) {
-                return Err(Violation::TwoWinners {
+                return Err(AppendViolation::TwoWinners {
                     earlier,
                     later: first,
                 });
@@ -114,25 +116,25 @@ impl Positions<'_> {
 }
 
 /// Replays the log. This does not rely on conditions and indexes, so it also finds reads that have missed an operation.
-fn check_values(log: &[LoggedOperation]) -> Result<(), Violation> {
+fn check_values(log: &[LoggedOperation]) -> Result<(), AppendViolation> {
     let mut counters = BTreeMap::new();
     let mut accounts = BTreeMap::new();
     let mut time = 0;
     for operation in log {
         if operation.time_micros < std::mem::replace(&mut time, operation.time_micros) {
-            return Err(Violation::TimeWentBack(operation.index));
+            return Err(AppendViolation::TimeWentBack(operation.index));
         }
         if operation.subject.starts_with(COUNTER) {
             let count = counters.entry(&operation.subject).or_insert(0);
             *count += 1;
             if value(&operation.data) != *count {
-                return Err(Violation::WrongCount(operation.index));
+                return Err(AppendViolation::WrongCount(operation.index));
             }
         } else if operation.subject.starts_with(ACCOUNT) {
             accounts.insert(&operation.subject, value(&operation.data));
         }
         if !operation.submission_continues && accounts.values().sum::<i64>() != 0 {
-            return Err(Violation::WrongSum(operation.index));
+            return Err(AppendViolation::WrongSum(operation.index));
         }
     }
     Ok(())
@@ -143,12 +145,12 @@ mod tests {
     use super::*;
     use crate::events::submission;
 
-    struct Run {
-        attempts: Vec<Attempt>,
+    struct AppendCheckFixture {
+        attempts: Vec<RecordedAppend>,
         log: Vec<LoggedOperation>,
     }
 
-    impl Run {
+    impl AppendCheckFixture {
         /// Two increments at 1 and 4, a transfer at 2 and 3, and an increment that has lost against the first.
         fn correct() -> Self {
             let mut run = Self {
@@ -158,11 +160,11 @@ mod tests {
             run.commit(&[("counter/1", "a 1")], 0);
             run.commit(&[("account/1", "b -5"), ("account/2", "c 5")], 1);
             run.commit(&[("counter/1", "d 2")], 1);
-            run.attempts.push(Attempt {
+            run.attempts.push(RecordedAppend {
                 submission: submission(&[("counter/1", "e 1")], &[("counter/1", 0)]),
                 sdk: None,
                 submitted_micros: 0,
-                answer: Answer::Conflict(1, "counter/1".to_owned()),
+                outcome: RecordedAppendOutcome::Conflict(1, "counter/1".to_owned()),
             });
             run
         }
@@ -184,17 +186,17 @@ mod tests {
                     ..LoggedOperation::default()
                 });
             self.log.extend(logged);
-            self.attempts.push(Attempt {
+            self.attempts.push(RecordedAppend {
                 submission,
                 sdk: None,
                 submitted_micros: 0,
-                answer: Answer::Committed(first),
+                outcome: RecordedAppendOutcome::Committed(first),
             });
         }
     }
 
-    fn checked(change: impl FnOnce(&mut Run)) -> Option<Violation> {
-        let mut run = Run::correct();
+    fn checked(change: impl FnOnce(&mut AppendCheckFixture)) -> Option<AppendViolation> {
+        let mut run = AppendCheckFixture::correct();
         change(&mut run);
         check(&run.attempts, &run.log).err()
     }
@@ -202,59 +204,66 @@ mod tests {
     #[test]
     fn correct_run_passes_also_with_unknown_outcomes() {
         assert_eq!(checked(|_| {}), None);
-        let unknown = |run: &mut Run| {
+        let unknown = |run: &mut AppendCheckFixture| {
             run.attempts
                 .iter_mut()
-                .for_each(|attempt| attempt.answer = Answer::Unknown);
+                .for_each(|attempt| attempt.outcome = RecordedAppendOutcome::Unknown);
         };
         assert_eq!(checked(unknown), None);
     }
 
     #[test]
     fn lost_and_doubled_increments_are_found() {
-        assert_eq!(checked(|run| run.log.truncate(3)), Some(Violation::Lost(4)));
+        assert_eq!(checked(|run| run.log.truncate(3)), Some(AppendViolation::Lost(4)));
         assert_eq!(
             checked(|run| run.commit(&[("counter/1", "d 2")], 1)),
-            Some(Violation::Doubled(5))
+            Some(AppendViolation::Duplicated(5))
         );
         // Its read has missed the last increment, and claims to have searched that far.
         assert_eq!(
             checked(|run| run.commit(&[("counter/1", "f 2")], 4)),
-            Some(Violation::WrongCount(5))
+            Some(AppendViolation::WrongCount(5))
         );
     }
 
     #[test]
     fn two_winners_against_one_state_are_found() {
         let violation = checked(|run| run.commit(&[("counter/1", "f 2")], 3));
-        assert_eq!(violation, Some(Violation::TwoWinners { earlier: 4, later: 5 }));
+        assert_eq!(
+            violation,
+            Some(AppendViolation::TwoWinners { earlier: 4, later: 5 })
+        );
     }
 
     #[test]
     fn wrong_sums_and_half_transfers_are_found() {
-        let stale = |run: &mut Run| run.commit(&[("account/1", "f -7"), ("account/3", "g 7")], 4);
-        assert_eq!(checked(stale), Some(Violation::WrongSum(6)));
-        assert_eq!(checked(|run| drop(run.log.remove(2))), Some(Violation::Torn(2)));
+        let stale =
+            |run: &mut AppendCheckFixture| run.commit(&[("account/1", "f -7"), ("account/3", "g 7")], 4);
+        assert_eq!(checked(stale), Some(AppendViolation::WrongSum(6)));
+        assert_eq!(
+            checked(|run| drop(run.log.remove(2))),
+            Some(AppendViolation::Torn(2))
+        );
         assert_eq!(
             checked(|run| run.log[1].submission_continues = false),
-            Some(Violation::Torn(2))
+            Some(AppendViolation::Torn(2))
         );
     }
 
     #[test]
     fn wrong_refusals_and_times_are_found() {
-        let conflict = |index| Answer::Conflict(index, "counter/1".to_owned());
+        let conflict = |index| RecordedAppendOutcome::Conflict(index, "counter/1".to_owned());
         assert_eq!(
-            checked(|run| run.attempts[2].answer = conflict(4)),
-            Some(Violation::RefusedButAppended(4))
+            checked(|run| run.attempts[2].outcome = conflict(4)),
+            Some(AppendViolation::RejectedButAppended(4))
         );
         assert_eq!(
-            checked(|run| run.attempts[3].answer = conflict(2)),
-            Some(Violation::FalseConflict(2))
+            checked(|run| run.attempts[3].outcome = conflict(2)),
+            Some(AppendViolation::FalseConflict(2))
         );
         assert_eq!(
             checked(|run| run.log[3].time_micros = 1),
-            Some(Violation::TimeWentBack(4))
+            Some(AppendViolation::TimeWentBack(4))
         );
     }
 }

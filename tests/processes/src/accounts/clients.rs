@@ -1,9 +1,9 @@
 //! The clients. Some use an SDK. Of the others, half retry in a session, and half with idempotency keys.
 
-use super::through_sdk::ThroughSdk;
-use super::{ACCOUNT, Answer, Attempt, COUNTER, value};
-use crate::address::Address;
-use crate::drivers::{Built, Sdk};
+use super::sdk_client::SdkAccountClient;
+use super::{ACCOUNT, COUNTER, RecordedAppend, RecordedAppendOutcome, value};
+use crate::address::ServiceAddress;
+use crate::drivers::{BuiltSdkDriver, SdkLanguage};
 use crate::real_time::micros_since;
 use crate::{api, events, load};
 use raftlog_proto::reason::{self, Retry};
@@ -21,21 +21,21 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
 const CLIENTS: u64 = 32;
-/// So many of them share the client of each SDK.
-const CLIENTS_OF_AN_SDK: usize = 4;
+/// Number of account clients that share the client of each SDK.
+const CLIENTS_PER_SDK: usize = 4;
 const COUNTERS: u32 = 8;
 const ACCOUNTS: u32 = 4;
 
 /// Running clients.
 #[derive(Debug)]
-pub struct Accounts {
+pub struct AccountWorkload {
     stop: Arc<AtomicBool>,
-    clients: JoinSet<Vec<Attempt>>,
+    clients: JoinSet<Vec<RecordedAppend>>,
 }
 
-struct Client {
+struct AccountClient {
     name: String,
-    sdk: Option<(Sdk, ThroughSdk)>,
+    sdk: Option<(SdkLanguage, SdkAccountClient)>,
     has_session: bool,
     nodes: Vec<OperationsClient<Channel>>,
     logs: Vec<OperationLogClient<Channel>>,
@@ -43,12 +43,12 @@ struct Client {
     stop: Arc<AtomicBool>,
 }
 
-impl Accounts {
+impl AccountWorkload {
     /// Starts the clients of these nodes and replicators. They pause for up to `pause_max` between submissions. Times are relative to
     /// `began`.
     pub fn start(
-        pods: &[(u32, Address, Address)],
-        sdks: Vec<(Sdk, Built)>,
+        pods: &[(u32, ServiceAddress, ServiceAddress)],
+        sdks: Vec<(SdkLanguage, BuiltSdkDriver)>,
         began: Instant,
         seed: u64,
         pause_max: Duration,
@@ -57,12 +57,15 @@ impl Accounts {
         let logs: Vec<_> = pods.iter().map(|&(_, _, log)| api::operation_log(log)).collect();
         let addresses: Vec<String> = pods.iter().map(|(_, node, _)| node.to_string()).collect();
         let mut sdks = sdks.into_iter().flat_map(|(sdk, built)| {
-            std::iter::repeat_n((sdk, ThroughSdk::new(built.start(&addresses))), CLIENTS_OF_AN_SDK)
+            std::iter::repeat_n(
+                (sdk, SdkAccountClient::new(built.start(&addresses))),
+                CLIENTS_PER_SDK,
+            )
         });
         let stop = Arc::new(AtomicBool::new(false));
         let mut clients = JoinSet::new();
         for number in 1..=CLIENTS {
-            let client = Client {
+            let client = AccountClient {
                 name: format!("accounts-{number}"),
                 sdk: sdks.next(),
                 has_session: number % 2 == 0,
@@ -80,25 +83,25 @@ impl Accounts {
     ///
     /// # Panics
     /// When a client received an unexpected error.
-    pub async fn finish(self) -> Vec<Attempt> {
+    pub async fn finish(self) -> Vec<RecordedAppend> {
         self.stop.store(true, Ordering::Relaxed);
         self.clients.join_all().await.concat()
     }
 }
 
-impl Client {
-    async fn run(mut self, began: Instant, pause_max: Duration) -> Vec<Attempt> {
+impl AccountClient {
+    async fn run(mut self, began: Instant, pause_max: Duration) -> Vec<RecordedAppend> {
         let mut attempts = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {
             let sequence = attempts.len() as u64 + 1;
             if let Some(submission) = self.decide(sequence).await {
                 let submitted_micros = micros_since(began);
                 let answer = self.append(submission.clone(), sequence).await;
-                attempts.push(Attempt {
+                attempts.push(RecordedAppend {
                     submission,
                     sdk: self.sdk.as_ref().map(|(sdk, _)| *sdk),
                     submitted_micros,
-                    answer,
+                    outcome: answer,
                 });
             }
             sleep(self.random.random_range(Duration::ZERO..=pause_max)).await;
@@ -162,7 +165,7 @@ impl Client {
     }
 
     /// Repeats the submission at random nodes until its outcome is known.
-    async fn append(&mut self, mut submission: AppendSubmission, sequence: u64) -> Answer {
+    async fn append(&mut self, mut submission: AppendSubmission, sequence: u64) -> RecordedAppendOutcome {
         if let Some((_, sdk)) = &self.sdk {
             return sdk.append(&submission).await;
         }
@@ -192,9 +195,9 @@ impl Client {
                             .expect("the metadata of a conflict")
                     };
                     match &*outcome.error_reason {
-                        "" => return Answer::Committed(outcome.first_index),
+                        "" => return RecordedAppendOutcome::Committed(outcome.first_index),
                         reason::CONDITION_FAILED => {
-                            return Answer::Conflict(
+                            return RecordedAppendOutcome::Conflict(
                                 metadata("index").parse().expect("an index"),
                                 metadata("subject").clone(),
                             );
@@ -207,6 +210,6 @@ impl Client {
             }
             sleep(Duration::from_millis(self.random.random_range(20..100))).await;
         }
-        Answer::Unknown
+        RecordedAppendOutcome::Unknown
     }
 }

@@ -10,19 +10,19 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::rust::{items, number, text};
-use super::rust_workers::Workers;
+use super::rust_workers::ScriptedWorkers;
 use crate::binaries;
-use crate::process::Process;
+use crate::process::TestProcess;
 
 #[derive(Debug)]
-pub(super) struct Copies {
+pub(super) struct RaftctlDeliverDriver {
     addresses: String,
-    workers: Arc<Workers>,
+    workers: Arc<ScriptedWorkers>,
 }
 
-impl Copies {
+impl RaftctlDeliverDriver {
     pub(super) fn new(addresses: String) -> Self {
-        let workers = Workers::new();
+        let workers = ScriptedWorkers::new();
         Self { addresses, workers }
     }
 
@@ -56,7 +56,7 @@ impl Copies {
         ];
         arguments.extend(items(&call["prefixes"]).map(|prefix| format!("--prefix={}", text(prefix))));
         let stop = self.workers.stop(call);
-        let mut process = Process::spawn("deliver", binaries::path("raftctl"), &arguments);
+        let mut process = TestProcess::spawn("deliver", binaries::path("raftctl"), &arguments);
         stop.notified().await;
         process.signal(Signal::TERM);
         let status = process.wait().await;
@@ -64,7 +64,7 @@ impl Copies {
     }
 }
 
-async fn handle(workers: Arc<Workers>, headers: HeaderMap) -> StatusCode {
+async fn handle(workers: Arc<ScriptedWorkers>, headers: HeaderMap) -> StatusCode {
     let delivery = {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let index = header("raftlog-index").and_then(|index| index.parse::<u64>().ok());

@@ -1,9 +1,9 @@
 //! Calls the SDKs for Rust, Go, Python and TypeScript in the same way, so that one test serves all.
 //!
-//! A call and its answer are JSON objects. The drivers for all but Rust are processes, which read a call from each line of their
-//! standard input, run the calls concurrently with one client, and print each answer with the `id` of its call.
+//! A call and its response are JSON objects. The drivers for all but Rust are processes, which read a call from each line of their standard
+//! input, run the calls concurrently with one client, and print each response with the `id` of its call.
 //!
-//! | `call` | fields besides `timeout_ms` | answer |
+//! | `call` | fields besides `timeout_ms` | response |
 //! | --- | --- | --- |
 //! | `append` | `operations` (`data`, `subject`, `headers`), `conditions` (`subject`, `unchanged_since`), `wait` | `first_index`, `results` |
 //! | `read` | `subjects`, `prefixes`, `from` | `operations` (`index`, `subject`, `data`), `searched_through` |
@@ -35,12 +35,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::python::Python;
+use crate::python::PythonInterpreter;
 
 /// The language of an SDK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum Sdk {
+pub enum SdkLanguage {
     Rust,
     Go,
     Python,
@@ -48,52 +48,52 @@ pub enum Sdk {
 
 /// A client of an SDK.
 #[derive(Debug)]
-pub struct Driver(Kind);
+pub struct SdkDriver(SdkDriverBackend);
 
 #[derive(Debug)]
-enum Kind {
-    Rust(rust::Clients),
-    Process(Box<process::Running>),
-    Deliver(deliver::Copies),
+enum SdkDriverBackend {
+    Rust(rust::RustSdkDriver),
+    Process(Box<process::SdkDriverProcess>),
+    Deliver(deliver::RaftctlDeliverDriver),
 }
 
 /// An SDK whose driver is built.
 #[derive(Debug)]
-pub struct Built(Program);
+pub struct BuiltSdkDriver(SdkDriverProgram);
 
 #[derive(Debug)]
-enum Program {
+enum SdkDriverProgram {
     Rust,
     Process(Box<Command>),
     Deliver,
 }
 
-impl Sdk {
-    /// Those that use gRPC.
+impl SdkLanguage {
+    /// The SDKs that use gRPC.
     pub const ALL: [Self; 3] = [Self::Rust, Self::Go, Self::Python];
 
     /// Builds the driver, which may need the host's network. Skips the test if the toolchain is missing.
-    pub fn build(self) -> Built {
+    pub fn build(self) -> BuiltSdkDriver {
         match self {
-            Self::Rust => Built(Program::Rust),
-            Self::Go => Built::process(Command::new(crate::go::driver())),
-            Self::Python => Built::python(&Python::find(), &[]),
+            Self::Rust => BuiltSdkDriver(SdkDriverProgram::Rust),
+            Self::Go => BuiltSdkDriver::process(Command::new(crate::go::driver())),
+            Self::Python => BuiltSdkDriver::python(&PythonInterpreter::find(), &[]),
         }
     }
 }
 
-impl Built {
+impl BuiltSdkDriver {
     fn process(command: Command) -> Self {
-        Self(Program::Process(Box::new(command)))
+        Self(SdkDriverProgram::Process(Box::new(command)))
     }
 
     /// `raftctl deliver`, which has only the calls about workers. A delivery has only `handler`, `index` and `subject`.
     pub fn deliver() -> Self {
-        Self(Program::Deliver)
+        Self(SdkDriverProgram::Deliver)
     }
 
     /// The driver for Python. With the flag `--blocking` it uses `Client` instead of `AsyncClient`.
-    pub fn python(python: &Python, flags: &[&str]) -> Self {
+    pub fn python(python: &PythonInterpreter, flags: &[&str]) -> Self {
         let words = python.command("sdk/python/tests/driver.py");
         let (program, arguments) = words.split_first().expect("a command has a program");
         let mut command = Command::new(program);
@@ -109,37 +109,39 @@ impl Built {
     }
 
     /// Starts a client of these nodes, each `HOST:PORT`.
-    pub fn start(self, addresses: &[String]) -> Driver {
+    pub fn start(self, addresses: &[String]) -> SdkDriver {
         let addresses = addresses.join(",");
-        Driver(match self.0 {
-            Program::Rust => Kind::Rust(rust::Clients::new(&addresses)),
-            Program::Process(command) => {
-                Kind::Process(Box::new(process::Running::start(*command, &addresses)))
+        SdkDriver(match self.0 {
+            SdkDriverProgram::Rust => SdkDriverBackend::Rust(rust::RustSdkDriver::new(&addresses)),
+            SdkDriverProgram::Process(command) => {
+                SdkDriverBackend::Process(Box::new(process::SdkDriverProcess::start(*command, &addresses)))
             }
-            Program::Deliver => Kind::Deliver(deliver::Copies::new(addresses)),
+            SdkDriverProgram::Deliver => {
+                SdkDriverBackend::Deliver(deliver::RaftctlDeliverDriver::new(addresses))
+            }
         })
     }
 }
 
-impl Driver {
+impl SdkDriver {
     /// Makes a call, which the SDK has to end after `timeout`.
     ///
     /// # Panics
-    /// When the driver ends, or does not answer.
+    /// When the driver ends, or does not respond.
     pub async fn call(&self, mut call: Value, timeout: Duration) -> Value {
         /// A process may have to start first, on a busy host.
         const MARGIN: Duration = Duration::from_mins(1);
-        let answer = async {
+        let response = async {
             match &self.0 {
-                Kind::Rust(clients) => clients.call(&call, timeout).await,
-                Kind::Deliver(copies) => Box::pin(copies.call(&call)).await,
-                Kind::Process(running) => {
+                SdkDriverBackend::Rust(clients) => clients.call(&call, timeout).await,
+                SdkDriverBackend::Deliver(copies) => Box::pin(copies.call(&call)).await,
+                SdkDriverBackend::Process(running) => {
                     call["timeout_ms"] = json!(timeout.as_millis());
                     running.call(call.clone()).await
                 }
             }
         };
-        let answer = tokio::time::timeout(timeout + MARGIN, answer).await;
-        answer.unwrap_or_else(|_| panic!("no answer to {call}"))
+        let response = tokio::time::timeout(timeout + MARGIN, response).await;
+        response.unwrap_or_else(|_| panic!("no answer to {call}"))
     }
 }

@@ -10,18 +10,18 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::oneshot;
 
-/// The calls without an answer, by `id`; `None` once the process has ended.
-type Waiting = Arc<Mutex<Option<BTreeMap<u64, oneshot::Sender<Value>>>>>;
+/// The calls without a response, by `id`; `None` once the process has ended.
+type PendingDriverCalls = Arc<Mutex<Option<BTreeMap<u64, oneshot::Sender<Value>>>>>;
 
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct SdkDriverProcess {
     input: tokio::sync::Mutex<ChildStdin>,
-    waiting: Waiting,
+    waiting: PendingDriverCalls,
     calls: AtomicU64,
     _process: Child,
 }
 
-impl Running {
+impl SdkDriverProcess {
     pub(super) fn start(command: std::process::Command, addresses: &str) -> Self {
         let mut command = Command::from(command);
         command
@@ -33,7 +33,7 @@ impl Running {
         let mut process = started.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
         let waiting = Arc::new(Mutex::new(Some(BTreeMap::new())));
         let output = process.stdout.take().expect("it is piped");
-        tokio::spawn(distribute(output, Arc::clone(&waiting)));
+        tokio::spawn(dispatch_responses(output, Arc::clone(&waiting)));
         // Node.js makes its stderr non-blocking. If that were the pipe of the tests, their writes would fail whenever it is full.
         let errors = process.stderr.take().expect("it is piped");
         tokio::spawn(relay_stderr(errors));
@@ -47,7 +47,7 @@ impl Running {
 
     pub(super) async fn call(&self, mut call: Value) -> Value {
         let id = self.calls.fetch_add(1, Ordering::Relaxed);
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         if let Some(waiting) = &mut *self.waiting.lock().expect("nothing panics with it") {
             waiting.insert(id, sender);
         } else {
@@ -57,22 +57,24 @@ impl Running {
         let line = format!("{call}\n");
         let written = self.input.lock().await.write_all(line.as_bytes()).await;
         written.expect("the driver has ended");
-        answer.await.expect("the driver has ended")
+        response.await.expect("the driver has ended")
     }
 }
 
-async fn distribute(output: ChildStdout, waiting: Waiting) {
+async fn dispatch_responses(output: ChildStdout, waiting: PendingDriverCalls) {
     let mut lines = BufReader::new(output).lines();
     while let Ok(Some(line)) = lines.next_line().await {
-        let answer: Value = serde_json::from_str(&line).unwrap_or_default();
+        let response: Value = serde_json::from_str(&line).unwrap_or_default();
         let mut waiting = waiting.lock().expect("nothing panics with it");
-        let caller = answer["id"].as_u64().and_then(|id| waiting.as_mut()?.remove(&id));
+        let caller = response["id"]
+            .as_u64()
+            .and_then(|id| waiting.as_mut()?.remove(&id));
         let Some(caller) = caller else {
             eprintln!("the driver printed a line that answers no call: {line}");
             break;
         };
-        // The caller may have given up.
-        let _ = caller.send(answer);
+        // The caller may have stopped waiting.
+        let _ = caller.send(response);
     }
     *waiting.lock().expect("nothing panics with it") = None;
 }

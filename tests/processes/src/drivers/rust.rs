@@ -11,22 +11,22 @@ use raftlog_client::{
 use raftlog_proto::reason;
 use serde_json::{Value, json};
 
-use super::rust_workers::Workers;
+use super::rust_workers::ScriptedWorkers;
 
-/// A client for each timeout, which is one of its options.
+/// Has a client for each timeout, because the timeout is an option of the client.
 #[derive(Debug)]
-pub(super) struct Clients {
+pub(super) struct RustSdkDriver {
     endpoints: Vec<Endpoint>,
     by_timeout: Mutex<BTreeMap<Duration, Client>>,
-    workers: Arc<Workers>,
+    workers: Arc<ScriptedWorkers>,
 }
 
-impl Clients {
+impl RustSdkDriver {
     pub(super) fn new(addresses: &str) -> Self {
         Self {
             endpoints: Endpoint::parse_list(addresses).expect("valid addresses"),
             by_timeout: Mutex::default(),
-            workers: Workers::new(),
+            workers: ScriptedWorkers::new(),
         }
     }
 
@@ -38,15 +38,15 @@ impl Clients {
 
     pub(super) async fn call(&self, call: &Value, timeout: Duration) -> Value {
         let client = self.client(timeout);
-        let answer = match text(&call["call"]).as_str() {
+        let response = match text(&call["call"]).as_str() {
             "append" => return append(&client, call).await,
             "read" => read(&client, call).await,
             "watch" => watch(&client, call).await,
             "batches" => batches(&client, call).await,
-            "pause" | "resume" | "redeliver" | "explain" => steer(&client, call).await,
+            "pause" | "resume" | "redeliver" | "explain" => manage_consumer(&client, call).await,
             "query" => {
-                let answer = client.query(text(&call["query"]), false).await;
-                answer.map(|it| json!({"result": String::from_utf8_lossy(&it.result), "index": it.index}))
+                let response = client.query(text(&call["query"]), false).await;
+                response.map(|it| json!({"result": String::from_utf8_lossy(&it.result), "index": it.index}))
             }
             "consume" => {
                 let endpoints = match call["address"].as_str() {
@@ -58,7 +58,7 @@ impl Clients {
             }
             _ => return self.workers.control(call).await,
         };
-        answer.unwrap_or_else(|error| json!({"error": reason_of(&error), "message": error.to_string()}))
+        response.unwrap_or_else(|error| json!({"error": reason_of(&error), "message": error.to_string()}))
     }
 }
 
@@ -94,23 +94,23 @@ async fn append(client: &Client, call: &Value) -> Value {
         }
         Err(error) => error,
     };
-    let mut answer = match &error {
+    let mut response = match &error {
         AppendError::ConditionFailed { subject, index, .. } => json!({"subject": subject, "index": index}),
         AppendError::NotExecuted { first_index, .. } => json!({"first_index": first_index}),
         AppendError::GivenUp { appended, .. } => json!({"first_index": appended.first_index}),
         _ => json!({}),
     };
-    answer["appended"] = json!(match error.was_appended() {
+    response["appended"] = json!(match error.was_appended() {
         Some(true) => "yes",
         Some(false) => "no",
         None => "unknown",
     });
-    answer["message"] = json!(error.to_string());
-    answer["error"] = json!(match error.into() {
+    response["message"] = json!(error.to_string());
+    response["error"] = json!(match error.into() {
         Error::Invalid(_) => reason::INVALID_OPERATION.to_owned(),
         other => reason_of(&other),
     });
-    answer
+    response
 }
 
 async fn read(client: &Client, call: &Value) -> Result<Value, Error> {
@@ -147,7 +147,7 @@ async fn batches(client: &Client, call: &Value) -> Result<Value, Error> {
 }
 
 /// Makes the calls about a consumer.
-async fn steer(client: &Client, call: &Value) -> Result<Value, Error> {
+async fn manage_consumer(client: &Client, call: &Value) -> Result<Value, Error> {
     let name = text(&call["name"]);
     let subject = text(&call["subject"]);
     let paused = |consumer: Consumer| json!({"paused": consumer.status.unwrap_or_default().paused});

@@ -13,13 +13,13 @@ use tokio::task::block_in_place;
 use tokio::time::timeout;
 
 use super::rust::{items, number, text};
-use crate::wait::PATIENCE;
+use crate::wait::WAIT_TIMEOUT;
 
 /// How long the handler of an operation with the data `block` takes.
 const BLOCK_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
-pub(super) struct Workers {
+pub(super) struct ScriptedWorkers {
     stops: Mutex<BTreeMap<String, Arc<Notify>>>,
     /// Takes the outcome of each handler, and is closed when that has ended.
     handlers: Mutex<Vec<mpsc::Sender<String>>>,
@@ -27,7 +27,7 @@ pub(super) struct Workers {
     deliveries: tokio::sync::Mutex<mpsc::UnboundedReceiver<Value>>,
 }
 
-impl Workers {
+impl ScriptedWorkers {
     pub(super) fn new() -> Arc<Self> {
         let (began, deliveries) = mpsc::unbounded_channel();
         Arc::new(Self {
@@ -91,7 +91,7 @@ impl Workers {
         }
         let said = if call["stubborn"] == true {
             // Only an `await` lets the worker drop this future.
-            block_in_place(|| Handle::current().block_on(timeout(PATIENCE, outcome.recv())))?
+            block_in_place(|| Handle::current().block_on(timeout(WAIT_TIMEOUT, outcome.recv())))?
         } else {
             outcome.recv().await
         };

@@ -2,53 +2,53 @@
 //!
 //! The log gives the order of all writes, and each result of a write must follow from it. Each query must have a position
 //! between two writes: after all requests that ended before the query began, other queries included, before all
-//! requests that began after its end, and where the key has the value in the answer.
+//! requests that began after its end, and where the key has the value in the response.
 
-use crate::history::{Acknowledged, Logged, Unanswered};
+use crate::history::{AckedOperation, IndeterminateOperation, OperationInLog};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Bound;
 
 /// Operations of all clients.
 #[derive(Debug, Clone, Default)]
-pub struct Submitted {
+pub struct KeyValueWrites {
     /// Operations that were executed and acknowledged.
-    pub acknowledged: Vec<Acknowledged>,
-    /// Operations without an answer.
-    pub unanswered: Vec<Unanswered>,
+    pub acknowledged: Vec<AckedOperation>,
+    /// Operations without a response.
+    pub indeterminate: Vec<IndeterminateOperation>,
 }
 
-/// A query for the value of a key, and its answer. Times are in microseconds.
+/// A query for the value of a key, and its response. Times are in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Query {
+pub struct KeyValueQuery {
     /// The node.
     pub node: u32,
     /// The key.
     pub key: String,
-    /// The value in the answer; `None` if the key has none.
+    /// The value in the response; `None` if the key has none.
     pub value: Option<String>,
-    /// The index in the answer. The value is of the state at this index or later.
+    /// The index in the response. The value is of the state at this index or later.
     pub index: u64,
     /// When the query began.
     pub began_micros: u64,
-    /// When the answer arrived.
+    /// When the response arrived.
     pub ended_micros: u64,
 }
 
 /// A violation of linearizability.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Violation {
+pub enum KeyValueViolation {
     /// A result does not follow from the log.
     Result {
         /// The acknowledged operation.
-        answer: Box<Acknowledged>,
+        response: Box<AckedOperation>,
         /// The expected result.
         expected: String,
     },
     /// A query has no position between the writes.
     Query {
         /// The query.
-        query: Box<Query>,
+        query: Box<KeyValueQuery>,
         /// The operation after which its position has to be.
         after: u64,
         /// The operation before which its position has to be.
@@ -57,19 +57,26 @@ pub enum Violation {
 }
 
 /// The values of a key, by the index of the write.
-type Values = BTreeMap<u64, Option<String>>;
+type KeyVersions = BTreeMap<u64, Option<String>>;
 
 /// Checks all results and queries against the log, which must be complete.
 ///
 /// # Errors
 /// The first violation.
-pub fn check(log: &[Logged], written: &Submitted, queries: &[Query]) -> Result<(), Violation> {
+pub fn check(
+    log: &[OperationInLog],
+    written: &KeyValueWrites,
+    queries: &[KeyValueQuery],
+) -> Result<(), KeyValueViolation> {
     let (results, histories) = replay(log);
-    for answer in &written.acknowledged {
-        let expected = results.get(&answer.index).map(String::as_str).unwrap_or_default();
-        if answer.result.as_ref().is_some_and(|result| result != expected) {
-            return Err(Violation::Result {
-                answer: Box::new(answer.clone()),
+    for response in &written.acknowledged {
+        let expected = results
+            .get(&response.index)
+            .map(String::as_str)
+            .unwrap_or_default();
+        if response.result.as_ref().is_some_and(|result| result != expected) {
+            return Err(KeyValueViolation::Result {
+                response: Box::new(response.clone()),
                 expected: expected.to_owned(),
             });
         }
@@ -78,18 +85,18 @@ pub fn check(log: &[Logged], written: &Submitted, queries: &[Query]) -> Result<(
 }
 
 /// Returns the last value of every key.
-pub fn values(log: &[Logged]) -> BTreeMap<String, Option<String>> {
+pub fn values(log: &[OperationInLog]) -> BTreeMap<String, Option<String>> {
     let (_, histories) = replay(log);
-    let last = |values: Values| values.into_values().next_back().flatten();
+    let last = |values: KeyVersions| values.into_values().next_back().flatten();
     histories
         .into_iter()
         .map(|(key, values)| (key, last(values)))
         .collect()
 }
 
-fn replay(log: &[Logged]) -> (BTreeMap<u64, String>, BTreeMap<String, Values>) {
+fn replay(log: &[OperationInLog]) -> (BTreeMap<u64, String>, BTreeMap<String, KeyVersions>) {
     let mut results = BTreeMap::new();
-    let mut histories = BTreeMap::<String, Values>::new();
+    let mut histories = BTreeMap::<String, KeyVersions>::new();
     for logged in log {
         let text = String::from_utf8_lossy(&logged.data);
         let words: Vec<&str> = text.split(' ').collect();
@@ -119,17 +126,17 @@ fn replay(log: &[Logged]) -> (BTreeMap<u64, String>, BTreeMap<String, Values>) {
 /// Assigns the first possible position to each query, in order of their beginnings. That leaves the most room for later
 /// queries.
 fn check_queries(
-    log: &[Logged],
-    written: &Submitted,
-    queries: &[Query],
-    histories: &BTreeMap<String, Values>,
-) -> Result<(), Violation> {
-    let mut queries: Vec<&Query> = queries.iter().collect();
+    log: &[OperationInLog],
+    written: &KeyValueWrites,
+    queries: &[KeyValueQuery],
+    histories: &BTreeMap<String, KeyVersions>,
+) -> Result<(), KeyValueViolation> {
+    let mut queries: Vec<&KeyValueQuery> = queries.iter().collect();
     queries.sort_by_key(|query| query.began_micros);
     let mut ended: BinaryHeap<Reverse<(u64, u64)>> = written
         .acknowledged
         .iter()
-        .map(|answer| Reverse((answer.acknowledged_micros, answer.index)))
+        .map(|response| Reverse((response.acknowledged_micros, response.index)))
         .collect();
     let begun = beginnings(log, written);
     let mut after = 0;
@@ -148,7 +155,7 @@ fn check_queries(
         let position = position_of(query, from, histories.get(&query.key));
         let Some(position) = position.filter(|position| before.is_none_or(|before| *position < before))
         else {
-            return Err(Violation::Query {
+            return Err(KeyValueViolation::Query {
                 query: Box::new(query.clone()),
                 after: from,
                 before,
@@ -159,9 +166,9 @@ fn check_queries(
     Ok(())
 }
 
-/// Returns the first operation, from `from` on, after which the key has the value in the answer.
-fn position_of(query: &Query, from: u64, values: Option<&Values>) -> Option<u64> {
-    let empty = Values::new();
+/// Returns the first operation, from `from` on, after which the key has the value in the response.
+fn position_of(query: &KeyValueQuery, from: u64, values: Option<&KeyVersions>) -> Option<u64> {
+    let empty = KeyVersions::new();
     let values = values.unwrap_or(&empty);
     let at_first = values
         .range(..=from)
@@ -178,14 +185,14 @@ fn position_of(query: &Query, from: u64, values: Option<&Values>) -> Option<u64>
 
 /// Returns, for each submission time of an operation in the log, the lowest index of all operations that were submitted
 /// then or later.
-fn beginnings(log: &[Logged], written: &Submitted) -> BTreeMap<u64, u64> {
+fn beginnings(log: &[OperationInLog], written: &KeyValueWrites) -> BTreeMap<u64, u64> {
     let at: BTreeMap<_, u64> = log.iter().map(|logged| (&logged.data, logged.index)).collect();
     let acknowledged = written
         .acknowledged
         .iter()
-        .map(|answer| (answer.submitted_micros, answer.index));
+        .map(|response| (response.submitted_micros, response.index));
     let unanswered = written
-        .unanswered
+        .indeterminate
         .iter()
         .filter_map(|unanswered| Some((unanswered.submitted_micros, *at.get(&unanswered.data)?)));
     let mut all: Vec<(u64, u64)> = acknowledged.chain(unanswered).collect();
@@ -204,11 +211,11 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    fn log() -> Vec<Logged> {
+    fn log() -> Vec<OperationInLog> {
         ["put a 1", "cas a 1 2", "put b 1", "cas a 1 3", "put a 4"]
             .into_iter()
             .zip(1..)
-            .map(|(data, index)| Logged {
+            .map(|(data, index)| OperationInLog {
                 index,
                 term: 1,
                 data: Bytes::from_static(data.as_bytes()),
@@ -216,10 +223,10 @@ mod tests {
             .collect()
     }
 
-    /// Each operation lasts from 100 times its index until 50 later. "put b 1" has no answer.
-    fn written() -> Submitted {
+    /// Each operation lasts from 100 times its index until 50 later. "put b 1" has no response.
+    fn written() -> KeyValueWrites {
         let results = [Some("ok"), Some("ok"), None, Some("value 2"), None];
-        let answer = |logged: &Logged, result: Option<&'static str>| Acknowledged {
+        let response = |logged: &OperationInLog, result: Option<&'static str>| AckedOperation {
             client: "c".into(),
             sequence: logged.index,
             data: logged.data.clone(),
@@ -232,20 +239,20 @@ mod tests {
         let mut acknowledged: Vec<_> = log
             .iter()
             .zip(results)
-            .map(|(logged, result)| answer(logged, result))
+            .map(|(logged, result)| response(logged, result))
             .collect();
         let unanswered = acknowledged.remove(2);
-        Submitted {
+        KeyValueWrites {
             acknowledged,
-            unanswered: vec![Unanswered {
+            indeterminate: vec![IndeterminateOperation {
                 data: unanswered.data,
                 submitted_micros: unanswered.submitted_micros,
             }],
         }
     }
 
-    fn query(key: &str, value: Option<&str>, index: u64, times: (u64, u64)) -> Query {
-        Query {
+    fn query(key: &str, value: Option<&str>, index: u64, times: (u64, u64)) -> KeyValueQuery {
+        KeyValueQuery {
             node: 1,
             key: key.into(),
             value: value.map(str::to_owned),
@@ -257,7 +264,7 @@ mod tests {
 
     #[test]
     fn linearizable_answers_pass() {
-        for answers in [
+        for responses in [
             vec![],
             vec![query("a", None, 0, (0, 99)), query("a", None, 0, (120, 140))],
             vec![
@@ -273,7 +280,7 @@ mod tests {
                 query("b", None, 0, (260, 310)),
                 query("b", Some("1"), 0, (260, 310)),
             ],
-            // An unanswered operation may be executed late.
+            // An operation without a response may be executed late.
             vec![
                 query("b", None, 2, (310, 399)),
                 query("b", Some("1"), 2, (351, 399)),
@@ -282,10 +289,10 @@ mod tests {
                 query("a", Some("4"), 5, (551, 600)),
                 query("z", None, 5, (551, 600)),
             ],
-            // The state is later than the index in the answer.
+            // The state is later than the index in the response.
             vec![query("a", Some("4"), 1, (551, 600))],
         ] {
-            assert_eq!(check(&log(), &written(), &answers), Ok(()), "{answers:?}");
+            assert_eq!(check(&log(), &written(), &responses), Ok(()), "{responses:?}");
         }
         assert_eq!(
             values(&log()),
@@ -295,14 +302,14 @@ mod tests {
 
     #[test]
     fn answers_that_are_not_linearizable_are_found() {
-        for answers in [
+        for responses in [
             // Values of the past, of the future, and of no write.
             vec![query("a", Some("1"), 0, (251, 260))],
             vec![query("a", None, 0, (151, 160))],
             vec![query("a", Some("4"), 4, (451, 499))],
             vec![query("a", Some("3"), 4, (451, 499))],
             vec![query("z", Some("1"), 0, (0, 999))],
-            // The state is earlier than the index in the answer.
+            // The state is earlier than the index in the response.
             vec![query("a", Some("1"), 2, (151, 205))],
             // A query must see everything that an earlier query saw.
             vec![
@@ -318,10 +325,10 @@ mod tests {
                 query("b", None, 4, (521, 530)),
             ],
         ] {
-            let found = check(&log(), &written(), &answers);
+            let found = check(&log(), &written(), &responses);
             assert!(
-                matches!(found, Err(Violation::Query { .. })),
-                "{answers:?}: {found:?}"
+                matches!(found, Err(KeyValueViolation::Query { .. })),
+                "{responses:?}: {found:?}"
             );
         }
     }
@@ -339,7 +346,7 @@ mod tests {
             written.acknowledged[position].result = Some(Bytes::from_static(wrong.as_bytes()));
             let found = check(&log(), &written, &[]);
             assert!(
-                matches!(found, Err(Violation::Result { .. })),
+                matches!(found, Err(KeyValueViolation::Result { .. })),
                 "{wrong}: {found:?}"
             );
         }

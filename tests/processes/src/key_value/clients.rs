@@ -1,9 +1,9 @@
-//! Clients of a key-value store: writers for a [`Load`](crate::load::Load), and query clients.
+//! Clients of a key-value store: writers for a [`WriteWorkload`](crate::load::WriteWorkload), and query clients.
 
-use super::Query;
-use crate::address::Address;
+use super::KeyValueQuery;
+use crate::address::ServiceAddress;
 use crate::api;
-use crate::load::Commands;
+use crate::load::CommandGenerator;
 use crate::real_time::micros_since;
 use bytes::Bytes;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -27,13 +27,13 @@ pub fn key(number: u64) -> String {
 
 /// Writes values with `put`, or with `cas` and the value that the client saw last.
 #[derive(Debug, Default)]
-pub struct Writes {
+pub struct KeyValueWriteGenerator {
     seen: BTreeMap<String, String>,
     /// Key and value of the pending operation.
     pending: Option<(String, String)>,
 }
 
-impl Commands for Writes {
+impl CommandGenerator for KeyValueWriteGenerator {
     fn next(&mut self, client: &str, sequence: u64, random: &mut ChaCha8Rng) -> Bytes {
         let key = key(random.random_range(0..KEYS));
         let value = format!("{client}/{sequence}");
@@ -62,7 +62,7 @@ impl Commands for Writes {
 #[derive(Debug)]
 pub struct QueryClients {
     stop: Arc<AtomicBool>,
-    clients: JoinSet<Vec<Query>>,
+    clients: JoinSet<Vec<KeyValueQuery>>,
 }
 
 struct QueryClient {
@@ -74,7 +74,7 @@ struct QueryClient {
 
 impl QueryClients {
     /// Starts `count` clients. Times are relative to `began`.
-    pub fn start(nodes: &[(u32, Address)], count: u64, began: Instant, seed: u64) -> Self {
+    pub fn start(nodes: &[(u32, ServiceAddress)], count: u64, began: Instant, seed: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let mut clients = JoinSet::new();
         for number in 1..=count {
@@ -93,8 +93,8 @@ impl QueryClients {
     /// Stops the clients, and returns their queries.
     ///
     /// # Panics
-    /// When an answer is not a value.
-    pub async fn finish(mut self) -> Vec<Query> {
+    /// When a response is not a value.
+    pub async fn finish(mut self) -> Vec<KeyValueQuery> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Vec::new();
         while let Some(queries) = self.clients.join_next().await {
@@ -105,7 +105,7 @@ impl QueryClients {
 }
 
 impl QueryClient {
-    async fn run(mut self) -> Vec<Query> {
+    async fn run(mut self) -> Vec<KeyValueQuery> {
         let mut all = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {
             // A query that fails or takes too long is ignored.
@@ -116,23 +116,23 @@ impl QueryClient {
         all
     }
 
-    async fn query(&mut self) -> Option<Query> {
+    async fn query(&mut self) -> Option<KeyValueQuery> {
         let key = key(self.random.random_range(0..KEYS));
         let at = self.random.random_range(0..self.nodes.len());
         let (node, client) = self.nodes.get_mut(at).expect("the index is in range");
         let began_micros = micros_since(self.began);
-        let answer = api::query(client, &format!("get {key}"), false).await.ok()?;
-        let text = String::from_utf8_lossy(&answer.result).into_owned();
+        let response = api::query(client, &format!("get {key}"), false).await.ok()?;
+        let text = String::from_utf8_lossy(&response.result).into_owned();
         let value = text.strip_prefix("value ").map(str::to_owned);
         assert!(
             value.is_some() || text == "none",
             "an answer to 'get {key}': {text}"
         );
-        Some(Query {
+        Some(KeyValueQuery {
             node: *node,
             key,
             value,
-            index: answer.index,
+            index: response.index,
             began_micros,
             ended_micros: micros_since(self.began),
         })

@@ -3,5 +3,5 @@
 mod check;
 mod clients;
 
-pub use check::{Query, Submitted, Violation, check, values};
-pub use clients::{QueryClients, Writes, key};
+pub use check::{KeyValueQuery, KeyValueViolation, KeyValueWrites, check, values};
+pub use clients::{KeyValueWriteGenerator, QueryClients, key};

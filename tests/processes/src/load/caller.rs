@@ -1,7 +1,7 @@
 //! A caller of the client library, which never repeats an operation by itself.
 
-use super::{Outcomes, Shared};
-use crate::history::{Acknowledged, Unanswered};
+use super::{WorkloadOutcomes, WriteWorkloadState};
+use crate::history::{AckedOperation, IndeterminateOperation};
 use crate::real_time::micros_since;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -21,9 +21,9 @@ pub(super) async fn run(
     name: String,
     client: Client,
     mut random: ChaCha8Rng,
-    shared: Arc<Shared>,
-) -> Outcomes {
-    let mut outcomes = Outcomes::default();
+    shared: Arc<WriteWorkloadState>,
+) -> WorkloadOutcomes {
+    let mut outcomes = WorkloadOutcomes::default();
     let mut sequences = 1_u64..;
     while !shared.stop.load(Ordering::Relaxed) {
         let submitted_micros = micros_since(shared.began);
@@ -38,9 +38,9 @@ pub(super) async fn run(
             let began = shared.began;
             async move { (sequence, data, call.await, micros_since(began)) }
         });
-        for (sequence, data, answer, acknowledged_micros) in join_all(calls).await {
-            match answer {
-                Ok(Ok(committed)) => outcomes.acknowledged.push(Acknowledged {
+        for (sequence, data, response, acknowledged_micros) in join_all(calls).await {
+            match response {
+                Ok(Ok(committed)) => outcomes.acknowledged.push(AckedOperation {
                     client: name.clone(),
                     sequence,
                     data,
@@ -49,10 +49,12 @@ pub(super) async fn run(
                     acknowledged_micros,
                     result: None,
                 }),
-                Ok(Err(Error::Unknown { .. })) | Err(_) => outcomes.unanswered.push(Unanswered {
-                    data,
-                    submitted_micros,
-                }),
+                Ok(Err(Error::Unknown { .. })) | Err(_) => {
+                    outcomes.indeterminate.push(IndeterminateOperation {
+                        data,
+                        submitted_micros,
+                    })
+                }
                 Ok(Err(_)) => {}
             }
         }

@@ -2,11 +2,11 @@
 
 mod caller;
 
-use crate::address::Address;
+use crate::address::ServiceAddress;
 use crate::api;
-use crate::history::{Acknowledged, Unanswered};
+use crate::history::{AckedOperation, IndeterminateOperation};
 use crate::real_time::micros_since;
-use crate::wait::{PATIENCE, eventually_within};
+use crate::wait::{WAIT_TIMEOUT, eventually_within};
 use bytes::Bytes;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
@@ -24,22 +24,22 @@ use tonic::{Code, Request, Status};
 
 /// A running load.
 #[derive(Debug)]
-pub struct Load {
-    shared: Arc<Shared>,
-    clients: JoinSet<Outcomes>,
+pub struct WriteWorkload {
+    shared: Arc<WriteWorkloadState>,
+    clients: JoinSet<WorkloadOutcomes>,
 }
 
 /// The outcomes of all submissions of a load.
 #[derive(Debug, Default)]
-pub struct Outcomes {
+pub struct WorkloadOutcomes {
     /// Acknowledged operations.
-    pub acknowledged: Vec<Acknowledged>,
-    /// Operations without an answer.
-    pub unanswered: Vec<Unanswered>,
+    pub acknowledged: Vec<AckedOperation>,
+    /// Operations without a response.
+    pub indeterminate: Vec<IndeterminateOperation>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct WriteWorkloadState {
     pause_max: Duration,
     began: Instant,
     stop: AtomicBool,
@@ -47,7 +47,7 @@ struct Shared {
 }
 
 /// The commands of a client for a state machine. The client waits for each result.
-pub trait Commands: Send {
+pub trait CommandGenerator: Send {
     /// Returns the next operation, which must be unique.
     fn next(&mut self, client: &str, sequence: u64, random: &mut ChaCha8Rng) -> Bytes;
     /// Receives the result of the last operation.
@@ -55,25 +55,25 @@ pub trait Commands: Send {
 }
 
 /// A client with a session. It retries each operation with the same sequence until it is acknowledged.
-struct Client {
+struct WriteWorkloadClient {
     id: String,
-    commands: Option<Box<dyn Commands>>,
+    commands: Option<Box<dyn CommandGenerator>>,
     endpoints: Vec<OperationsClient<Channel>>,
     random: ChaCha8Rng,
-    shared: Arc<Shared>,
+    shared: Arc<WriteWorkloadState>,
 }
 
-impl Load {
+impl WriteWorkload {
     /// Starts `clients` clients named `NAME-1`, `NAME-2`, ..., each of which submits to random nodes. Operations are
     /// unique within a name.
-    pub fn start(name: &str, nodes: &[Address], clients: u64, seed: u64) -> Self {
+    pub fn start(name: &str, nodes: &[ServiceAddress], clients: u64, seed: u64) -> Self {
         Self::start_with_pauses(name, nodes, clients, seed, Duration::ZERO)
     }
 
-    /// Like [`Load::start`], with a random pause of up to `pause_max` after each answer.
+    /// Like [`WriteWorkload::start`], with a random pause of up to `pause_max` after each response.
     pub fn start_with_pauses(
         name: &str,
-        nodes: &[Address],
+        nodes: &[ServiceAddress],
         clients: u64,
         seed: u64,
         pause_max: Duration,
@@ -81,10 +81,10 @@ impl Load {
         Self::start_clients(name, nodes, clients, seed, pause_max, || None)
     }
 
-    /// Like [`Load::start_with_pauses`], with commands for a state machine.
-    pub fn start_with_commands<C: Commands + 'static>(
+    /// Like [`WriteWorkload::start_with_pauses`], with commands for a state machine.
+    pub fn start_with_commands<C: CommandGenerator + 'static>(
         name: &str,
-        nodes: &[Address],
+        nodes: &[ServiceAddress],
         clients: u64,
         seed: u64,
         pause_max: Duration,
@@ -97,14 +97,14 @@ impl Load {
 
     fn start_clients(
         name: &str,
-        nodes: &[Address],
+        nodes: &[ServiceAddress],
         clients: u64,
         seed: u64,
         pause_max: Duration,
-        commands: impl Fn() -> Option<Box<dyn Commands>>,
+        commands: impl Fn() -> Option<Box<dyn CommandGenerator>>,
     ) -> Self {
         let began = Instant::now();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(WriteWorkloadState {
             pause_max,
             began,
             stop: AtomicBool::new(false),
@@ -113,7 +113,7 @@ impl Load {
         let endpoints: Vec<_> = nodes.iter().map(|&node| api::operations(node)).collect();
         let mut tasks = JoinSet::new();
         for number in 1..=clients {
-            let client = Client {
+            let client = WriteWorkloadClient {
                 id: format!("{name}-{number}"),
                 commands: commands(),
                 endpoints: endpoints.clone(),
@@ -149,7 +149,7 @@ impl Load {
 
     /// Waits for `count` more acknowledgements.
     pub async fn wait_for_acknowledgements(&self, count: u64) {
-        self.wait_for_acknowledgements_within(PATIENCE, count).await;
+        self.wait_for_acknowledgements_within(WAIT_TIMEOUT, count).await;
     }
 
     /// Waits for `count` more acknowledgements, with another time limit.
@@ -174,34 +174,34 @@ impl Load {
     ///
     /// # Panics
     /// When a client received an unexpected error.
-    pub async fn stop(self) -> Vec<Acknowledged> {
+    pub async fn stop(self) -> Vec<AckedOperation> {
         self.finish().await.acknowledged
     }
 
-    /// Like [`Load::stop`], and also returns the unanswered operations.
+    /// Like [`WriteWorkload::stop`], and also returns the operations without a response.
     ///
     /// # Panics
     /// When a client received an unexpected error.
-    pub async fn finish(mut self) -> Outcomes {
+    pub async fn finish(mut self) -> WorkloadOutcomes {
         self.shared.stop.store(true, Ordering::Relaxed);
-        let mut all = Outcomes::default();
+        let mut all = WorkloadOutcomes::default();
         while let Some(outcomes) = self.clients.join_next().await {
             let outcomes = outcomes.expect("a client of the load failed");
             all.acknowledged.extend(outcomes.acknowledged);
-            all.unanswered.extend(outcomes.unanswered);
+            all.indeterminate.extend(outcomes.indeterminate);
         }
         all
     }
 }
 
-impl Client {
-    async fn run(mut self) -> Outcomes {
-        let mut outcomes = Outcomes::default();
+impl WriteWorkloadClient {
+    async fn run(mut self) -> WorkloadOutcomes {
+        let mut outcomes = WorkloadOutcomes::default();
         for sequence in 1.. {
             match self.submit(sequence).await {
-                Ok(answer) => outcomes.acknowledged.push(answer),
+                Ok(response) => outcomes.acknowledged.push(response),
                 Err(unanswered) => {
-                    outcomes.unanswered.push(unanswered);
+                    outcomes.indeterminate.push(unanswered);
                     break;
                 }
             }
@@ -214,7 +214,7 @@ impl Client {
         outcomes
     }
 
-    async fn submit(&mut self, sequence: u64) -> Result<Acknowledged, Unanswered> {
+    async fn submit(&mut self, sequence: u64) -> Result<AckedOperation, IndeterminateOperation> {
         let data = match &mut self.commands {
             Some(commands) => commands.next(&self.id, sequence, &mut self.random),
             None => Bytes::from(format!("{}/{sequence}", self.id)),
@@ -222,18 +222,18 @@ impl Client {
         let submitted_micros = micros_since(self.shared.began);
         while !self.shared.stop.load(Ordering::Relaxed) {
             match self.attempt(sequence, data.clone()).await {
-                Ok(answer) => {
+                Ok(response) => {
                     let acknowledged_micros = micros_since(self.shared.began);
                     let client = self.id.clone();
-                    let result = answer.result_available.then_some(answer.result);
+                    let result = response.result_available.then_some(response.result);
                     if let (Some(commands), Some(result)) = (&mut self.commands, &result) {
                         commands.on_result(result);
                     }
-                    return Ok(Acknowledged {
+                    return Ok(AckedOperation {
                         client,
                         sequence,
                         data,
-                        index: answer.index,
+                        index: response.index,
                         submitted_micros,
                         acknowledged_micros,
                         result,
@@ -244,7 +244,7 @@ impl Client {
             let pause = self.random.random_range(10..50);
             tokio::time::sleep(Duration::from_millis(pause)).await;
         }
-        Err(Unanswered {
+        Err(IndeterminateOperation {
             data,
             submitted_micros,
         })

@@ -1,7 +1,7 @@
 //! Nodes whose addresses change, and names that cannot be resolved.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Host, Options};
+use processes::cluster::{NamespaceHost, TestCluster, TestClusterConfig};
 use processes::process;
 use processes::wait::eventually;
 use std::fs;
@@ -10,7 +10,7 @@ use std::path::Path;
 use test_support::requirements;
 
 /// Waits until these nodes list each other at their current ports, and clients find them there, too.
-async fn wait_until_listed(cluster: &Cluster, nodes: &[u32]) {
+async fn wait_until_listed(cluster: &TestCluster, nodes: &[u32]) {
     eventually("the configuration to list the new addresses", async || {
         for &node in nodes {
             let status = cluster.status(node).await.map_err(|error| error.to_string())?;
@@ -31,7 +31,7 @@ async fn wait_until_listed(cluster: &Cluster, nodes: &[u32]) {
 /// address.
 #[test_support::test]
 async fn nodes_keep_their_data_when_their_addresses_change() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     cluster.submit(1, "before").await.expect("a leader");
     cluster.kill_all().await;
     cluster.move_to_new_ports();
@@ -79,7 +79,7 @@ async fn recover(directory: &str) {
         .expect(0, &[]);
 }
 
-async fn expect_refusal(cluster: &mut Cluster, why: &str) {
+async fn expect_rejection(cluster: &mut TestCluster, why: &str) {
     cluster.node(1).start();
     let process = cluster.node(1).process();
     assert_eq!(process.wait().await.code(), Some(1));
@@ -89,11 +89,11 @@ async fn expect_refusal(cluster: &mut Cluster, why: &str) {
 
 #[test_support::test]
 async fn a_copy_that_has_met_its_original_runs_only_under_a_new_id() {
-    let mut original = Cluster::start(Options::quick().of(1)).await;
+    let mut original = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     original.submit(1, "before").await.expect("a leader");
     let id = original.status(1).await.expect("a status").cluster_id;
     original.node(1).kill().await;
-    let mut copy = Cluster::prepare(Options::quick().of(1)).await;
+    let mut copy = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     let from = original.node(1).directory().display().to_string();
     let to = copy.node(1).directory().display().to_string();
     process::run(Path::new("cp"), &["-rT", &from, &to], b"")
@@ -102,9 +102,9 @@ async fn a_copy_that_has_met_its_original_runs_only_under_a_new_id() {
     original.node(1).start();
     original.wait_until_ready().await;
 
-    expect_refusal(&mut copy, "is a copy").await;
+    expect_rejection(&mut copy, "is a copy").await;
     original.kill_all().await;
-    expect_refusal(&mut copy, "is a copy").await;
+    expect_rejection(&mut copy, "is a copy").await;
 
     recover(&to).await;
     copy.start_all();
@@ -116,13 +116,13 @@ async fn a_copy_that_has_met_its_original_runs_only_under_a_new_id() {
 #[test_support::test]
 async fn data_of_a_pod_run_in_another_namespace_only_after_a_recovery() {
     let advertise = ["--advertise", "demo-0.demo-peers.shop.svc:5001"];
-    let mut cluster = Cluster::start(Options::quick().of(1).with_node_flags(&advertise)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1).with_node_flags(&advertise)).await;
     cluster.submit(1, "before").await.expect("a leader");
     cluster.node(1).kill().await;
     cluster
         .node(1)
         .change_arguments(|flag| flag.replace(".shop.", ".drill."));
-    expect_refusal(&mut cluster, "a copy of RaftCluster shop/demo").await;
+    expect_rejection(&mut cluster, "a copy of RaftCluster shop/demo").await;
 
     recover(&cluster.node(1).directory().display().to_string()).await;
     cluster.node(1).start();
@@ -141,7 +141,7 @@ async fn data_of_a_pod_run_in_another_namespace_only_after_a_recovery() {
     cluster
         .node(1)
         .change_arguments(|flag| flag.replace(".drill.", ".third."));
-    expect_refusal(&mut cluster, "a copy of RaftCluster drill/demo").await;
+    expect_rejection(&mut cluster, "a copy of RaftCluster drill/demo").await;
 }
 
 /// The nodes know each other by name. Their addresses stay the same, but the leader dies while no name can be resolved.
@@ -161,14 +161,14 @@ async fn a_leader_is_elected_while_names_cannot_be_resolved() {
         sources.display()
     );
     let launcher = ["unshare", "--mount", "sh", "-c", &script, "sh"];
-    let host = Host {
+    let host = NamespaceHost {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,
         launcher: launcher.map(str::to_owned).to_vec(),
     };
-    let mut options = Options::quick().of(3);
+    let mut options = TestClusterConfig::quick().of(3);
     options.hosts = (1..=3).map(|node| (node, host.clone())).collect();
-    let mut cluster = Cluster::prepare(options).await;
+    let mut cluster = TestCluster::prepare(options).await;
     for node in 1..=3 {
         cluster.node(node).change_arguments(|flag| {
             (1..=3).fold(flag.to_owned(), |flag, peer| {
@@ -185,9 +185,9 @@ async fn a_leader_is_elected_while_names_cannot_be_resolved() {
     let successor = cluster.leader_among(&others).await.node;
     cluster.submit(others[0], "without DNS").await.expect("a leader");
     eventually("the new leader to report the names", async || {
-        let answer = cluster.readiness(successor).await?;
-        let is_reported = answer.status == 200 && answer.body.contains("cannot be resolved");
-        is_reported.then_some(()).ok_or(answer.body)
+        let response = cluster.readiness(successor).await?;
+        let is_reported = response.status == 200 && response.body.contains("cannot be resolved");
+        is_reported.then_some(()).ok_or(response.body)
     })
     .await;
 }

@@ -6,11 +6,11 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use processes::cluster::{Cluster, Host, Options};
+use processes::cluster::{NamespaceHost, TestCluster, TestClusterConfig};
 use processes::http;
-use processes::load::Load;
-use processes::process::Process;
-use processes::volume::Volume;
+use processes::load::WriteWorkload;
+use processes::process::TestProcess;
+use processes::volume::TestVolume;
 use processes::wait::{eventually, holds_for};
 use serde_json::{Value, json};
 use test_support::{alerts, requirements};
@@ -20,14 +20,14 @@ use crate::{failing_snapshots, situations};
 const ALERTS: &str = include_str!("../../../../charts/raft-operator/files/alerts/cluster.yaml");
 const DASHBOARD: &str = include_str!("../../../../charts/raft-operator/files/dashboard.json");
 
-struct Prometheus {
+struct TestPrometheus {
     port: u16,
-    _process: Process,
+    _process: TestProcess,
 }
 
-impl Prometheus {
+impl TestPrometheus {
     /// Watches all members of the cluster, with the labels that the chart's `PodMonitor` sets.
-    fn start(cluster: &Cluster, binary: &Path) -> Self {
+    fn start(cluster: &TestCluster, binary: &Path) -> Self {
         let directory = cluster.directory().join("prometheus");
         fs::create_dir(&directory).expect("a directory for Prometheus");
         let write = |name: &str, content: &str| {
@@ -63,36 +63,36 @@ impl Prometheus {
         ];
         Self {
             port,
-            _process: Process::spawn("prometheus", binary, &arguments),
+            _process: TestProcess::spawn("prometheus", binary, &arguments),
         }
     }
 
     async fn get(&self, path: &str) -> Result<Value, String> {
-        let answer = http::get(self.port, path).await?;
-        serde_json::from_str(&answer.body).map_err(|error| format!("{error}: {answer:?}"))
+        let response = http::get(self.port, path).await?;
+        serde_json::from_str(&response.body).map_err(|error| format!("{error}: {response:?}"))
     }
 
     /// The present series of a query.
     async fn query(&self, query: &str) -> Vec<Value> {
         let escaped: Vec<String> = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/api/v1/query?query={}", escaped.concat());
-        let answer = eventually("an answer of Prometheus", async || self.get(&path).await).await;
-        answer["data"]["result"]
+        let response = eventually("an answer of Prometheus", async || self.get(&path).await).await;
+        response["data"]["result"]
             .as_array()
             .cloned()
-            .unwrap_or_else(|| panic!("{query}: {answer}"))
+            .unwrap_or_else(|| panic!("{query}: {response}"))
     }
 
     /// Waits until the targets that respond are exactly this many.
     async fn wait_for_targets(&self, expected: usize) {
         eventually("Prometheus to reach the processes", async || {
-            let answer = self.get("/api/v1/targets").await?;
-            let targets = answer["data"]["activeTargets"].as_array().ok_or("no targets")?;
+            let response = self.get("/api/v1/targets").await?;
+            let targets = response["data"]["activeTargets"].as_array().ok_or("no targets")?;
             let up = targets.iter().filter(|target| target["health"] == "up").count();
             if up == expected {
                 Ok(())
             } else {
-                Err(answer.to_string())
+                Err(response.to_string())
             }
         })
         .await;
@@ -100,8 +100,8 @@ impl Prometheus {
 
     /// Names of the alerts that fire.
     async fn firing(&self) -> Result<BTreeSet<String>, String> {
-        let answer = self.get("/api/v1/alerts").await?;
-        let alerts = answer["data"]["alerts"].as_array().ok_or("no alerts")?;
+        let response = self.get("/api/v1/alerts").await?;
+        let alerts = response["data"]["alerts"].as_array().ok_or("no alerts")?;
         let firing = alerts.iter().filter(|alert| alert["state"] == "firing");
         Ok(firing
             .map(|alert| {
@@ -166,7 +166,7 @@ impl Prometheus {
 #[test_support::test(Prometheus)]
 async fn alerts_fire_while_members_and_executors_fail() {
     let binary = requirements::binary("prometheus");
-    let mut options = Options::quick().of(3);
+    let mut options = TestClusterConfig::quick().of(3);
     let command = json!(["sh", "-c", r#"test "$(cat)" != poison"#]).to_string();
     let executor = [
         "--executor",
@@ -177,9 +177,9 @@ async fn alerts_fire_while_members_and_executors_fail() {
         &command,
     ];
     options.replicator_flags = executor.map(str::to_owned).to_vec();
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     cluster.submit(1, "harmless").await.expect("the cluster works");
-    let prometheus = Prometheus::start(&cluster, &binary);
+    let prometheus = TestPrometheus::start(&cluster, &binary);
     prometheus.wait_for_targets(6).await;
     prometheus.expect_none().await;
 
@@ -201,24 +201,24 @@ async fn alerts_fire_while_members_and_executors_fail() {
 #[test_support::test(Prometheus)]
 async fn alerts_fire_for_a_full_disk() {
     let binary = requirements::binary("prometheus");
-    let volume = Volume::mount(64);
+    let volume = TestVolume::mount(64);
     let cluster = situations::on_volume(&volume, 1).await;
-    let prometheus = Prometheus::start(&cluster, &binary);
+    let prometheus = TestPrometheus::start(&cluster, &binary);
     volume.fill(0);
     situations::write_until_disk_is_full(&cluster).await;
     prometheus
         .expect(&["RaftDiskFull", "RaftDiskNearlyFull", "RaftSubmissionsRefused"])
         .await;
-    volume.make_room();
+    volume.free_space();
     prometheus.expect_none().await;
 }
 
 #[test_support::test(Prometheus)]
 async fn alerts_fire_for_a_stalled_disk() {
     let binary = requirements::binary("prometheus");
-    let volume = Volume::mount_disk(256);
+    let volume = TestVolume::mount_disk(256);
     let cluster = situations::on_volume(&volume, 1).await;
-    let prometheus = Prometheus::start(&cluster, &binary);
+    let prometheus = TestPrometheus::start(&cluster, &binary);
     let frozen = volume.freeze();
     tokio::spawn(processes::api::submit(cluster.address(1), "waits"));
     prometheus.expect(&["RaftDiskSlow", "RaftCommitsSlow"]).await;
@@ -231,7 +231,7 @@ async fn alerts_fire_for_failing_snapshots() {
     let binary = requirements::binary("prometheus");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (cluster, _) = failing_snapshots::start(directory.path()).await;
-    let prometheus = Prometheus::start(&cluster, &binary);
+    let prometheus = TestPrometheus::start(&cluster, &binary);
     failing_snapshots::fill_log(&cluster).await;
     prometheus
         .expect(&["RaftSnapshotsFailing", "RaftSubmissionsRefused"])
@@ -242,7 +242,7 @@ async fn alerts_fire_for_failing_snapshots() {
 async fn alerts_fire_for_slow_executors_and_changing_leaders() {
     let binary = requirements::binary("prometheus");
     let cluster = situations::with_backlog(3, 2_000).await;
-    let prometheus = Prometheus::start(&cluster, &binary);
+    let prometheus = TestPrometheus::start(&cluster, &binary);
     let mut rhythm = tokio::time::interval(Duration::from_secs(1));
     let transfer = async || {
         rhythm.tick().await;
@@ -260,7 +260,7 @@ async fn alerts_fire_for_certificates_and_connections() {
     let (mut options, certificates) = situations::secured(directory.path(), "clients: allow");
     let week = Duration::from_hours(7 * 24);
     certificates.issue_for_members_at(SystemTime::now() + week - raftlog_tls::ca::VALIDITY);
-    let host = Host {
+    let host = NamespaceHost {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,
         launcher: ["sh", "-c", r#"ulimit -n 256 && exec "$@""#, "sh"]
@@ -268,8 +268,8 @@ async fn alerts_fire_for_certificates_and_connections() {
             .to_vec(),
     };
     options.hosts.insert(1, host);
-    let cluster = Cluster::start(options).await;
-    let prometheus = Prometheus::start(&cluster, &binary);
+    let cluster = TestCluster::start(options).await;
+    let prometheus = TestPrometheus::start(&cluster, &binary);
     certificates.write("access.yaml", "rules: [");
     // The port accepts 64 connections.
     let mut connections = VecDeque::new();
@@ -295,12 +295,13 @@ async fn alerts_fire_for_certificates_and_connections() {
 async fn a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard() {
     let binary = requirements::binary("prometheus");
     // The free space on the disk of this host must not matter.
-    let volumes = Volume::mount_each(3, 512);
-    let mut options = Options::with_default_timings().of(3);
+    let volumes = TestVolume::mount_each(3, 512);
+    let mut options = TestClusterConfig::with_default_timings().of(3);
     options.volumes = processes::volume::directories(&volumes);
-    let mut cluster = Cluster::start(options).await;
-    let prometheus = Prometheus::start(&cluster, &binary);
-    let load = Load::start_with_pauses("steady", &cluster.addresses(), 2, 1, Duration::from_millis(100));
+    let mut cluster = TestCluster::start(options).await;
+    let prometheus = TestPrometheus::start(&cluster, &binary);
+    let load =
+        WriteWorkload::start_with_pauses("steady", &cluster.addresses(), 2, 1, Duration::from_millis(100));
     prometheus.wait_for_targets(6).await;
     let leader = cluster.leader().await;
     for node in cluster.others(&[leader]).into_iter().chain([leader]) {
@@ -342,7 +343,7 @@ async fn a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard() {
 }
 
 /// The titles of the dashboard's panels with a query that has no result.
-async fn empty_panels(prometheus: &Prometheus) -> Vec<String> {
+async fn empty_panels(prometheus: &TestPrometheus) -> Vec<String> {
     let dashboard = DASHBOARD
         .replace("$__rate_interval", "10s")
         .replace("$namespace", "shop")

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::events::{self, append, request, submission};
 use processes::wait::eventually;
 use processes::{api, http};
@@ -17,7 +17,7 @@ use serde_json::json;
 use tonic::Code;
 
 /// The index, or the reason with the metadata.
-fn brief(outcomes: &[SubmissionOutcome]) -> Vec<String> {
+fn summarize(outcomes: &[SubmissionOutcome]) -> Vec<String> {
     let brief = |outcome: &SubmissionOutcome| {
         assert_eq!(
             outcome.error_reason.is_empty(),
@@ -71,7 +71,7 @@ fn wall_clock() -> u64 {
         .unwrap()
 }
 
-async fn metric(cluster: &Cluster, node: u32, name: &str) -> f64 {
+async fn metric(cluster: &TestCluster, node: u32, name: &str) -> f64 {
     let text = http::get(cluster.http_port(node), "/metrics").await.unwrap().body;
     let value = text.lines().find_map(|line| {
         line.strip_prefix("raftlog_node_")?
@@ -88,7 +88,7 @@ async fn metric(cluster: &Cluster, node: u32, name: &str) -> f64 {
 async fn submissions_are_atomic_conditional_and_appended_once() {
     let began = wall_clock();
     // The leader has to stay.
-    let mut cluster = Cluster::start(Options::with_timings("2s..3s", "100ms").of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("2s..3s", "100ms").of(3)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
     let at = cluster.address(follower);
@@ -124,26 +124,26 @@ async fn submissions_are_atomic_conditional_and_appended_once() {
         "1",
         "IDEMPOTENCY_KEY_REUSED index=1",
     ];
-    assert_eq!(brief(&outcomes), expected);
+    assert_eq!(summarize(&outcomes), expected);
     let time = outcomes[0].time_micros;
     assert!(
         (began..wall_clock()).contains(&time) && outcomes[4].time_micros == time,
         "{outcomes:?}"
     );
 
-    // A refused submission does not use up its sequence, and a repeat is recognized before its condition fails.
+    // A rejected submission does not use up its sequence, and a repeat is recognized before its condition fails.
     let paid = |since| submission(&[("orders/1", "paid"), ("", "noted")], &[("orders/1", since)]);
     let outcomes = append(at, in_session([(1, paid(0)), (1, paid(3)), (1, paid(3))]))
         .await
         .unwrap();
     assert_eq!(
-        brief(&outcomes),
+        summarize(&outcomes),
         ["CONDITION_FAILED index=1 subject=orders/1", "4", "4"]
     );
     let outcomes = append(at, in_session([(1, submission(&[("orders/1", "paid")], &[]))]))
         .await
         .unwrap();
-    assert_eq!(brief(&outcomes), ["SEQUENCE_REUSED index=4"]);
+    assert_eq!(summarize(&outcomes), ["SEQUENCE_REUSED index=4"]);
     assert_eq!(cluster.submit(follower, "plain").await.unwrap().index, 6);
 
     let log = events::log(cluster.replicator_address(follower)).await;
@@ -198,7 +198,7 @@ async fn submissions_are_atomic_conditional_and_appended_once() {
     cluster.leader_among(&cluster.others(&[leader])).await;
     let outcomes = append(at, request([order, paid(3)])).await.unwrap();
     assert_eq!(
-        brief(&outcomes),
+        summarize(&outcomes),
         ["1", "CONDITION_FAILED index=4 subject=orders/1"]
     );
     assert_eq!(outcomes[0].time_micros, time);
@@ -206,7 +206,7 @@ async fn submissions_are_atomic_conditional_and_appended_once() {
 
 #[test_support::test]
 async fn each_limit_is_refused_and_appends_nothing() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let at = cluster.address(1);
     let text = |bytes: usize| "x".repeat(bytes);
     let one = |subject: &str, data: &str| submission(&[(subject, data)], &[]);
@@ -248,7 +248,7 @@ async fn each_limit_is_refused_and_appends_nothing() {
         .map(|(submission, words)| (request([submission.clone()]), *words));
     for (request, words) in alone.chain([(in_session([(1, keyed("k", one("", "x")))]), "only one of them")]) {
         let outcomes = append(at, request).await.unwrap();
-        assert_eq!(brief(&outcomes), [reason::INVALID_OPERATION], "{words}");
+        assert_eq!(summarize(&outcomes), [reason::INVALID_OPERATION], "{words}");
         assert!(outcomes[0].error_message.contains(words), "{words}: {outcomes:?}");
     }
     let valid = request([one("", "x")]);
@@ -285,11 +285,11 @@ async fn each_limit_is_refused_and_appends_nothing() {
         keyed(&text(256), submission(&vec![("", "x"); 1_024], &[])),
     ];
     assert_eq!(
-        brief(&append(at, request(at_the_limits)).await.unwrap()),
+        summarize(&append(at, request(at_the_limits)).await.unwrap()),
         ["1", "INVALID_OPERATION", "2", "3", "4"]
     );
     assert_eq!(
-        brief(&append(at, request(vec![mebibyte; 4])).await.unwrap()),
+        summarize(&append(at, request(vec![mebibyte; 4])).await.unwrap()),
         ["1028", "1029", "1030", "1031"]
     );
     assert_eq!(
@@ -302,7 +302,7 @@ async fn each_limit_is_refused_and_appends_nothing() {
 async fn results_come_for_each_operation_or_the_outcome_says_why_not() {
     let script = r#"data=$(cat); test "$data" != bad || exit 65; printf "did %s" "$data""#;
     let command = json!(["sh", "-c", script]).to_string();
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     let flags = [
         "--executor",
         "exec",
@@ -314,7 +314,7 @@ async fn results_come_for_each_operation_or_the_outcome_says_why_not() {
         &command,
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let good = keyed("k", submission(&[("s", "a"), ("s", "b")], &[]));
     let bad = submission(&[("", "c"), ("", "bad")], &[]);
     let executed = |submissions: &[AppendSubmission]| AppendRequest {
@@ -328,7 +328,7 @@ async fn results_come_for_each_operation_or_the_outcome_says_why_not() {
     .await
     .unwrap();
     assert_eq!(
-        brief(&outcomes),
+        summarize(&outcomes),
         [
             "1",
             "INVALID_OPERATION",
@@ -361,13 +361,13 @@ async fn results_come_for_each_operation_or_the_outcome_says_why_not() {
         .unwrap()
         .into_inner()
         .outcomes;
-    assert_eq!(brief(&outcomes), ["5 NOT_EXECUTED index=5"]);
+    assert_eq!(summarize(&outcomes), ["5 NOT_EXECUTED index=5"]);
 }
 
 #[test_support::test]
 async fn old_conditions_are_decided_by_the_index_of_the_replicator_and_never_guessed() {
     let flags = ["--snapshot-every-operations", "10"];
-    let mut cluster = Cluster::start(Options::quick().of(1).with_node_flags(&flags)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1).with_node_flags(&flags)).await;
     let at = cluster.address(1);
     let subjects: Vec<String> = (0..64).map(|number| format!("old/{number}")).collect();
     let first: Vec<_> = subjects
@@ -403,7 +403,7 @@ async fn old_conditions_are_decided_by_the_index_of_the_replicator_and_never_gue
         .map(|subject| append(at, request([on(subject, 0)])));
     for (outcomes, number) in futures::future::join_all(concurrent).await.into_iter().zip(0..) {
         assert_eq!(
-            brief(&outcomes.unwrap()),
+            summarize(&outcomes.unwrap()),
             [format!(
                 "CONDITION_FAILED index={} subject=old/{number}",
                 number + 1
@@ -427,14 +427,14 @@ async fn old_conditions_are_decided_by_the_index_of_the_replicator_and_never_gue
         "{outcomes:?}"
     );
     assert_eq!(
-        brief(&outcomes[65..]),
+        summarize(&outcomes[65..]),
         ["CONDITION_FAILED index=10 subject=old/9"]
     );
     assert!(metric(&cluster, 1, "subject_lookups_total").await >= 65.0);
 
     cluster.replicator(1).process().signal(Signal::STOP);
     let outcomes = tokio::time::timeout(Duration::from_secs(10), append(at, request([on("old/1", 0)]))).await;
-    assert_eq!(brief(&outcomes.unwrap().unwrap()), [reason::NOT_APPENDED]);
+    assert_eq!(summarize(&outcomes.unwrap().unwrap()), [reason::NOT_APPENDED]);
 
     // The replicator continues from a snapshot, without its history.
     cluster.replicator(1).kill().await;

@@ -2,10 +2,10 @@
 
 use processes::api;
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::history::Logged;
-use processes::process::{self, Finished};
-use processes::volume::Volume;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::history::OperationInLog;
+use processes::process::{self, FinishedProcess};
+use processes::volume::TestVolume;
 use processes::wait::eventually;
 use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -16,14 +16,14 @@ use std::path::Path;
 /// Part of the reason on `/readyz` while a node waits to be added.
 const NOT_LISTED: &[&str] = &["does not list member"];
 
-async fn snapshot(cluster: &Cluster, command: &str, file: &Path, more: &[&str]) -> Finished {
+async fn snapshot(cluster: &TestCluster, command: &str, file: &Path, more: &[&str]) -> FinishedProcess {
     let file = file.display().to_string();
     let arguments = [&["snapshot", command, &file], more].concat();
     cluster.raftctl(&arguments).await
 }
 
 /// Saves a snapshot, and returns the output of raftctl.
-async fn save(cluster: &Cluster, file: &Path) -> Value {
+async fn save(cluster: &TestCluster, file: &Path) -> Value {
     let saved = snapshot(cluster, "save", file, &["-o", "json"]).await;
     serde_json::from_str(&saved.expect(0, &[]).text()).expect("it is JSON")
 }
@@ -33,7 +33,7 @@ fn number(of: &Value, field: &str) -> u64 {
 }
 
 /// Restores the data directory of a node from a file, and returns the output of raftctl.
-async fn restore(cluster: &mut Cluster, file: &Path, node: u32, more: &[&str]) -> Finished {
+async fn restore(cluster: &mut TestCluster, file: &Path, node: u32, more: &[&str]) -> FinishedProcess {
     let directory = cluster.node(node).directory().display().to_string();
     let id = node.to_string();
     let flags = ["--data-dir", &directory, "--id", &id];
@@ -41,14 +41,14 @@ async fn restore(cluster: &mut Cluster, file: &Path, node: u32, more: &[&str]) -
 }
 
 /// Starts a node with an empty directory, and adds it to the cluster.
-async fn add(cluster: &mut Cluster, node: u32) {
+async fn add(cluster: &mut TestCluster, node: u32) {
     cluster.node(node).start();
     cluster.wait_until_unready(node, NOT_LISTED).await;
     let address = format!("127.0.0.1:{}", cluster.port(node));
     cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);
 }
 
-fn hash_of(log: &[Logged]) -> String {
+fn hash_of(log: &[OperationInLog]) -> String {
     let hash = log.iter().fold(0, |before, logged| {
         running_hash(
             before,
@@ -65,7 +65,7 @@ fn hash_of(log: &[Logged]) -> String {
 /// executed later operations discard them.
 #[test_support::test]
 async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let in_session = |port| api::submit_in_session(port, "a session", 1, "in a session");
     let first = in_session(cluster.port(1)).await.expect("a leader").index;
     let load = cluster.load("before", 8, 6);
@@ -173,7 +173,7 @@ async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
 /// Replicators whose last operation is that of the snapshot keep their logs, and continue after it.
 #[test_support::test]
 async fn replicators_at_the_index_of_the_snapshot_keep_their_logs() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     for number in 1..=20 {
         cluster.submit(1, format!("{number}")).await.expect("a leader");
     }
@@ -210,7 +210,7 @@ async fn replicators_at_the_index_of_the_snapshot_keep_their_logs() {
 
 #[test_support::test]
 async fn an_invalid_snapshot_file_is_refused_in_one_line() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let file = cluster.directory().join("backup");
     snapshot(&cluster, "save", &file, &["--timeout", "1s"])
         .await
@@ -264,8 +264,8 @@ async fn an_invalid_snapshot_file_is_refused_in_one_line() {
 
 #[test_support::test]
 async fn a_full_disk_leaves_the_previous_snapshot_file() {
-    let volume = Volume::mount(4);
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let volume = TestVolume::mount(4);
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     // A hundred sessions make the snapshot larger than the remaining space.
     for session in 0..100 {
         let client = format!("session-{session}-{}", "x".repeat(200));
@@ -287,14 +287,14 @@ async fn a_full_disk_leaves_the_previous_snapshot_file() {
         assert_eq!(names.len(), 2, "the previous file and the ballast: {names:?}");
         assert_eq!(fs::read(&file).expect("it stands"), b"the previous file");
     }
-    volume.make_room();
+    volume.free_space();
     assert_eq!(number(&save(&cluster, &file).await, "index"), 100);
 }
 
 /// A device was once replaced by a file of the same name.
 #[test_support::test]
 async fn a_backup_replaces_only_regular_files() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     cluster.submit(1, "one").await.expect("a leader");
     cluster.settled_logs(&[1]).await;
     let link = cluster.directory().join("link");
@@ -308,7 +308,7 @@ async fn a_backup_replaces_only_regular_files() {
 
 #[test_support::test]
 async fn save_and_inspect_print_the_same_in_every_format() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     cluster.submit(1, "one").await.expect("a leader");
     cluster.settled_logs(&[1]).await;
     let file = cluster.directory().join("backup").display().to_string();

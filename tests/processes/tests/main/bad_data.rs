@@ -1,8 +1,8 @@
 //! Data directories that are in use, corrupt, or of another member.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess};
 use processes::seed;
 use rand::RngExt;
 use std::fs::{self, File};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 /// Runs a stopped process again with its flags. It is expected to fail.
-async fn restart(cluster: &mut Cluster, program: &str, node: u32) -> Finished {
+async fn restart(cluster: &mut TestCluster, program: &str, node: u32) -> FinishedProcess {
     let arguments = match program {
         "raft-node" => cluster.node(node).arguments().to_vec(),
         _ => cluster.replicator(node).arguments().to_vec(),
@@ -21,8 +21,8 @@ async fn restart(cluster: &mut Cluster, program: &str, node: u32) -> Finished {
 
 #[test_support::test]
 async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let mut refusals = Vec::new();
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let mut rejections = Vec::new();
     for (program, spare_ports) in [("raft-node", [0, 1]), ("raft-replicator", [2, 3])] {
         let running = if program == "raft-node" {
             cluster.node(1)
@@ -41,13 +41,13 @@ async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
                 .expect("the flag is given");
             arguments[position + 1] = address;
         }
-        refusals.push(async move {
+        rejections.push(async move {
             let second = process::run(binaries::path(program), &arguments, b"").await;
             second.expect(1, &[&directory, &holder]);
         });
     }
     // Each first waits for the holder to end.
-    futures::future::join_all(refusals).await;
+    futures::future::join_all(rejections).await;
     cluster
         .submit(1, "still here")
         .await
@@ -60,7 +60,7 @@ async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
 #[test_support::test]
 async fn a_corrupt_directory_is_refused_with_file_and_offset() {
     let (seed, mut random) = seed::announce("bad_data::a_corrupt_directory_is_refused_with_file_and_offset");
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("corrupt", 8, seed);
     load.wait_for_acknowledgements(300).await;
     let history = load.stop().await;
@@ -76,8 +76,8 @@ async fn a_corrupt_directory_is_refused_with_file_and_offset() {
     flip(&file, offset);
 
     let name = file.file_name().expect("a file").to_string_lossy().into_owned();
-    let refused = restart(&mut cluster, "raft-node", victim).await;
-    refused.expect(1, &[&name, "offset"]);
+    let rejected = restart(&mut cluster, "raft-node", victim).await;
+    rejected.expect(1, &[&name, "offset"]);
 
     // The byte is restored, so the node works again.
     flip(&file, offset);
@@ -89,8 +89,8 @@ async fn a_corrupt_directory_is_refused_with_file_and_offset() {
     flip(&file, offset);
     let corrupt = contents(cluster.node(victim).directory());
     for _ in 0..2 {
-        let refused = restart(&mut cluster, "raft-node", victim).await;
-        refused.expect(1, &[&name, "offset", "move its data directory away"]);
+        let rejected = restart(&mut cluster, "raft-node", victim).await;
+        rejected.expect(1, &[&name, "offset", "move its data directory away"]);
     }
     assert_eq!(
         contents(cluster.node(victim).directory()),
@@ -124,7 +124,7 @@ fn contents(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 /// A torn last batch was never acknowledged by this node, and the other nodes have it.
 #[test_support::test]
 async fn a_torn_end_is_repaired_from_the_other_nodes() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("torn", 8, 9);
     load.wait_for_acknowledgements(100).await;
     let mut history = load.stop().await;
@@ -148,7 +148,7 @@ async fn a_torn_end_is_repaired_from_the_other_nodes() {
 
 #[test_support::test]
 async fn another_members_directory_is_refused() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     cluster
         .submit(1, "something to hold")
         .await
@@ -159,8 +159,8 @@ async fn another_members_directory_is_refused() {
     let two = cluster.node(2).directory().to_owned();
     let aside = cluster.directory().join("aside");
     swap(&one, &two, &aside);
-    let refused = restart(&mut cluster, "raft-node", 1).await;
-    refused.expect(
+    let rejected = restart(&mut cluster, "raft-node", 1).await;
+    rejected.expect(
         1,
         &[&one.display().to_string(), "belongs to node 2, not to node 1"],
     );
@@ -171,7 +171,7 @@ async fn another_members_directory_is_refused() {
 
 /// The data directories of another cluster, which has one operation, `theirs`, and no longer runs.
 async fn another_clusters_directories(nodes: u32) -> TempDir {
-    let mut foreign = Cluster::start(Options::quick().of(nodes)).await;
+    let mut foreign = TestCluster::start(TestClusterConfig::quick().of(nodes)).await;
     foreign.submit(1, "theirs").await.expect("the cluster works");
     foreign.settled_logs(&foreign.numbers()).await;
     // A replicator delays its writes, so a kill could leave its directory empty.
@@ -193,7 +193,7 @@ async fn another_clusters_directories(nodes: u32) -> TempDir {
 #[test_support::test]
 async fn another_clusters_replicator_directory_is_refused() {
     let foreign = another_clusters_directories(1).await;
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     cluster.submit(1, "ours").await.expect("the cluster works");
     cluster.settled_logs(&[1]).await;
     cluster.kill_all().await;
@@ -227,7 +227,7 @@ async fn another_clusters_replicator_directory_is_refused() {
 #[test_support::test]
 async fn a_node_with_another_clusters_directory_does_not_join() {
     let foreign = another_clusters_directories(3).await;
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     cluster.submit(1, "ours").await.expect("the cluster works");
     cluster.node(1).kill().await;
     let ours = cluster.node(1).directory().to_owned();
@@ -243,11 +243,11 @@ async fn a_node_with_another_clusters_directory_does_not_join() {
         .wait_for_line_after(0, "the cluster of its replicator", told)
         .await;
     let leader = cluster.leader_among(&[2, 3]).await.node;
-    let refused = format!("Node {leader} is refused by Node 1");
+    let rejected = format!("Node {leader} is refused by Node 1");
     cluster
         .node(leader)
         .process()
-        .wait_for_line_after(0, &refused, |line| line.contains("cluster"))
+        .wait_for_line_after(0, &rejected, |line| line.contains("cluster"))
         .await;
     cluster
         .submit(2, "still ours")
@@ -266,7 +266,7 @@ async fn a_node_with_another_clusters_directory_does_not_join() {
 /// For example, a mount point contains `lost+found`.
 #[test_support::test]
 async fn other_files_in_a_data_directory_are_ignored() {
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     for directory in [
         cluster.node(1).directory().to_owned(),
         cluster.replicator(1).directory().to_owned(),
@@ -283,7 +283,7 @@ async fn other_files_in_a_data_directory_are_ignored() {
 /// Directories of a newer version have another error than corrupt directories, and neither is overwritten.
 #[test_support::test]
 async fn an_unreadable_identity_is_refused() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     cluster
         .submit(1, "something to hold")
         .await
@@ -321,7 +321,7 @@ async fn an_unreadable_identity_is_refused() {
 /// A member without a log is corrupt, and must not start as an empty node.
 #[test_support::test]
 async fn a_missing_log_is_refused_as_corruption() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     cluster
         .submit(1, "something to hold")
         .await

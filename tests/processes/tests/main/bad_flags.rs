@@ -1,14 +1,14 @@
 //! Wrong flags, ports in use, and unusable directories: an error in one line, and the right exit code.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished, Process};
-use processes::volume::Volume;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess, TestProcess};
+use processes::volume::TestVolume;
 use rustix::process::Signal;
 use std::net::TcpListener;
 use std::path::PathBuf;
 
-async fn run(program: &str, arguments: &[&str]) -> Finished {
+async fn run(program: &str, arguments: &[&str]) -> FinishedProcess {
     process::run(binaries::path(program), arguments, b"").await
 }
 
@@ -165,7 +165,7 @@ async fn the_replicator_in_raftctl_has_the_executor_http() {
         &data,
     ];
     let arguments = [&ports[..], &["--executor=http", "--http-url=http://127.0.0.1:1"]].concat();
-    let mut replicator = Process::spawn("replicator", &link, &arguments);
+    let mut replicator = TestProcess::spawn("replicator", &link, &arguments);
     replicator
         .wait_for_line_after(0, "its ports", |line| line.contains("127.0.0.1:"))
         .await;
@@ -323,7 +323,7 @@ async fn help_lists_the_documented_flags_and_variables() {
 
 #[test_support::test]
 async fn a_port_in_use_is_reported() {
-    let cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     let taken = cluster.spare_port(0).to_string();
     let _holder = TcpListener::bind(format!("127.0.0.1:{taken}")).expect("the port is reserved");
     let address = format!("127.0.0.1:{taken}");
@@ -353,17 +353,17 @@ async fn a_port_in_use_is_reported() {
 #[test_support::test]
 async fn a_file_in_place_of_the_data_directory_is_reported() {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    assert_refused(&[file.path().join("below"), file.path().to_owned()]).await;
+    assert_rejected(&[file.path().join("below"), file.path().to_owned()]).await;
 }
 
 #[test_support::test]
 async fn a_read_only_volume_is_reported() {
-    let volume = Volume::mount_read_only();
-    assert_refused(&[volume.path().join("data")]).await;
+    let volume = TestVolume::mount_read_only();
+    assert_rejected(&[volume.path().join("data")]).await;
 }
 
-async fn assert_refused(directories: &[PathBuf]) {
-    let cluster = Cluster::prepare(Options::quick().of(1)).await;
+async fn assert_rejected(directories: &[PathBuf]) {
+    let cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     let listen = format!("127.0.0.1:{}", cluster.spare_port(1));
     let http = format!("127.0.0.1:{}", cluster.spare_port(2));
     for directory in directories {

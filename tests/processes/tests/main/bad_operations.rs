@@ -1,6 +1,6 @@
 //! Operations at and beyond the size limits, and with all byte values.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::seed;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::v1::SubmitClientRequestRequest;
@@ -11,27 +11,27 @@ use tonic::Code;
 #[test_support::test]
 async fn operations_up_to_the_size_limit_are_accepted() {
     let (_, mut random) = seed::announce("bad_operations::operations_up_to_the_size_limit_are_accepted");
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
 
     for node in [leader, follower] {
         for operation in [vec![], vec![b'x'; OPERATION_BYTES_MAX + 1]] {
             let length = operation.len();
-            let refused = cluster
+            let rejected = cluster
                 .submit(node, operation)
                 .await
                 .expect_err("beyond the limits");
-            let told = (refused.code(), reason_of(&refused));
+            let told = (rejected.code(), reason_of(&rejected));
             assert_eq!(
                 told,
                 (Code::InvalidArgument, Some(reason::INVALID_OPERATION.into())),
                 "{length} bytes"
             );
             assert!(
-                !refused.message().contains('\n'),
+                !rejected.message().contains('\n'),
                 "the error is not one line: {:?}",
-                refused.message()
+                rejected.message()
             );
         }
     }
@@ -41,11 +41,11 @@ async fn operations_up_to_the_size_limit_are_accepted() {
     largest[252..256].fill(b'a');
     let accepted = [vec![b'x'], vec![0], largest];
     for (index, operation) in (1..).zip(&accepted) {
-        let answer = cluster
+        let response = cluster
             .submit(follower, operation.clone())
             .await
             .expect("within the limits");
-        assert_eq!(answer.index, index, "refused operations take no index");
+        assert_eq!(response.index, index, "refused operations take no index");
     }
     let logs = cluster.settled_logs(&cluster.numbers()).await;
     for (node, log) in logs {
@@ -66,7 +66,7 @@ async fn operations_up_to_the_size_limit_are_accepted() {
 /// Every operation is printed on one line, and its bytes are stored unchanged.
 #[test_support::test]
 async fn operations_may_contain_all_bytes() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let long = "ü".repeat(130);
     let cut = format!("{}…(+4 bytes)", "ü".repeat(128));
     let table: [(&[u8], &str); 8] = [
@@ -104,7 +104,7 @@ async fn operations_may_contain_all_bytes() {
 
 #[test_support::test]
 async fn invalid_sessions_are_refused() {
-    let cluster = Cluster::start(Options::quick().of(3)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let request = |client_id: &str, sequence: u64| SubmitClientRequestRequest {
         operation: "x".into(),
         client_id: client_id.to_owned(),
@@ -126,11 +126,11 @@ async fn invalid_sessions_are_refused() {
         ),
     ] {
         let shown = format!("{:?} {}", bad.client_id, bad.sequence);
-        let refused = operations.submit_client_request(bad).await.expect_err(&shown);
+        let rejected = operations.submit_client_request(bad).await.expect_err(&shown);
         assert_eq!(
-            (refused.code(), reason_of(&refused).as_deref()),
+            (rejected.code(), reason_of(&rejected).as_deref()),
             (code, Some(reason)),
-            "{shown}: {refused:?}"
+            "{shown}: {rejected:?}"
         );
     }
     // Sequences up to acknowledged_through are forgotten, and never appended.

@@ -1,7 +1,7 @@
 //! Concurrent submissions of the client library, which share messages.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_client::{Append, Error, NewOperation, Options as ClientOptions, Selection, Submission};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
@@ -10,8 +10,8 @@ const CALLERS: u64 = 64;
 const EACH: u64 = 60;
 
 /// On a busy host, the retries of so many callers delay heartbeats by more than the usual election timeout of tests.
-async fn start() -> Cluster {
-    Cluster::start(Options::with_timings("1500ms..2500ms", "100ms").of(3)).await
+async fn start() -> TestCluster {
+    TestCluster::start(TestClusterConfig::with_timings("1500ms..2500ms", "100ms").of(3)).await
 }
 
 /// Every operation is appended once, however often leaders are killed, and its caller gets its index.
@@ -23,13 +23,13 @@ async fn concurrent_submissions_are_appended_once_while_leaders_are_killed() {
     for caller in 0..CALLERS {
         let client = client.clone();
         callers.spawn(async move {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for number in 0..EACH {
                 let operation = format!("{caller}/{number}");
                 let submitted = client.submit(Submission::new(operation.clone())).await;
-                answers.push((operation, submitted.map(|committed| committed.index)));
+                responses.push((operation, submitted.map(|committed| committed.index)));
             }
-            answers
+            responses
         });
     }
     for committed in [CALLERS * 10, CALLERS * 30] {
@@ -44,12 +44,12 @@ async fn concurrent_submissions_are_appended_once_while_leaders_are_killed() {
         cluster.node(leader).start();
         cluster.wait_until_ready().await;
     }
-    let mut answers = BTreeMap::new();
+    let mut responses = BTreeMap::new();
     while let Some(caller) = callers.join_next().await {
-        answers.extend(caller.expect("a caller failed"));
+        responses.extend(caller.expect("a caller failed"));
     }
-    assert_eq!(answers.len() as u64, CALLERS * EACH);
-    let highest = answers.values().flatten().max().copied().unwrap_or_default();
+    assert_eq!(responses.len() as u64, CALLERS * EACH);
+    let highest = responses.values().flatten().max().copied().unwrap_or_default();
     cluster.wait_until_executed(highest).await;
     let log = api::read_log(cluster.replicator_address(1))
         .await
@@ -60,9 +60,9 @@ async fn concurrent_submissions_are_appended_once_while_leaders_are_killed() {
         appended.entry(operation).or_default().push(logged.index);
     }
     let mut unknown = Vec::new();
-    for (operation, answer) in answers {
+    for (operation, response) in responses {
         let indexes = appended.remove(&operation).unwrap_or_default();
-        match answer {
+        match response {
             Ok(index) => assert_eq!(indexes, [index], "{operation}"),
             // Only an operation that was sent by itself, without a session, can have an unknown outcome.
             Err(Error::Unknown { message, .. }) if indexes.len() <= 1 => unknown.push(message),

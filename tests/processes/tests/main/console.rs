@@ -1,36 +1,36 @@
-//! The page of `raftctl ui`, by requests and in a browser.
+//! The web UI of `raftctl ui`, by requests and in a browser.
 
-use processes::browser::{Browser, Screen};
-use processes::cluster::{Cluster, Options};
-use processes::process::Process;
+use processes::browser::{BrowserViewport, HeadlessBrowser};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use serde_json::{Value, json};
 use std::path::Path;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Sends a request with these headers, and returns the headers and the body of the answer.
-async fn ask(address: &str, path: &str, headers: &str) -> Result<(String, String), String> {
+/// Sends a request with these headers, and returns the headers and the body of the response.
+async fn http_get(address: &str, path: &str, headers: &str) -> Result<(String, String), String> {
     let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        std::io::Result::Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        std::io::Result::Ok(response)
     };
-    let answer = exchange.await.map_err(|error| error.to_string())?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("no end of the headers")?;
+    let response = exchange.await.map_err(|error| error.to_string())?;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or("no end of the headers")?;
     Ok((head.to_lowercase(), body.to_owned()))
 }
 
 pub(crate) async fn state(address: &str) -> Result<Value, String> {
-    let (_, body) = ask(address, "/cluster", &format!("Host: {address}")).await?;
+    let (_, body) = http_get(address, "/cluster", &format!("Host: {address}")).await?;
     serde_json::from_str(&body).map_err(|error| format!("{error}: {body}"))
 }
 
 /// Waits until a process prints the address of a page, and returns its HOST:PORT.
-pub(crate) async fn address_of_page(process: &mut Process) -> String {
+pub(crate) async fn address_of_page(process: &mut TestProcess) -> String {
     let has_address = |line: &str| line.contains("http://") && line.contains("/ shows the cluster");
     let line = process
         .wait_for_line_after(0, "the address of the page", has_address)
@@ -41,11 +41,11 @@ pub(crate) async fn address_of_page(process: &mut Process) -> String {
 
 #[test_support::test]
 async fn page_shows_the_election_after_the_death_of_a_leader() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
     let address = address_of_page(&mut ui).await;
 
-    let (head, page) = ask(&address, "/", &format!("Host: {address}"))
+    let (head, page) = http_get(&address, "/", &format!("Host: {address}"))
         .await
         .expect("an answer");
     assert!(
@@ -57,7 +57,7 @@ async fn page_shows_the_election_after_the_death_of_a_leader() {
         "Host: example.org".to_owned(),
         format!("Host: {address}\r\nOrigin: http://example.org"),
     ] {
-        let (head, body) = ask(&address, "/cluster", &headers).await.expect("an answer");
+        let (head, body) = http_get(&address, "/cluster", &headers).await.expect("an answer");
         assert!(head.starts_with("http/1.1 403 "), "{headers}: {head}");
         assert!(!body.contains("members"), "{headers}: {body}");
     }
@@ -96,7 +96,7 @@ async fn page_lists_operations_that_wait_for_their_execution() {
         "--endpoints",
         &cluster.address(1).to_string(),
     ];
-    let mut ui = Process::spawn("ui", processes::binaries::path("raftctl"), &arguments);
+    let mut ui = TestProcess::spawn("ui", processes::binaries::path("raftctl"), &arguments);
     let address = address_of_page(&mut ui).await;
     eventually("the last operation on the page", async || {
         let state = state(&address).await?;
@@ -114,13 +114,13 @@ pub(crate) const FAILURES: &str = "
         addEventListener(kind, (event) => failures.push(`${kind}: ${event.message ?? event.reason ?? event.violatedDirective}`));
     }";
 
-pub(crate) const DESKTOP: Screen = Screen {
+pub(crate) const DESKTOP: BrowserViewport = BrowserViewport {
     width: 1440,
     height: 900,
     is_dark: false,
     has_reduced_motion: false,
 };
-pub(crate) const PHONE: Screen = Screen {
+pub(crate) const PHONE: BrowserViewport = BrowserViewport {
     width: 390,
     height: 844,
     is_dark: true,
@@ -128,10 +128,10 @@ pub(crate) const PHONE: Screen = Screen {
 };
 
 /// Saves a picture for the documentation, if `RAFT_TEST_PICTURES` points to a directory for it.
-pub(crate) async fn save_picture(browser: &mut Browser, name: &str, is_whole: bool) {
+pub(crate) async fn save_screenshot(browser: &mut HeadlessBrowser, name: &str, is_whole: bool) {
     if let Some(directory) = std::env::var_os("RAFT_TEST_PICTURES") {
         browser
-            .save_picture(&Path::new(&directory).join(name), is_whole)
+            .save_screenshot(&Path::new(&directory).join(name), is_whole)
             .await;
     }
 }
@@ -150,7 +150,7 @@ const RECORD: &str = "(() => {
 })()";
 
 /// Waits until a JavaScript expression is true in the page.
-pub(crate) async fn wait_until(browser: &mut Browser, what: &str, expression: &str) {
+pub(crate) async fn wait_until(browser: &mut HeadlessBrowser, what: &str, expression: &str) {
     let browser = tokio::sync::Mutex::new(browser);
     eventually(what, async || {
         let mut browser = browser.lock().await;
@@ -164,7 +164,7 @@ pub(crate) async fn wait_until(browser: &mut Browser, what: &str, expression: &s
 }
 
 /// Gives a second copy of the page's history a cluster that was fast, and has committed nothing for ten seconds.
-async fn expect_no_rate_after_a_stop(browser: &mut Browser) {
+async fn expect_no_rate_after_a_stop(browser: &mut HeadlessBrowser) {
     let script = "import('/history.js?copy').then(({remember, rate}) => {
         for (let second = 0; second <= 20; second++) {
             remember({at: 1000 * second, members: [{error: null, committed: 20000 * Math.min(second, 10)}]});
@@ -179,7 +179,7 @@ const OPERATIONS_FIT: &str =
     "operations.children.length === 8 && operations.getBoundingClientRect().bottom <= innerHeight";
 
 /// The name, the figures and the operations are visible without scrolling.
-async fn expect_overview(browser: &mut Browser) {
+async fn expect_overview(browser: &mut HeadlessBrowser) {
     wait_until(
         browser,
         "the name",
@@ -197,7 +197,7 @@ async fn expect_overview(browser: &mut Browser) {
 }
 
 /// The filter finds operation 4, which is no longer among the latest and has this subject.
-async fn expect_filter(browser: &mut Browser, subject: &str) {
+async fn expect_filter(browser: &mut HeadlessBrowser, subject: &str) {
     let subject = Value::from(subject);
     let only_match = format!(
         "operations.children.length === 1 && operations.querySelector('.subject').textContent === {subject} \
@@ -218,7 +218,7 @@ async fn expect_filter(browser: &mut Browser, subject: &str) {
 }
 
 /// Consumers appear with their parked and failing queues, whose subjects and errors stay text.
-async fn expect_consumer(browser: &mut Browser, cluster: &Cluster, running: u32) {
+async fn expect_consumer(browser: &mut HeadlessBrowser, cluster: &TestCluster, running: u32) {
     let subject = "<img src=x onerror=failures.push('queue')>\u{202e}cba";
     let error = format!(
         "<script>failures.push('error')</script>\u{2069}\u{202e}{}",
@@ -243,7 +243,7 @@ async fn expect_consumer(browser: &mut Browser, cluster: &Cluster, running: u32)
     );
     wait_until(browser, "the parked queue", &is_shown).await;
 
-    let billing = crate::consumers::Consumer::at(cluster, running, "billing");
+    let billing = crate::consumers::ConsumerHttpClient::at(cluster, running, "billing");
     let lease = billing.lease("").await;
     let nack = json!({"action": "nack", "delay": "1h", "error": error});
     assert!(billing.end(&lease, nack).await);
@@ -253,15 +253,15 @@ async fn expect_consumer(browser: &mut Browser, cluster: &Cluster, running: u32)
     expect_width_to_fit(browser).await;
 }
 
-pub(crate) async fn expect_width_to_fit(browser: &mut Browser) {
+pub(crate) async fn expect_width_to_fit(browser: &mut HeadlessBrowser) {
     let width = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
     wait_until(browser, "the page to fit the screen", width).await;
 }
 
 #[test_support::test(Browser)]
 async fn browser_shows_operations_and_the_death_of_a_leader() {
-    let mut browser = Browser::start().await;
-    let mut cluster = Cluster::start(Options::quick().of(5)).await;
+    let mut browser = HeadlessBrowser::start().await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(5)).await;
     let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0", "--name", "orders"]);
     let address = address_of_page(&mut ui).await;
     browser.show_on(DESKTOP).await;
@@ -330,7 +330,7 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
         wait_until(&mut browser, step, &is_shown).await;
         if step == "sends AppendEntries" {
             wait_until(&mut browser, "a moving message", "moved").await;
-            save_picture(&mut browser, "console.png", false).await;
+            save_screenshot(&mut browser, "console.png", false).await;
         }
     }
 
@@ -362,7 +362,7 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
         "document.getAnimations().length === 0",
     )
     .await;
-    save_picture(&mut browser, "console-phone.png", false).await;
+    save_screenshot(&mut browser, "console-phone.png", false).await;
     expect_consumer(&mut browser, &cluster, cluster.others(&[killed])[0]).await;
     expect_no_rate_after_a_stop(&mut browser).await;
     let failures = browser.evaluate("failures").await;

@@ -2,18 +2,18 @@
 
 use std::process::Stdio;
 
-use processes::browser::Browser;
-use processes::cluster::{Cluster, Options};
-use processes::process::Process;
+use processes::browser::HeadlessBrowser;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use raftlog_client::testing::DevServer;
 use raftlog_client::{Append, Client, NewOperation};
 use serde_json::json;
 
 use crate::console::{
-    DESKTOP, FAILURES, PHONE, address_of_page, expect_width_to_fit, save_picture, wait_until,
+    DESKTOP, FAILURES, PHONE, address_of_page, expect_width_to_fit, save_screenshot, wait_until,
 };
-use crate::consumers::{Consumer, workers};
+use crate::consumers::{ConsumerHttpClient, workers};
 
 /// Short names for what the page shows.
 const HELPERS: &str = "
@@ -41,12 +41,12 @@ async fn append(client: &Client, operations: impl IntoIterator<Item = NewOperati
     client.append(Append::new(operations)).await.expect("an append");
 }
 
-async fn run(browser: &mut Browser, script: &str) {
+async fn run(browser: &mut HeadlessBrowser, script: &str) {
     browser.evaluate(script).await.expect(script);
 }
 
 /// Follows a link or presses a button with the keyboard.
-async fn enter(browser: &mut Browser, selector: &str) {
+async fn enter(browser: &mut HeadlessBrowser, selector: &str) {
     run(
         browser,
         &format!("document.querySelector({}).focus()", json!(selector)),
@@ -55,7 +55,7 @@ async fn enter(browser: &mut Browser, selector: &str) {
     browser.press("Enter", 13).await;
 }
 
-async fn type_prefix(browser: &mut Browser, prefix: &str) {
+async fn type_prefix(browser: &mut HeadlessBrowser, prefix: &str) {
     let typing = format!(
         "prefix.value = {}; prefix.dispatchEvent(new Event('input'))",
         json!(prefix)
@@ -63,13 +63,13 @@ async fn type_prefix(browser: &mut Browser, prefix: &str) {
     run(browser, &typing).await;
 }
 
-async fn expect_texts(browser: &mut Browser, selector: &str, expected: &str) {
+async fn expect_texts(browser: &mut HeadlessBrowser, selector: &str, expected: &str) {
     let is_shown = format!("texts({}) === {}", json!(selector), json!(expected));
     wait_until(browser, selector, &is_shown).await;
 }
 
 /// Appends the events 1 to 151. More subjects have the prefix `orders/` than one call lists.
-async fn expect_pages(browser: &mut Browser, client: &Client) {
+async fn expect_pages(browser: &mut HeadlessBrowser, client: &Client) {
     let order = |number| NewOperation::new("{}").subject(format!("orders/{number}"));
     append(
         client,
@@ -107,7 +107,7 @@ async fn expect_pages(browser: &mut Browser, client: &Client) {
 }
 
 /// Appends the events 152 to 154, to the subject that the page shows.
-async fn expect_json(browser: &mut Browser, client: &Client) {
+async fn expect_json(browser: &mut HeadlessBrowser, client: &Client) {
     let event =
         |kind: &str, data: &'static str| NewOperation::new(data).subject("orders/104").header("type", kind);
     let placed = r#"{"customer":"ann","items":[{"sku":"apple","count":2}],"total":19.90}"#;
@@ -125,7 +125,7 @@ async fn expect_json(browser: &mut Browser, client: &Client) {
     let has_date = r"/^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}$/.test(list.querySelector('time').textContent)";
     wait_until(browser, "a date", has_date).await;
     expect_texts(browser, "#subjects [aria-current=true] bdi", "orders/104").await;
-    save_picture(browser, "console-events.png", false).await;
+    save_screenshot(browser, "console-events.png", false).await;
 
     append(client, [event("odd", ORDER).header("specversion", "1.0")]).await;
     expect_texts(browser, ".event:first-child pre", FORMATTED).await;
@@ -137,7 +137,7 @@ async fn expect_json(browser: &mut Browser, client: &Client) {
 }
 
 /// Appends the events 155 to 157, and opens their subject, which is the only one with its prefix.
-async fn expect_any_data(browser: &mut Browser, client: &Client) {
+async fn expect_any_data(browser: &mut HeadlessBrowser, client: &Client) {
     let subject = "<img src=x onerror=failures.push(1)> +&?#%\u{202e}cba";
     let text = "<script>failures.push(2)</script>\u{1b}\u{2066}";
     let large = "漢".repeat(3_000);
@@ -198,7 +198,7 @@ async fn expect_any_data(browser: &mut Browser, client: &Client) {
 }
 
 /// The replicator starts again from a snapshot, without its history.
-async fn drop_history(cluster: &mut Cluster, client: &Client) {
+async fn drop_history(cluster: &mut TestCluster, client: &Client) {
     eventually("the node to compact its log", async || {
         append(client, [NewOperation::new("filler")]).await;
         let first = cluster
@@ -215,16 +215,16 @@ async fn drop_history(cluster: &mut Cluster, client: &Client) {
 
 #[test_support::test(Browser)]
 async fn browser_shows_subjects_and_follows_their_events() {
-    let mut browser = Browser::start().await;
+    let mut browser = HeadlessBrowser::start().await;
     let flags = ["--snapshot-every-operations", "10"];
-    let mut cluster = Cluster::start(Options::quick().of(1).with_node_flags(&flags)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1).with_node_flags(&flags)).await;
     let client = cluster.client(raftlog_client::Options::default());
-    let refusal = cluster.directory().join("refusal");
-    let mut ui = Process::spawn_with(
+    let rejection = cluster.directory().join("refusal");
+    let mut ui = TestProcess::spawn_with(
         "ui",
         processes::binaries::path("raftctl"),
         &cluster.with_addresses(&["ui", "--port", "0", "--name", "shop"]),
-        &[("RAFTCTL_UI_REFUSAL_FILE", refusal.to_str().unwrap())],
+        &[("RAFTCTL_UI_REFUSAL_FILE", rejection.to_str().unwrap())],
         Stdio::null(),
     );
     let address = address_of_page(&mut ui).await;
@@ -252,14 +252,14 @@ async fn browser_shows_subjects_and_follows_their_events() {
     expect_json(&mut browser, &client).await;
     expect_any_data(&mut browser, &client).await;
 
-    std::fs::write(&refusal, "ask for a rule").unwrap();
-    let is_refused = "shows('ask for a rule') && list.children.length + subjects.children.length === 0";
-    wait_until(&mut browser, "a refusal", is_refused).await;
+    std::fs::write(&rejection, "ask for a rule").unwrap();
+    let is_rejected = "shows('ask for a rule') && list.children.length + subjects.children.length === 0";
+    wait_until(&mut browser, "a refusal", is_rejected).await;
     let status = browser
         .evaluate("fetch('/events/data/1').then((it) => it.status)")
         .await;
     assert_eq!(status, Ok(json!(403)));
-    std::fs::remove_file(&refusal).unwrap();
+    std::fs::remove_file(&rejection).unwrap();
     enter(&mut browser, "#retry").await;
     wait_until(
         &mut browser,
@@ -295,13 +295,13 @@ async fn browser_shows_subjects_and_follows_their_events() {
 
 #[test_support::test(Browser)]
 async fn an_open_page_replaces_an_erased_event() {
-    let mut browser = Browser::start().await;
+    let mut browser = HeadlessBrowser::start().await;
     let raftctl = || processes::binaries::path("raftctl");
     let server = DevServer::start_binary(raftctl(), &["--allow-erasure"]).unwrap();
     let client = server.client().unwrap();
     append(&client, [NewOperation::new("s3cret").subject("users/ann")]).await;
     let arguments = ["--endpoints", server.address(), "ui", "--port", "0"].map(str::to_owned);
-    let mut ui = Process::spawn_with("ui", raftctl(), &arguments, &[], Stdio::null());
+    let mut ui = TestProcess::spawn_with("ui", raftctl(), &arguments, &[], Stdio::null());
     let address = address_of_page(&mut ui).await;
     // This view fills the server's cache.
     let overview = format!("http://{address}/");
@@ -334,10 +334,12 @@ async fn an_open_page_replaces_an_erased_event() {
 
 #[test_support::test(Browser)]
 async fn browser_shows_how_far_each_consumer_is_with_a_subject() {
-    let mut browser = Browser::start().await;
+    let mut browser = HeadlessBrowser::start().await;
     let (cluster, consumer) = workers::start(json!({"prefixes": ["orders/"]})).await;
     let delayed = json!({"start": "first", "prefixes": ["orders/"], "delay": "1h"});
-    Consumer::at(&cluster, 1, "timeouts").create(delayed).await;
+    ConsumerHttpClient::at(&cluster, 1, "timeouts")
+        .create(delayed)
+        .await;
     consumer.http.append("orders/42", "placed").await;
     let worker = consumer.as_worker("pod-1");
     let lease = worker.lease("").await;
@@ -360,7 +362,7 @@ async fn browser_shows_how_far_each_consumer_is_with_a_subject() {
             .end(&lease, json!({"action": "park", "error": error}))
             .await
     );
-    consumer.ask("POST /pause", json!(null)).await.json(200);
+    consumer.request("POST /pause", json!(null)).await.json(200);
     let commands =
         "raftctl consumer retry c --subject orders/42|raftctl consumer drop c 1|raftctl consumer resume c";
     expect_texts(&mut browser, ".held-up code", commands).await;

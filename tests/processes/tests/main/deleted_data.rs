@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 
 #[test_support::test]
 async fn node_acknowledges_nothing_after_its_directory_is_deleted() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     cluster.submit(1, "first").await.expect("the cluster works");
     fs::remove_dir_all(cluster.node(1).directory()).expect("it can be deleted");
     cluster
@@ -24,7 +24,7 @@ async fn node_acknowledges_nothing_after_its_directory_is_deleted() {
 
 #[test_support::test]
 async fn idle_processes_notice_that_their_directories_are_gone() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let follower = cluster.others(&[cluster.leader().await])[0];
     let aside = cluster.directory().join("aside");
     fs::remove_dir_all(cluster.replicator(follower).directory()).expect("it can be deleted");

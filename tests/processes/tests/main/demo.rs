@@ -1,8 +1,8 @@
 //! `raftctl demo`, which starts ten processes and a client, labels their output, and removes everything at the end.
 
 use crate::console;
-use processes::ports::Ports;
-use processes::process::{self, Finished, Process};
+use processes::ports::ReservedPorts;
+use processes::process::{self, FinishedProcess, TestProcess};
 use processes::wait::eventually;
 use processes::{binaries, manual};
 use rustix::process::{Pid, Signal};
@@ -13,18 +13,18 @@ use std::process::Stdio;
 use tempfile::TempDir;
 
 /// Distances of the replicators' ports and of the HTTP ports from the nodes' ports.
-const DISTANCES: [u16; 3] = [1_000, 3_000, 4_000];
+const PORT_OFFSETS: [u16; 3] = [1_000, 3_000, 4_000];
 
-struct Demo {
-    ports: Ports,
+struct DemoFixture {
+    ports: ReservedPorts,
     /// `TMPDIR` of the demo.
     temporary: TempDir,
 }
 
-impl Demo {
+impl DemoFixture {
     fn prepare() -> Self {
         Self {
-            ports: Ports::claim_with(&DISTANCES),
+            ports: ReservedPorts::claim_with(&PORT_OFFSETS),
             temporary: tempfile::tempdir().expect("a temporary directory"),
         }
     }
@@ -39,10 +39,10 @@ impl Demo {
         arguments
     }
 
-    fn start(&self, more: &[&str]) -> Process {
+    fn start(&self, more: &[&str]) -> TestProcess {
         let temporary = self.temporary.path().display().to_string();
         let raftctl = binaries::path("raftctl");
-        Process::spawn_with(
+        TestProcess::spawn_with(
             "demo",
             raftctl,
             &self.arguments(more),
@@ -51,7 +51,7 @@ impl Demo {
         )
     }
 
-    async fn run(&self, more: &[&str]) -> Finished {
+    async fn run(&self, more: &[&str]) -> FinishedProcess {
         process::run(binaries::path("raftctl"), &self.arguments(more), b"").await
     }
 
@@ -63,7 +63,7 @@ impl Demo {
 }
 
 /// The IDs of the demo's child processes.
-fn children(demo: &Process) -> Vec<u32> {
+fn children(demo: &TestProcess) -> Vec<u32> {
     let children = test_support::process::children(demo.id());
     children.into_iter().map(|(id, _)| id).collect()
 }
@@ -83,7 +83,7 @@ async fn wait_until_gone(processes: &[u32]) {
 
 #[test_support::test]
 async fn the_demo_executes_its_operations_on_every_replicator() {
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     let mut process = demo.start(&["--operations", "3", "--interval", "200ms"]);
     let status = process.wait().await;
     assert!(status.success(), "{status}: {:?}", process.stderr());
@@ -114,10 +114,10 @@ async fn the_demo_executes_its_operations_on_every_replicator() {
     assert_eq!(demo.leftovers(), 0, "the temporary data are removed");
 }
 
-/// The page is not worth ending the demo, so a port in use does not matter.
+/// The demo continues without the web UI if that port is in use.
 #[test_support::test]
 async fn the_demo_serves_a_page_that_shows_its_cluster() {
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     let usual = demo.ports.at(1) + 2_999;
     for (flags, is_busy) in [
         (&["--nodes", "3", "--retain-all"][..], false),
@@ -152,7 +152,7 @@ async fn the_demo_serves_a_page_that_shows_its_cluster() {
 async fn the_demo_prints_commands_that_work_and_admits_listed_origins() {
     let curl = test_support::requirements::binary("curl");
     test_support::requirements::binary("jq");
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     let origin = "http://localhost:3000";
     for more in [&["--cors-origin", origin][..], &["--tls"]] {
         let mut process = demo.start(&[&["--nodes", "1"], more].concat());
@@ -194,13 +194,13 @@ async fn the_demo_prints_commands_that_work_and_admits_listed_origins() {
         process.signal(Signal::INT);
         assert_eq!(process.wait().await.code(), Some(0), "{:?}", process.stderr());
     }
-    let refused = demo.run(&["--cors-origin", "localhost:3000/"]).await;
-    refused.expect(2, &["--cors-origin"]);
+    let rejected = demo.run(&["--cors-origin", "localhost:3000/"]).await;
+    rejected.expect(2, &["--cors-origin"]);
 }
 
 #[test_support::test]
 async fn heartbeats_can_be_hidden() {
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     let mut process = demo.start(&[
         "--nodes",
         "3",
@@ -223,7 +223,7 @@ async fn heartbeats_can_be_hidden() {
 
 #[test_support::test]
 async fn ctrl_c_stops_all_processes_and_deletes_temporary_data() {
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     let mut process = demo.start(&["--interval", "100ms"]);
     process
         .wait_for_line_after(0, "the execution of the second operation", |line| {
@@ -241,7 +241,7 @@ async fn ctrl_c_stops_all_processes_and_deletes_temporary_data() {
 
 #[test_support::test]
 async fn a_given_data_directory_is_kept_and_used_again() {
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     let directory = demo.temporary.path().join("kept");
     let directory = directory.to_str().expect("UTF-8");
     for last in ["operation-2", "operation-4"] {
@@ -268,7 +268,7 @@ async fn a_given_data_directory_is_kept_and_used_again() {
 
 #[test_support::test]
 async fn a_port_in_use_stops_the_demo() {
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     for distance in [0, 1_000, 3_000, 4_000] {
         let port = demo.ports.at(3) + distance;
         let _holder = TcpListener::bind(("127.0.0.1", port)).expect("the port is reserved");
@@ -282,7 +282,7 @@ async fn a_port_in_use_stops_the_demo() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_killed_process_is_started_again() {
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     let mut process = demo.start(&["--nodes", "3", "--interval", "100ms"]);
     process
         .wait_for_line_after(0, "the execution of the first operation", |line| {
@@ -328,7 +328,7 @@ fn command_line(process: u32) -> String {
 
 #[test_support::test]
 async fn a_process_that_keeps_failing_ends_the_demo() {
-    let demo = Demo::prepare();
+    let demo = DemoFixture::prepare();
     let directory = demo.temporary.path().join("kept");
     fs::create_dir(&directory).expect("a new directory");
     fs::write(directory.join("node2"), "not a directory").expect("a new file");

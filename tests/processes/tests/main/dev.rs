@@ -4,16 +4,16 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 
 use processes::binaries;
-use processes::process::{self, Finished, Process};
+use processes::process::{self, FinishedProcess, TestProcess};
 use processes::wait::eventually;
 use raftlog_client::testing::DevServer;
 use raftlog_client::{Append, NewOperation};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::http_api::client::Http;
+use crate::http_api::client::TestHttpClient;
 
-async fn raftctl(arguments: &[&str]) -> Finished {
+async fn raftctl(arguments: &[&str]) -> FinishedProcess {
     process::run(binaries::path("raftctl"), arguments, b"").await
 }
 
@@ -36,8 +36,8 @@ async fn a_data_directory_keeps_the_log_for_a_start_on_another_port() {
     assert!(DevServer::start_binary(binaries::path("raftctl"), &["--nonsense"]).is_err());
 }
 
-fn http(server: &DevServer) -> Http {
-    Http::at(server.address().parse::<SocketAddr>().unwrap().port().into())
+fn http(server: &DevServer) -> TestHttpClient {
+    TestHttpClient::at(server.address().parse::<SocketAddr>().unwrap().port().into())
 }
 
 #[test_support::test]
@@ -50,10 +50,10 @@ async fn containers_and_listed_host_names_are_accepted() {
         ("log.example", 200),
         ("other.example", 403),
     ] {
-        let answer = http(&server)
-            .ask("POST /v1/operations", &[("host", host)], "placed")
+        let response = http(&server)
+            .request("POST /v1/operations", &[("host", host)], "placed")
             .await;
-        assert_eq!(answer.status, status, "{host}");
+        assert_eq!(response.status, status, "{host}");
     }
 }
 
@@ -125,11 +125,11 @@ async fn parked_list_names_the_consumers_with_parked_queues() {
     raftctl(&list).await.expect(0, &["No operation is parked"]);
 
     let pulled = api
-        .ask("POST /v1/consumers/mailer/pull?wait=20s", &[], "")
+        .request("POST /v1/consumers/mailer/pull?wait=20s", &[], "")
         .await
         .json(200);
     let park = json!({"acks": [{"token": pulled["leases"][0]["token"], "action": "park"}]});
-    api.ask("POST /v1/consumers/mailer/ack", &json, park.to_string())
+    api.request("POST /v1/consumers/mailer/ack", &json, park.to_string())
         .await
         .json(200);
     let listed = raftctl(&list).await;
@@ -153,7 +153,7 @@ async fn a_member_with_a_state_machine_leaves_nothing_after_sigterm() {
         ("TMPDIR", temporary.path().to_str().unwrap()),
         ("RAFT_ACCESS", "/no/such/file"),
     ];
-    let mut dev = Process::spawn_with(
+    let mut dev = TestProcess::spawn_with(
         "dev",
         binaries::path("raftctl"),
         &arguments,
@@ -214,7 +214,7 @@ async fn a_state_machine_that_does_not_listen_is_reported() {
         "sleep",
         "600",
     ];
-    let mut dev = Process::spawn("dev", binaries::path("raftctl"), &arguments);
+    let mut dev = TestProcess::spawn("dev", binaries::path("raftctl"), &arguments);
     eventually("the warning", async || {
         let said = dev.stderr().join("\n");
         said.contains("STATE_MACHINE_LISTEN").then_some(()).ok_or(said)

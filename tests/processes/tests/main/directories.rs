@@ -1,6 +1,6 @@
 //! Lost data directories.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::holds_for;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
@@ -8,13 +8,13 @@ use raftlog_proto::v1::Role;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Many election timeouts of [`Options::quick`].
-const A_WHILE: Duration = Duration::from_secs(5);
+/// Many election timeouts of [`TestClusterConfig::quick`].
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(5);
 
 /// The first start needs all nodes, and reports those that are missing.
 #[test_support::test]
 async fn a_cluster_forms_once_all_nodes_have_started() {
-    let mut cluster = Cluster::prepare(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(3)).await;
     for node in 1..=2 {
         cluster.replicator(node).start();
         cluster.node(node).start();
@@ -22,14 +22,14 @@ async fn a_cluster_forms_once_all_nodes_have_started() {
     for node in 1..=2 {
         cluster.wait_until_unready(node, &["Node 3"]).await;
     }
-    let refused = cluster
+    let rejected = cluster
         .submit(1, "too early")
         .await
         .expect_err("there is no cluster yet");
-    let reason = reason_of(&refused);
+    let reason = reason_of(&rejected);
     assert!(
         matches!(reason.as_deref(), Some(reason::NO_LEADER)),
-        "{refused:?}"
+        "{rejected:?}"
     );
     holds_for(Duration::from_secs(2), "no cluster without node 3", async || {
         check_unformed(&cluster, &[1, 2]).await
@@ -47,7 +47,7 @@ async fn a_cluster_forms_once_all_nodes_have_started() {
 /// acknowledged.
 #[test_support::test]
 async fn a_node_that_lost_its_directory_does_not_vote() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("directory", 16, 6);
     load.wait_for_acknowledgements(200).await;
     let leader = cluster.leader().await;
@@ -71,7 +71,7 @@ async fn a_node_that_lost_its_directory_does_not_vote() {
         cluster.wait_until_unready(node, &[]).await;
     }
     holds_for(
-        A_WHILE,
+        OBSERVATION_PERIOD,
         "no leader with a majority of old voters missing",
         async || {
             for &node in &left {
@@ -107,7 +107,7 @@ async fn a_node_that_lost_its_directory_does_not_vote() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick()).await;
     cluster.submit(1, "before").await.expect("the cluster works");
     cluster.settled_logs(&cluster.numbers()).await;
     let lost = [1, 2, 3];
@@ -125,7 +125,7 @@ async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
         cluster.wait_until_unready(node, &["Node 4", "Node 5"]).await;
     }
     holds_for(
-        A_WHILE,
+        OBSERVATION_PERIOD,
         "no second cluster while the others are down",
         async || check_unformed(&cluster, &lost).await,
     )
@@ -138,16 +138,20 @@ async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
     for node in [4, 5] {
         cluster.wait_until_unready(node, &["eader"]).await;
     }
-    holds_for(A_WHILE, "no second cluster next to the others", async || {
-        check_unformed(&cluster, &lost).await?;
-        for node in [4, 5] {
-            let status = cluster.status(node).await.map_err(|error| error.to_string())?;
-            if status.role() == Role::Leader {
-                return Err(format!("node {node} leads with two of five voters"));
+    holds_for(
+        OBSERVATION_PERIOD,
+        "no second cluster next to the others",
+        async || {
+            check_unformed(&cluster, &lost).await?;
+            for node in [4, 5] {
+                let status = cluster.status(node).await.map_err(|error| error.to_string())?;
+                if status.role() == Role::Leader {
+                    return Err(format!("node {node} leads with two of five voters"));
+                }
             }
-        }
-        Ok(())
-    })
+            Ok(())
+        },
+    )
     .await;
     cluster
         .raftctl(&["submit", "--timeout=3s", "refused everywhere"])
@@ -155,7 +159,7 @@ async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
         .expect(3, &["leader"]);
 }
 
-async fn check_unformed(cluster: &Cluster, nodes: &[u32]) -> Result<(), String> {
+async fn check_unformed(cluster: &TestCluster, nodes: &[u32]) -> Result<(), String> {
     for &node in nodes {
         let status = cluster.status(node).await.map_err(|error| error.to_string())?;
         if status.role() != Role::Unformed || status.cluster_id != 0 {
@@ -169,7 +173,7 @@ async fn check_unformed(cluster: &Cluster, nodes: &[u32]) -> Result<(), String> 
     Ok(())
 }
 
-async fn identities(cluster: &Cluster) -> Vec<u64> {
+async fn identities(cluster: &TestCluster) -> Vec<u64> {
     let mut identities = Vec::new();
     for node in cluster.numbers() {
         identities.push(cluster.status(node).await.expect("it runs").member_id);

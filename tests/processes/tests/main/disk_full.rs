@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use processes::api;
-use processes::cluster::{Cluster, Options};
-use processes::volume::{self, Volume};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
@@ -23,14 +23,15 @@ fn operation(number: usize) -> Vec<u8> {
 }
 
 /// Submits `operation(number)` in a session, so that a retry after a timeout appends nothing twice.
-async fn submit_once(cluster: &Cluster, number: usize) -> Result<(), String> {
-    let answer = api::submit_in_session(cluster.port(1), "load", number as u64 + 1, operation(number)).await;
-    answer.map(drop).map_err(|status| status.to_string())
+async fn submit_once(cluster: &TestCluster, number: usize) -> Result<(), String> {
+    let response =
+        api::submit_in_session(cluster.port(1), "load", number as u64 + 1, operation(number)).await;
+    response.map(drop).map_err(|status| status.to_string())
 }
 
 /// Checks that the cluster has committed as many operations as `accepted` contains, and that each replicator holds the last of them.
 /// A replicator that meets a full disk drops the operations that a snapshot covers.
-async fn assert_logs_end_with(cluster: &Cluster, accepted: &[Vec<u8>]) {
+async fn assert_logs_end_with(cluster: &TestCluster, accepted: &[Vec<u8>]) {
     for (node, log) in cluster.retained_logs().await {
         let last = log.last().map(|last| last.index);
         assert_eq!(last, Some(accepted.len() as u64), "replicator {node}");
@@ -44,10 +45,10 @@ async fn assert_logs_end_with(cluster: &Cluster, accepted: &[Vec<u8>]) {
 
 /// Starts a cluster whose first node is on `volume`. No snapshot is taken during a test, so that a follower that lagged
 /// behind gets all entries.
-async fn start_on(volume: &Volume) -> Cluster {
-    Cluster::start(Options {
+async fn start_on(volume: &TestVolume) -> TestCluster {
+    TestCluster::start(TestClusterConfig {
         volumes: BTreeMap::from([(1, volume.path().to_owned())]),
-        ..Options::quick()
+        ..TestClusterConfig::quick()
             .of(3)
             .with_node_flags(&["--snapshot-every-bytes", "16MiB"])
     })
@@ -56,10 +57,10 @@ async fn start_on(volume: &Volume) -> Cluster {
 
 #[test_support::test]
 async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
-    let volumes = Volume::mount_each(2, VOLUME_MEBIBYTES);
-    let mut cluster = Cluster::start(Options {
+    let volumes = TestVolume::mount_each(2, VOLUME_MEBIBYTES);
+    let mut cluster = TestCluster::start(TestClusterConfig {
         volumes: volume::directories(&volumes),
-        ..Options::quick().of(3)
+        ..TestClusterConfig::quick().of(3)
     })
     .await;
     // The leader has space, and learns from the others that their disks are full.
@@ -68,11 +69,11 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
         volume.fill(0);
     }
     let mut accepted = Vec::new();
-    let refused = eventually("the error for full disks", async || {
+    let rejected = eventually("the error for full disks", async || {
         let next = operation(accepted.len());
         match cluster.submit(1, next.clone()).await {
-            Ok(answer) => {
-                assert_eq!(answer.index, accepted.len() as u64 + 1);
+            Ok(response) => {
+                assert_eq!(response.index, accepted.len() as u64 + 1);
                 accepted.push(next);
                 Err(format!("{} accepted", accepted.len()))
             }
@@ -80,11 +81,11 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
         }
     })
     .await;
-    let told = (refused.code(), reason_of(&refused));
+    let told = (rejected.code(), reason_of(&rejected));
     assert_eq!(
         told,
         (Code::ResourceExhausted, Some(reason::DISK_FULL.into())),
-        "{refused:?}"
+        "{rejected:?}"
     );
     let through_a_follower = cluster
         .submit(2, "through a follower")
@@ -100,7 +101,7 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
     assert!(told.body.contains("submissions are refused"), "{told:?}");
 
     // Space on a majority of disks is enough.
-    volumes[&2].make_room();
+    volumes[&2].free_space();
     let last = operation(accepted.len());
     eventually("operations to be accepted again", async || {
         cluster
@@ -110,7 +111,7 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
     })
     .await;
     accepted.push(last);
-    volumes[&1].make_room();
+    volumes[&1].free_space();
     cluster.wait_until_ready().await;
     assert_logs_end_with(&cluster, &accepted).await;
 }
@@ -118,7 +119,7 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_leader_with_a_full_disk_transfers_leadership() {
-    let volume = Volume::mount(VOLUME_MEBIBYTES);
+    let volume = TestVolume::mount(VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volume).await;
     cluster.make_leader(1).await;
     volume.fill(0);
@@ -128,9 +129,9 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     // meanwhile.
     while load < 80 {
         let index = eventually("an operation to be appended", async || {
-            let answer = api::submit_in_session(port, "load", load + 1, operation(0)).await;
-            answer
-                .map(|answer| answer.index)
+            let response = api::submit_in_session(port, "load", load + 1, operation(0)).await;
+            response
+                .map(|response| response.index)
                 .map_err(|status| status.to_string())
         })
         .await;
@@ -139,7 +140,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     }
     assert_ne!(cluster.leader().await, 1);
     assert!(cluster.status(1).await.expect("it runs").disk_full);
-    volume.make_room();
+    volume.free_space();
     cluster.wait_until_ready().await;
     assert_logs_end_with(&cluster, &vec![operation(0); 80]).await;
 }
@@ -147,7 +148,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_follower_with_a_full_disk_delays_no_commit() {
-    let volume = Volume::mount(VOLUME_MEBIBYTES);
+    let volume = TestVolume::mount(VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volume).await;
     cluster.make_leader(2).await;
     volume.fill(0);
@@ -159,7 +160,7 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
             .await
             .expect("two of three have room");
     }
-    volume.make_room();
+    volume.free_space();
     cluster.wait_until_ready().await;
     assert_logs_end_with(&cluster, &(0..count).map(operation).collect::<Vec<_>>()).await;
 }
@@ -178,12 +179,14 @@ async fn reads_survive_failovers_after_a_burst_has_filled_the_disks_of_the_follo
 }
 
 async fn read_after_failovers(full: &[u32], mebibytes: u32) {
-    let mount = |&node: &u32| (node, Volume::mount(mebibytes));
-    let volumes: BTreeMap<u32, Volume> = full.iter().map(mount).collect();
-    let mut options = Options::quick().of(3).with_node_flags(&["--retain-all"]);
+    let mount = |&node: &u32| (node, TestVolume::mount(mebibytes));
+    let volumes: BTreeMap<u32, TestVolume> = full.iter().map(mount).collect();
+    let mut options = TestClusterConfig::quick()
+        .of(3)
+        .with_node_flags(&["--retain-all"]);
     options.replicator_flags.push("--retain-all".to_owned());
     options.volumes = volume::directories(&volumes);
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     cluster.make_leader(1).await;
     cluster.submit(1, "first").await.expect("the disks have space");
     for volume in volumes.values() {
@@ -194,10 +197,10 @@ async fn read_after_failovers(full: &[u32], mebibytes: u32) {
         for _ in 0..16 {
             burst.spawn(api::submit(cluster.port(1), vec![b'.'; 900_000]));
         }
-        let answers = burst.join_all().await;
-        let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
-        let is_refused = errors.any(|error| reason_of(error).as_deref() == Some(reason::DISK_FULL));
-        is_refused.then_some(()).ok_or_else(|| format!("{answers:?}"))
+        let responses = burst.join_all().await;
+        let mut errors = responses.iter().filter_map(|response| response.as_ref().err());
+        let is_rejected = errors.any(|error| reason_of(error).as_deref() == Some(reason::DISK_FULL));
+        is_rejected.then_some(()).ok_or_else(|| format!("{responses:?}"))
     })
     .await;
 
@@ -220,12 +223,12 @@ async fn read_after_failovers(full: &[u32], mebibytes: u32) {
     })
     .await;
     for volume in volumes.values() {
-        volume.make_room();
+        volume.free_space();
     }
     cluster.raftctl(&["submit", "again"]).await.expect(0, &[]);
 }
 
-async fn assert_history_is_readable(cluster: &Cluster, node: u32) {
+async fn assert_history_is_readable(cluster: &TestCluster, node: u32) {
     let log = eventually("a linearizable read", async || {
         let log = api::read_log(cluster.replicator_port(node)).await;
         log.map_err(|status| format!("replicator {node}: {status}"))
@@ -249,11 +252,11 @@ async fn a_cluster_starts_on_full_btrfs_disks() {
 /// Kills everything while all disks are full and logs are compacted. The cluster elects a leader without any space.
 async fn start_on_full_disks(kind: &str, mebibytes: u32) {
     let volumes: BTreeMap<_, _> = (1..=3)
-        .map(|node| (node, Volume::mount_file_system(kind, mebibytes)))
+        .map(|node| (node, TestVolume::mount_file_system(kind, mebibytes)))
         .collect();
-    let mut cluster = Cluster::start(Options {
+    let mut cluster = TestCluster::start(TestClusterConfig {
         volumes: volume::directories(&volumes),
-        ..Options::quick()
+        ..TestClusterConfig::quick()
             .of(3)
             .with_node_flags(&["--snapshot-every-operations", "10"])
     })
@@ -279,7 +282,7 @@ async fn start_on_full_disks(kind: &str, mebibytes: u32) {
     cluster.start_all();
     cluster.wait_until_ready().await;
     for volume in volumes.values() {
-        volume.make_room();
+        volume.free_space();
     }
     eventually("an operation to be accepted", async || {
         submit_once(&cluster, accepted).await
@@ -288,14 +291,14 @@ async fn start_on_full_disks(kind: &str, mebibytes: u32) {
     assert_logs_end_with(&cluster, &(0..=accepted).map(operation).collect::<Vec<_>>()).await;
 }
 
-/// As on ZFS, preallocated files hold no space. An empty ballast keeps the node from allocating its reserve segment again.
+/// As on ZFS, preallocated files hold no space. An empty disk reserve file keeps the node from allocating its reserve segment again.
 #[test_support::test]
 async fn a_ballast_holds_the_reserve_where_preallocation_does_not() {
     test_support::requirements::binary("fallocate");
-    let volumes = Volume::mount_each(1, 2 * VOLUME_MEBIBYTES);
-    let mut cluster = Cluster::start(Options {
+    let volumes = TestVolume::mount_each(1, 2 * VOLUME_MEBIBYTES);
+    let mut cluster = TestCluster::start(TestClusterConfig {
         volumes: volume::directories(&volumes),
-        ..Options::quick().of(1)
+        ..TestClusterConfig::quick().of(1)
     })
     .await;
     submit_once(&cluster, 0).await.unwrap();
@@ -317,20 +320,20 @@ async fn a_ballast_holds_the_reserve_where_preallocation_does_not() {
 
     volumes[&1].fill(0);
     let mut number = 2;
-    let refusal = loop {
+    let rejection = loop {
         match api::submit_in_session(cluster.port(1), "load", number as u64 + 1, operation(number)).await {
             Ok(_) => number += 1,
             Err(status) => break status,
         }
     };
     assert_eq!(
-        reason_of(&refusal).as_deref(),
+        reason_of(&rejection).as_deref(),
         Some(reason::DISK_FULL),
-        "{refusal}"
+        "{rejection}"
     );
     assert!((1..length).contains(&held()), "{} of {length}", held());
 
-    volumes[&1].make_room();
+    volumes[&1].free_space();
     eventually("an accepted operation", async || {
         submit_once(&cluster, number).await
     })
@@ -343,7 +346,7 @@ async fn a_ballast_holds_the_reserve_where_preallocation_does_not() {
 fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
     const OLD: DataFileName = DataFileName::named("old");
     const NEW: DataFileName = DataFileName::named("new");
-    let volume = Volume::mount_file_system("btrfs", 256);
+    let volume = TestVolume::mount_file_system("btrfs", 256);
     let directory = volume.path().join("data");
     let mut disk = FileDisk::open(&directory).expect("it can be opened");
     let content: Vec<u8> = (0..1_u32 << 20).flat_map(u32::to_le_bytes).collect();
@@ -389,9 +392,9 @@ fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
 /// The `log` executor has executed an operation once its line is written.
 #[test_support::test]
 async fn a_log_executor_waits_while_its_output_disk_is_full() {
-    let volume = Volume::mount(1);
+    let volume = TestVolume::mount(1);
     let file = volume.path().join("log");
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     cluster.replicator(1).start_logging_to(&file);
     cluster.node(1).start();
     cluster.wait_until_ready().await;
@@ -419,7 +422,7 @@ async fn a_log_executor_waits_while_its_output_disk_is_full() {
         readiness.status == 200 && readiness.body.contains("cannot write"),
         "{readiness:?}"
     );
-    volume.make_room();
+    volume.free_space();
     cluster.wait_until_executed(submitted).await;
     let written = std::fs::read_to_string(&file).expect("it can be read");
     let executed: Vec<&str> = written

@@ -1,8 +1,8 @@
 //! Disks that complete no writes for a while.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
-use processes::volume::Volume;
+use processes::volume::TestVolume;
 use processes::wait::{eventually, holds_for};
 use raftlog_proto::v1::Role;
 use std::collections::BTreeMap;
@@ -12,17 +12,17 @@ use std::time::Duration;
 const VOLUME_MEBIBYTES: u32 = 256;
 
 /// A cluster with one node whose disk can be frozen.
-async fn cluster_with(nodes: u32, volume: &Volume) -> Cluster {
+async fn cluster_with(nodes: u32, volume: &TestVolume) -> TestCluster {
     let volumes = BTreeMap::from([(1, volume.path().to_owned())]);
-    Cluster::start(Options {
+    TestCluster::start(TestClusterConfig {
         volumes,
-        ..Options::quick().of(nodes)
+        ..TestClusterConfig::quick().of(nodes)
     })
     .await
 }
 
 /// Waits until the metric has this value.
-async fn wait_until_stalled(cluster: &Cluster, node: u32, stalled: bool) {
+async fn wait_until_stalled(cluster: &TestCluster, node: u32, stalled: bool) {
     let line = format!("raftlog_node_disk_stalled {}", u8::from(stalled));
     eventually(&format!("the metric {line} of node {node}"), async || {
         let metrics = http::get(cluster.http_port(node), "/metrics").await?;
@@ -34,7 +34,7 @@ async fn wait_until_stalled(cluster: &Cluster, node: u32, stalled: bool) {
 
 #[test_support::test]
 async fn a_leader_with_a_stalled_disk_transfers_leadership_and_recovers() {
-    let volume = Volume::mount_disk(VOLUME_MEBIBYTES);
+    let volume = TestVolume::mount_disk(VOLUME_MEBIBYTES);
     let mut cluster = cluster_with(3, &volume).await;
     cluster.make_leader(1).await;
     let frozen = volume.freeze();
@@ -71,7 +71,7 @@ async fn a_leader_with_a_stalled_disk_transfers_leadership_and_recovers() {
 
 #[test_support::test]
 async fn a_node_with_a_stalled_disk_wins_no_election() {
-    let volume = Volume::mount_disk(VOLUME_MEBIBYTES);
+    let volume = TestVolume::mount_disk(VOLUME_MEBIBYTES);
     let mut cluster = cluster_with(5, &volume).await;
     cluster.make_leader(2).await;
     let frozen = volume.freeze();

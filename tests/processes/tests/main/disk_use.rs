@@ -1,8 +1,8 @@
 //! Disks that are smaller than the sum of all writes.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
-use processes::volume::{self, Volume};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
@@ -24,17 +24,17 @@ const BATCH: usize = 200;
 const BATCHES: usize = 12;
 
 /// Starts a cluster with a node on each of these volumes.
-async fn start_on(volumes: &BTreeMap<u32, Volume>) -> Cluster {
+async fn start_on(volumes: &BTreeMap<u32, TestVolume>) -> TestCluster {
     let nodes = u32::try_from(volumes.len()).expect("there are few volumes");
     let flags = ["--snapshot-every-operations", "1000000"];
-    Cluster::start(Options {
+    TestCluster::start(TestClusterConfig {
         volumes: volume::directories(volumes),
-        ..Options::quick().of(nodes).with_node_flags(&flags)
+        ..TestClusterConfig::quick().of(nodes).with_node_flags(&flags)
     })
     .await
 }
 
-fn assert_bounded(cluster: &mut Cluster) {
+fn assert_bounded(cluster: &mut TestCluster) {
     for number in cluster.numbers() {
         let node = cluster.node(number).directory().to_owned();
         for directory in [node, cluster.replicator(number).directory().to_owned()] {
@@ -65,7 +65,7 @@ fn lines(batch: usize) -> Vec<u8> {
 /// equal.
 #[test_support::test]
 async fn directories_stay_small_when_more_is_written_than_a_disk_holds() {
-    let volumes = Volume::mount_each(5, VOLUME_MEBIBYTES);
+    let volumes = TestVolume::mount_each(5, VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volumes).await;
     for batch in 0..BATCHES {
         let submitted = cluster.raftctl_with(&["submit", "--stdin"], &lines(batch)).await;
@@ -73,7 +73,7 @@ async fn directories_stay_small_when_more_is_written_than_a_disk_holds() {
         assert_bounded(&mut cluster);
     }
     let all = (BATCHES * BATCH) as u64;
-    let settled = async |cluster: &Cluster| {
+    let settled = async |cluster: &TestCluster| {
         eventually(
             "all nodes and replicators to hold and execute the same",
             async || {
@@ -112,7 +112,7 @@ async fn directories_stay_small_when_more_is_written_than_a_disk_holds() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_stopped_replicator_does_not_fill_the_disk_of_its_node() {
-    let volumes = Volume::mount_each(3, VOLUME_MEBIBYTES);
+    let volumes = TestVolume::mount_each(3, VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volumes).await;
     let leader = cluster.leader().await;
     let stuck = cluster.others(&[leader])[0];
@@ -156,12 +156,12 @@ async fn a_stopped_replicator_does_not_fill_the_disk_of_its_node() {
     assert_bounded(&mut cluster);
 }
 
-/// Stopped replicators prevent the compaction of logs. The leader refuses operations before its disk is full, and
+/// Stopped replicators prevent the compaction of logs. The leader rejects operations before its disk is full, and
 /// accepts them again once the replicators continue.
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn operations_are_refused_while_a_full_log_cannot_be_compacted() {
-    let mut cluster = Cluster::start(Options::quick().of(3).with_node_flags(&[
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3).with_node_flags(&[
         "--snapshot-every-operations",
         "1000000",
         "--snapshot-every-bytes",
@@ -172,7 +172,7 @@ async fn operations_are_refused_while_a_full_log_cannot_be_compacted() {
         cluster.replicator(node).process().signal(Signal::STOP);
     }
     let mut accepted = 0_usize;
-    let refused = eventually("the error for a full log", async || {
+    let rejected = eventually("the error for a full log", async || {
         let leader = cluster.leader().await;
         match cluster.submit(leader, vec![b'.'; 100 << 10]).await {
             Ok(_) => {
@@ -183,19 +183,19 @@ async fn operations_are_refused_while_a_full_log_cannot_be_compacted() {
         }
     })
     .await;
-    let told = (refused.code(), reason_of(&refused));
+    let told = (rejected.code(), reason_of(&rejected));
     let expected = (Code::ResourceExhausted, Some(reason::BACKPRESSURE.into()));
-    assert_eq!(told, expected, "{refused:?}");
+    assert_eq!(told, expected, "{rejected:?}");
     let options = raftlog_client::Options {
         timeout: std::time::Duration::from_secs(2),
         ..raftlog_client::Options::default()
     };
     eventually("advice about executors, and none about the rate", async || {
-        let answer = cluster
+        let response = cluster
             .client(options)
             .submit(raftlog_client::Submission::new(vec![b'.'; 100 << 10]))
             .await;
-        let told = answer.map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
+        let told = response.map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
         let is_right = told.contains("which executor") && !told.contains(" rate");
         is_right.then_some(()).ok_or(told)
     })
@@ -209,8 +209,8 @@ async fn operations_are_refused_while_a_full_log_cannot_be_compacted() {
     }
     eventually("operations to be accepted again", async || {
         let leader = cluster.leader().await;
-        let answer = cluster.submit(leader, "more").await;
-        answer.map(|_| ()).map_err(|status| status.to_string())
+        let response = cluster.submit(leader, "more").await;
+        response.map(|_| ()).map_err(|status| status.to_string())
     })
     .await;
 }

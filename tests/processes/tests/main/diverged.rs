@@ -4,28 +4,28 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use raftlog_client::{Options as ClientOptions, WaitFor};
 use state_machine::{Batch, Failed, Listen, Position, QueryError, Snapshot, StateMachine, serve_until};
 use tokio::runtime::Runtime;
 
 const NODES: usize = 3;
-/// Stands in the arguments for a missing `--replay`, and changes nothing.
+/// A placeholder for `--replay` in the arguments, which changes nothing.
 const NO_REPLAY: &str = "--log-format=plain";
 
-/// The state of a [`Summer`], which outlives its process.
-type State = Arc<Mutex<(Position, u64)>>;
+/// The state of a [`SumStateMachine`], which outlives its process.
+type SharedSumState = Arc<Mutex<(Position, u64)>>;
 
-/// Adds up numbers, and answers the sum.
-struct Summer {
-    state: State,
+/// Adds up numbers, and returns the sum.
+struct SumStateMachine {
+    state: SharedSumState,
     /// Since the upgrade, a negative number counts as 0.
     is_upgraded: bool,
     results_may_differ: bool,
 }
 
-impl StateMachine for Summer {
+impl StateMachine for SumStateMachine {
     fn position(&mut self) -> Result<Position, Failed> {
         Ok(self.state.lock().expect("no panic").0)
     }
@@ -74,9 +74,9 @@ impl StateMachine for Summer {
 }
 
 /// A state machine with its own runtime. When it is dropped, its connections break as if its process had been killed.
-pub(crate) struct Program(Option<Runtime>);
+pub(crate) struct InProcessStateMachine(Option<Runtime>);
 
-impl Program {
+impl InProcessStateMachine {
     pub(crate) fn start(socket: &Path, machine: impl StateMachine) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let listen = Listen::Unix(socket.to_owned());
@@ -85,7 +85,7 @@ impl Program {
     }
 }
 
-impl Drop for Program {
+impl Drop for InProcessStateMachine {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -96,21 +96,22 @@ impl Drop for Program {
 #[test_support::test]
 async fn verify_finds_a_state_machine_that_diverged_after_its_upgrade() {
     let sockets = tempfile::tempdir().expect("a directory");
-    let states: Vec<State> = (0..NODES).map(|_| State::default()).collect();
+    let states: Vec<SharedSumState> = (0..NODES).map(|_| SharedSumState::default()).collect();
     let start = |node: usize, is_upgraded, results_may_differ| {
-        let summer = Summer {
+        let summer = SumStateMachine {
             state: Arc::clone(&states[node - 1]),
             is_upgraded,
             results_may_differ,
         };
-        Program::start(&sockets.path().join(node.to_string()), summer)
+        InProcessStateMachine::start(&sockets.path().join(node.to_string()), summer)
     };
-    let mut programs: Vec<Program> = (1..=NODES).map(|node| start(node, false, false)).collect();
-    let mut options = Options::quick().of(3);
+    let mut programs: Vec<InProcessStateMachine> =
+        (1..=NODES).map(|node| start(node, false, false)).collect();
+    let mut options = TestClusterConfig::quick().of(3);
     let url = format!("unix://{}/{{node}}", sockets.path().display());
     let flags = ["--executor", "state-machine", "--state-machine", &url];
     options.replicator_flags.extend(flags.map(str::to_owned));
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let client = cluster.client(ClientOptions::default());
     let session = client.session("sums", 1).expect("a session");
     let submit = async |numbers: &[&'static str]| {
@@ -164,18 +165,20 @@ async fn verify_finds_a_state_machine_that_diverged_after_its_upgrade() {
 #[test_support::test]
 async fn new_member_of_an_event_store_starts_from_a_snapshot_and_changed_results_are_reported() {
     let sockets = tempfile::tempdir().expect("a directory");
-    let start = |node: usize, state: &State, is_upgraded| {
-        let summer = Summer {
+    let start = |node: usize, state: &SharedSumState, is_upgraded| {
+        let summer = SumStateMachine {
             state: Arc::clone(state),
             is_upgraded,
             results_may_differ: false,
         };
-        Program::start(&sockets.path().join(node.to_string()), summer)
+        InProcessStateMachine::start(&sockets.path().join(node.to_string()), summer)
     };
-    let mut programs: Vec<Program> = (1..=NODES)
-        .map(|node| start(node, &State::default(), false))
+    let mut programs: Vec<InProcessStateMachine> = (1..=NODES)
+        .map(|node| start(node, &SharedSumState::default(), false))
         .collect();
-    let mut options = Options::quick().of(3).with_node_flags(&["--retain-all"]);
+    let mut options = TestClusterConfig::quick()
+        .of(3)
+        .with_node_flags(&["--retain-all"]);
     let url = format!("unix://{}/{{node}}", sockets.path().display());
     let flags = [
         "--executor",
@@ -186,7 +189,7 @@ async fn new_member_of_an_event_store_starts_from_a_snapshot_and_changed_results
         NO_REPLAY,
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let client = cluster.client(ClientOptions::default());
     let session = client.session("sums", 1).expect("a session");
     for number in ["3", "-1", "4"] {
@@ -197,7 +200,7 @@ async fn new_member_of_an_event_store_starts_from_a_snapshot_and_changed_results
 
     // A state in memory is rebuilt by the new rules, and then by the old rules again.
     for (is_upgraded, code) in [(true, 1), (false, 0)] {
-        programs[1] = start(2, &State::default(), is_upgraded);
+        programs[1] = start(2, &SharedSumState::default(), is_upgraded);
         eventually("the verdict to follow the version", async || {
             let health = cluster.raftctl(&["health", "-o", "json"]).await;
             let report: serde_json::Value = serde_json::from_slice(&health.stdout).expect("JSON");
@@ -229,7 +232,7 @@ async fn new_member_of_an_event_store_starts_from_a_snapshot_and_changed_results
         cluster
             .replicator(3)
             .change_arguments(|argument| argument.replace(NO_REPLAY, flag));
-        let state = State::default();
+        let state = SharedSumState::default();
         programs[2] = start(3, &state, true);
         cluster.start_all();
         cluster.wait_until_unready(3, &["does not list member"]).await;

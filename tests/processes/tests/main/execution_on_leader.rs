@@ -1,16 +1,16 @@
 //! Execution by the leader's replicator only, while leaders are killed.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
-use processes::history::Logged;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::history::OperationInLog;
 use processes::seed;
 use processes::wait::eventually;
 use raftlog_proto::v1::{SubmitClientRequestRequest, WaitFor};
 
 const NODES: u32 = 3;
 
-fn on_leader() -> Options {
-    let mut options = Options::quick().of(NODES);
+fn on_leader() -> TestClusterConfig {
+    let mut options = TestClusterConfig::quick().of(NODES);
     let flags = ["--execute-on", "leader"];
     options.replicator_flags.extend(flags.map(str::to_owned));
     options
@@ -18,7 +18,7 @@ fn on_leader() -> Options {
 
 /// The operations that a replicator executed during a leadership of its node.
 #[derive(Debug)]
-struct Leadership {
+struct LeaderTermExecutions {
     term: u64,
     /// The index after which it started, as printed by the replicator.
     after: u64,
@@ -26,13 +26,13 @@ struct Leadership {
 }
 
 /// Returns the leaderships of all nodes by term.
-fn leaderships(cluster: &mut Cluster) -> Vec<Leadership> {
-    let mut leaderships: Vec<Leadership> = Vec::new();
+fn leaderships(cluster: &mut TestCluster) -> Vec<LeaderTermExecutions> {
+    let mut leaderships: Vec<LeaderTermExecutions> = Vec::new();
     for node in cluster.numbers() {
         for run in cluster.replicator(node).outputs() {
-            let mut current: Option<Leadership> = None;
+            let mut current: Option<LeaderTermExecutions> = None;
             for line in run {
-                if let Some(begun) = begins(node, &line) {
+                if let Some(begun) = parse_leadership_line(node, &line) {
                     leaderships.extend(current.replace(begun));
                 } else if line.starts_with(&format!("Node {node} executes op=")) {
                     let leadership = current.as_mut();
@@ -50,10 +50,10 @@ fn leaderships(cluster: &mut Cluster) -> Vec<Leadership> {
 }
 
 /// `Node 2 leads term 3: its replicator executes for all, after index 7`.
-fn begins(node: u32, line: &str) -> Option<Leadership> {
+fn parse_leadership_line(node: u32, line: &str) -> Option<LeaderTermExecutions> {
     let rest = line.strip_prefix(&format!("Node {node} leads term "))?;
     let (term, after) = rest.split_once(": its replicator executes for all, after index ")?;
-    Some(Leadership {
+    Some(LeaderTermExecutions {
         term: term.parse().ok()?,
         after: after.parse().ok()?,
         lines: Vec::new(),
@@ -62,7 +62,7 @@ fn begins(node: u32, line: &str) -> Option<Leadership> {
 
 /// Checks that operations are executed in order and without gaps. Only operations after the mark at which a leader
 /// starts may be repeated.
-fn check(leaderships: &[Leadership], log: &[Logged]) {
+fn check(leaderships: &[LeaderTermExecutions], log: &[OperationInLog]) {
     let mut executed = 0;
     let mut after = 0;
     for leadership in leaderships {
@@ -99,7 +99,7 @@ async fn operations_are_executed_in_order_while_leaders_are_killed() {
     const KILLS: u32 = 6;
     let (seed, _) =
         seed::announce("execution_on_leader::operations_are_executed_in_order_while_leaders_are_killed");
-    let mut cluster = Cluster::start(on_leader()).await;
+    let mut cluster = TestCluster::start(on_leader()).await;
     let load = cluster.load("leaders", 32, seed);
     for kill in 0..KILLS {
         load.wait_for_acknowledgements(400).await;
@@ -157,8 +157,8 @@ async fn operations_are_executed_in_order_while_leaders_are_killed() {
 /// Leadership is transferred while a client waits for execution.
 #[test_support::test]
 async fn clients_that_wait_for_execution_are_answered_after_a_transfer() {
-    let mut cluster = Cluster::start(on_leader()).await;
-    let submit = async |cluster: &Cluster, sequence: u64| {
+    let mut cluster = TestCluster::start(on_leader()).await;
+    let submit = async |cluster: &TestCluster, sequence: u64| {
         let request = SubmitClientRequestRequest {
             operation: format!("operation-{sequence}").into(),
             client_id: "patient".to_owned(),
@@ -167,12 +167,12 @@ async fn clients_that_wait_for_execution_are_answered_after_a_transfer() {
             ..SubmitClientRequestRequest::default()
         };
         let mut client = api::operations(cluster.address(1));
-        let answer = api::call(client.submit_client_request(request)).await;
-        answer.unwrap_or_else(|status| panic!("operation {sequence}: {status}"))
+        let response = api::call(client.submit_client_request(request)).await;
+        response.unwrap_or_else(|status| panic!("operation {sequence}: {status}"))
     };
     for sequence in 1..=5 {
-        let answer = submit(&cluster, sequence).await;
-        assert_eq!((answer.index, answer.result_available), (sequence, false));
+        let response = submit(&cluster, sequence).await;
+        assert_eq!((response.index, response.result_available), (sequence, false));
     }
     // The log executor has no results, and operations up to the mark are not executed again for a result.
     cluster.wait_until_executed(5).await;

@@ -1,11 +1,11 @@
 //! `raftctl explain` reports the causes of real failures.
 
-use processes::cluster::{Cluster, Options, Program};
-use processes::links::Losses;
-use processes::machines::{Kind, Machines};
-use processes::network::{self, Network};
-use processes::process::Finished;
-use processes::volume::Volume;
+use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig};
+use processes::links::LinkPacketLosses;
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
+use processes::network::{self, NamespaceNetwork};
+use processes::process::FinishedProcess;
+use processes::volume::TestVolume;
 use processes::wait::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -13,18 +13,18 @@ use serde_json::Value;
 use crate::{failing_snapshots, situations};
 
 /// Runs `explain` until it reports exactly these problems. Returns what it says about them.
-pub(crate) async fn explained(cluster: &Cluster, arguments: &[&str], problems: &[&str]) -> Value {
+pub(crate) async fn explained(cluster: &TestCluster, arguments: &[&str], problems: &[&str]) -> Value {
     let arguments = [&["explain", "-o", "json"], arguments].concat();
     eventually(&format!("the problems {problems:?}"), async || {
-        let answer = cluster.raftctl(&arguments).await;
-        let explanation = parse(&answer);
+        let response = cluster.raftctl(&arguments).await;
+        let explanation = parse(&response);
         let findings = explanation["findings"].as_array().expect("a list");
         let found: Vec<&str> = findings
             .iter()
             .filter_map(|finding| finding["problem"].as_str())
             .collect();
         if found == problems {
-            answer.expect(i32::from(!problems.is_empty()), &[]);
+            response.expect(i32::from(!problems.is_empty()), &[]);
             println!("{explanation}");
             Ok(explanation)
         } else {
@@ -36,19 +36,19 @@ pub(crate) async fn explained(cluster: &Cluster, arguments: &[&str], problems: &
 
 /// Checks that the explanation contains all these texts.
 #[track_caller]
-fn says(explanation: &Value, texts: &[&str]) {
+fn assert_mentions(explanation: &Value, texts: &[&str]) {
     for text in texts {
         assert!(explanation.to_string().contains(text), "{text}: {explanation}");
     }
 }
 
-fn parse(answer: &Finished) -> Value {
-    serde_json::from_str(&answer.text()).expect("-o json is JSON")
+fn parse(response: &FinishedProcess) -> Value {
+    serde_json::from_str(&response.text()).expect("-o json is JSON")
 }
 
 #[test_support::test]
 async fn explain_tells_paused_and_killed_members_apart() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     explained(&cluster, &[], &[]).await;
     let text = cluster.raftctl(&["explain"]).await.expect(0, &[]).text();
     assert!(text.starts_with("Nothing is wrong: node "), "{text}");
@@ -56,7 +56,7 @@ async fn explain_tells_paused_and_killed_members_apart() {
     let leader = cluster.leader().await;
     cluster.node(leader).process().signal(Signal::STOP);
     let paused = explained(&cluster, &["--timeout", "1s"], &["not-responding"]).await;
-    says(
+    assert_mentions(
         &paused,
         &[&format!("Node {leader} at {}", cluster.address(leader))],
     );
@@ -84,13 +84,13 @@ async fn explain_tells_paused_and_killed_members_apart() {
 async fn explain_finds_operations_that_are_not_executed() {
     let directory = tempfile::tempdir().expect("a directory");
     let repaired = directory.path().join("repaired");
-    // Operation 2 fails on node 2 until the file exists, and operation 4 is given up everywhere.
+    // Operation 2 fails on node 2 until the file exists, and operation 4 fails permanently everywhere.
     let script = format!(
         "case $RAFTLOG_INDEX in 2) [ $RAFTLOG_NODE != 2 ] || [ -e '{}' ];; 4) exit 65;; esac || {{ echo no account >&2; exit 1; }}",
         repaired.display()
     );
     let command = serde_json::json!(["sh", "-c", script]).to_string();
-    let mut options = Options::quick().of(3);
+    let mut options = TestClusterConfig::quick().of(3);
     let flags = [
         "--executor",
         "exec",
@@ -103,7 +103,7 @@ async fn explain_finds_operations_that_are_not_executed() {
     options
         .replicator_flags
         .extend(["--on-failure", "skip"].map(str::to_owned));
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     cluster
         .raftctl(&["submit", "first", "second", "third"])
         .await
@@ -142,19 +142,19 @@ async fn explain_finds_operations_that_are_not_executed() {
 
 #[test_support::test]
 async fn explain_names_full_disks() {
-    let volume = Volume::mount(64);
+    let volume = TestVolume::mount(64);
     let cluster = situations::on_volume(&volume, 3).await;
     volume.fill(0);
     situations::write_until_disk_is_full(&cluster).await;
     let full = explained(&cluster, &[], &["disk-full"]).await;
     assert!(full.to_string().contains("writes continue"), "{full}");
-    volume.make_room();
+    volume.free_space();
     explained(&cluster, &[], &[]).await;
 }
 
 #[test_support::test]
 async fn explain_recognizes_wrong_addresses() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let node = cluster.address(1).to_string();
     let unused = cluster.spare_port(0);
     let explain = async |endpoints: String| {
@@ -176,9 +176,9 @@ async fn explain_recognizes_wrong_addresses() {
 
 #[test_support::test]
 async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_members() {
-    let mut cluster = Cluster::prepare(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(3)).await;
     cluster.node(1).start();
-    says(
+    assert_mentions(
         &explained(&cluster, &[], &["not-formed"]).await,
         &["start all nodes"],
     );
@@ -186,13 +186,13 @@ async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_membe
     explained(&cluster, &[], &[]).await;
 
     cluster.node(3).kill().await;
-    says(
+    assert_mentions(
         &explained(&cluster, &[], &["not-running"]).await,
         &["Node 3 at", "no other voter may fail"],
     );
     cluster.node(3).delete_directory();
     cluster.node(3).start();
-    says(
+    assert_mentions(
         &explained(&cluster, &[], &["data-lost"]).await,
         &["raftctl member replace 3"],
     );
@@ -201,7 +201,7 @@ async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_membe
 
     let new = cluster.start_new_node().await;
     let address = cluster.address(new).to_string();
-    says(
+    assert_mentions(
         &explained(&cluster, &[], &["not-added"]).await,
         &[&format!("raftctl member add {address}")],
     );
@@ -209,17 +209,17 @@ async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_membe
     explained(&cluster, &[], &[]).await;
     check_second_process_with_the_id_of_a_learner(&mut cluster, new).await;
     cluster.node(new).kill().await;
-    says(
+    assert_mentions(
         &explained(&cluster, &[], &["not-running"]).await,
         &["Node 4 at", "3 of 3 voters"],
     );
     cluster.node(new).start();
     explained(&cluster, &[], &[]).await;
     cluster.raftctl(&["member", "remove", "4"]).await.expect(0, &[]);
-    says(&explained(&cluster, &[], &["removed"]).await, &["stop node 4"]);
+    assert_mentions(&explained(&cluster, &[], &["removed"]).await, &["stop node 4"]);
 }
 
-async fn check_second_process_with_the_id_of_a_learner(cluster: &mut Cluster, learner: u32) {
+async fn check_second_process_with_the_id_of_a_learner(cluster: &mut TestCluster, learner: u32) {
     let [address, http] = [0, 1].map(|number| format!("127.0.0.1:{}", cluster.spare_port(number)));
     let directory = cluster.directory().join("second");
     let arguments = [
@@ -230,7 +230,7 @@ async fn check_second_process_with_the_id_of_a_learner(cluster: &mut Cluster, le
         "--http-listen",
         &http,
     ];
-    let mut second = Program::new(
+    let mut second = RestartableProcess::new(
         "second".to_owned(),
         "raft-node",
         directory,
@@ -243,14 +243,14 @@ async fn check_second_process_with_the_id_of_a_learner(cluster: &mut Cluster, le
         .expect(1, &["which runs at", "another --id"]);
     let endpoints = format!("{},{address}", cluster.address(1));
     let arguments = ["explain", "-o", "raw", "--endpoints", &endpoints];
-    let answer = processes::process::run(processes::binaries::path("raftctl"), &arguments, &[]).await;
-    assert_eq!(answer.text(), "duplicate-id\n");
+    let response = processes::process::run(processes::binaries::path("raftctl"), &arguments, &[]).await;
+    assert_eq!(response.text(), "duplicate-id\n");
     second.kill().await;
 }
 
 #[test_support::test]
 async fn explain_notices_addresses_of_different_clusters() {
-    let mut cluster = Cluster::prepare(Options::quick().of(2)).await;
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(2)).await;
     for node in cluster.numbers() {
         let own = format!("{node}={}", cluster.address(node));
         cluster
@@ -263,14 +263,14 @@ async fn explain_notices_addresses_of_different_clusters() {
 
 #[test_support::test]
 async fn explain_says_that_a_write_waits_for_a_stalled_disk() {
-    let volume = Volume::mount_disk(256);
+    let volume = TestVolume::mount_disk(256);
     let cluster = situations::on_volume(&volume, 1).await;
     let frozen = volume.freeze();
     tokio::spawn(processes::api::submit(cluster.address(1), "waits"));
     cluster
         .wait_for(1, "the operation to be appended", |status| status.last_index == 1)
         .await;
-    says(
+    assert_mentions(
         &explained(&cluster, &["1"], &["disk-stalled"]).await,
         &["appended, and not committed: 0 of 1"],
     );
@@ -288,9 +288,9 @@ async fn explain_names_failing_snapshots_and_a_full_log() {
             .await
             .expect("the log has room");
     }
-    says(&explained(&cluster, &[], &["snapshots-fail"]).await, &["no room"]);
+    assert_mentions(&explained(&cluster, &[], &["snapshots-fail"]).await, &["no room"]);
     failing_snapshots::fill_log(&cluster).await;
-    says(
+    assert_mentions(
         &explained(&cluster, &[], &["log-full"]).await,
         &["no room", "BACKPRESSURE"],
     );
@@ -298,14 +298,14 @@ async fn explain_names_failing_snapshots_and_a_full_log() {
 
 #[test_support::test]
 async fn explain_names_a_missing_state_machine() {
-    let mut options = Options::quick().of(1);
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
-    let cluster = Cluster::start(options).await;
+    let mut options = TestClusterConfig::quick().of(1);
+    let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
+    let cluster = TestCluster::start(options).await;
     cluster
         .submit(1, "waits")
         .await
         .expect("commits need no executor");
-    says(
+    assert_mentions(
         &explained(&cluster, &["1"], &["executor-away"]).await,
         &["no replicator has executed it", "state machine"],
     );
@@ -315,7 +315,7 @@ async fn explain_names_a_missing_state_machine() {
 
 #[test_support::test]
 async fn explain_names_an_executor_that_has_stopped() {
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     let flags = [
         "--executor",
         "exec",
@@ -325,12 +325,12 @@ async fn explain_names_an_executor_that_has_stopped() {
         r#"["false"]"#,
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     cluster
         .submit(1, "poison")
         .await
         .expect("commits need no executor");
-    says(
+    assert_mentions(
         &explained(&cluster, &[], &["executor-stopped"]).await,
         &["at operation 1", "restart"],
     );
@@ -339,7 +339,7 @@ async fn explain_names_an_executor_that_has_stopped() {
 #[test_support::test]
 async fn explain_names_a_slow_executor() {
     let cluster = situations::with_backlog(1, 900).await;
-    says(
+    assert_mentions(
         &explained(&cluster, &["900"], &["execution-lags"]).await,
         &["to execute before it", "work for about"],
     );
@@ -354,14 +354,14 @@ async fn explain_names_a_slow_executor() {
 async fn explain_names_mistakes_with_tls_and_access_rules() {
     let directory = tempfile::tempdir().expect("a directory");
     let (options, certificates) = situations::secured(directory.path(), "{peers: require, clients: require}");
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let [right, wrong] =
         ["peer-ca.crt", "client-ca.crt"].map(|name| certificates.path(name).display().to_string());
-    says(&explained(&cluster, &[], &["tls"]).await, &["--cacert"]);
+    assert_mentions(&explained(&cluster, &[], &["tls"]).await, &["--cacert"]);
     explained(&cluster, &["--cacert", &wrong], &["tls"]).await;
     explained(&cluster, &["--cacert", &right], &[]).await;
     certificates.write("access.yaml", "rules: [");
-    says(
+    assert_mentions(
         &explained(&cluster, &["--cacert", &right], &["security-files"]).await,
         &["access.yaml"],
     );
@@ -371,11 +371,11 @@ async fn explain_names_mistakes_with_tls_and_access_rules() {
 fn explain_names_partitions() {
     // Builds the binaries before this thread leaves the host's network.
     processes::binaries::path("raft-node");
-    let mut network = Network::make(3, 16);
+    let mut network = NamespaceNetwork::make(3, 16);
     network::runtime().block_on(async {
-        let mut cluster = Cluster::prepare(Options {
+        let mut cluster = TestCluster::prepare(TestClusterConfig {
             hosts: network.hosts(),
-            ..Options::quick().of(3)
+            ..TestClusterConfig::quick().of(3)
         })
         .await;
         network
@@ -383,7 +383,7 @@ fn explain_names_partitions() {
             .await;
         cluster.start_all();
         cluster.wait_until_ready().await;
-        let mut losses = Losses::default();
+        let mut losses = LinkPacketLosses::default();
         let mut cut = |a, b| {
             losses.lose((a, b), 100);
             losses.lose((b, a), 100);
@@ -391,16 +391,16 @@ fn explain_names_partitions() {
         };
         cut(1, 3);
         cut(2, 3);
-        says(
+        assert_mentions(
             &explained(&cluster, &[], &["without-leader", "disconnected"]).await,
             &["cannot reach node 3", "2 of 3 voters"],
         );
         cut(1, 2);
-        says(
+        assert_mentions(
             &explained(&cluster, &[], &["no-leader-disconnected"]).await,
             &["cannot reach each other"],
         );
-        network.set_losses(&Losses::default());
+        network.set_losses(&LinkPacketLosses::default());
         explained(&cluster, &[], &[]).await;
     });
 }

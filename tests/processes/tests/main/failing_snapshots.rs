@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
@@ -15,13 +15,13 @@ use serde_json::Value;
 use state_machine::{Batch, Failed, Listen, Position, QueryError, Snapshot, StateMachine, serve_until};
 
 /// Stores only its position.
-struct Machine {
+struct FailingSnapshotStateMachine {
     position: Position,
     /// Whether a copy of the state succeeds.
     has_room: Arc<AtomicBool>,
 }
 
-impl StateMachine for Machine {
+impl StateMachine for FailingSnapshotStateMachine {
     fn position(&mut self) -> Result<Position, Failed> {
         Ok(self.position)
     }
@@ -49,35 +49,35 @@ impl StateMachine for Machine {
     }
 }
 
-async fn json_status(cluster: &Cluster) -> Result<Value, String> {
-    let answer = http::get(cluster.http_port(1), "/status").await?;
-    serde_json::from_str(&answer.body).map_err(|error| error.to_string())
+async fn json_status(cluster: &TestCluster) -> Result<Value, String> {
+    let response = http::get(cluster.http_port(1), "/status").await?;
+    serde_json::from_str(&response.body).map_err(|error| error.to_string())
 }
 
 /// Starts a single node whose snapshots fail until the returned flag is set.
-pub(crate) async fn start(directory: &Path) -> (Cluster, Arc<AtomicBool>) {
+pub(crate) async fn start(directory: &Path) -> (TestCluster, Arc<AtomicBool>) {
     let socket = directory.join("machine");
-    let mut options = Options::quick()
+    let mut options = TestClusterConfig::quick()
         .of(1)
         .with_node_flags(&["--snapshot-every-bytes", "4MiB"]);
     let url = format!("unix://{}", socket.display());
     let flags = ["--executor", "state-machine", "--state-machine", &url];
     options.replicator_flags.extend(flags.map(str::to_owned));
     let has_room = Arc::new(AtomicBool::new(false));
-    let machine = Machine {
+    let machine = FailingSnapshotStateMachine {
         position: Position::default(),
         has_room: Arc::clone(&has_room),
     };
     tokio::spawn(async move { serve_until(&Listen::Unix(socket), machine, pending()).await });
-    (Cluster::start(options).await, has_room)
+    (TestCluster::start(options).await, has_room)
 }
 
-/// Submits large operations to node 1 until it refuses them.
-pub(crate) async fn fill_log(cluster: &Cluster) -> tonic::Status {
+/// Submits large operations to node 1 until it rejects them.
+pub(crate) async fn fill_log(cluster: &TestCluster) -> tonic::Status {
     eventually("the log to be full", async || {
         match cluster.submit(1, vec![b'x'; 512 << 10]).await {
             Ok(submitted) => Err(format!("operation {} is accepted", submitted.index)),
-            Err(refused) => Ok(refused),
+            Err(rejected) => Ok(rejected),
         }
     })
     .await
@@ -87,11 +87,11 @@ pub(crate) async fn fill_log(cluster: &Cluster) -> tonic::Status {
 async fn failing_snapshots_are_reported_until_they_succeed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (cluster, has_room) = start(directory.path()).await;
-    let refused = fill_log(&cluster).await;
+    let rejected = fill_log(&cluster).await;
     assert_eq!(
-        reason_of(&refused).as_deref(),
+        reason_of(&rejected).as_deref(),
         Some(reason::BACKPRESSURE),
-        "{refused}"
+        "{rejected}"
     );
     let failure = eventually("the reason of the state machine", async || {
         let status = cluster.status(1).await.map_err(|error| error.to_string())?;

@@ -1,7 +1,7 @@
 //! Leaders that are killed, paused and stopped.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::seed;
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
@@ -19,7 +19,7 @@ fn pause() -> Duration {
 #[test_support::test]
 async fn acknowledged_operations_survive_killed_leaders() {
     let (seed, _) = seed::announce("failover::acknowledged_operations_survive_killed_leaders");
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("killed", CLIENTS, seed);
     let kills = if crate::soak::is_full() { 3 } else { 2 };
     for _ in 0..kills {
@@ -42,7 +42,7 @@ async fn acknowledged_operations_survive_killed_leaders() {
 #[ignore = "long test of a rare fault"]
 async fn a_paused_leader_steps_down_when_it_resumes() {
     let (seed, _) = seed::announce("failover::a_paused_leader_steps_down_when_it_resumes");
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("frozen", CLIENTS, seed);
     load.wait_for_acknowledgements(500).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
@@ -80,7 +80,7 @@ async fn a_paused_leader_steps_down_when_it_resumes() {
 async fn a_stopping_leader_transfers_leadership_first() {
     let (seed, _) = seed::announce("failover::a_stopping_leader_transfers_leadership_first");
     let election_timeout = Duration::from_secs(6);
-    let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms").of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("6s..8s", "500ms").of(3)).await;
     let load = cluster.load("leaving", 8, seed);
     load.wait_for_acknowledgements(100).await;
     // A terminal that closes sends SIGHUP, and the shell sends it again. Processes that were started with `nohup` ignore it, also if only
@@ -99,7 +99,7 @@ async fn a_stopping_leader_transfers_leadership_first() {
         for signal in signals {
             cluster.node(before.node).process().signal(*signal);
         }
-        let forwarded = tokio::spawn(submit_until_refused(leaving_port, round));
+        let forwarded = tokio::spawn(submit_until_rejected(leaving_port, round));
         let after = cluster.leader_among(&others).await;
         let took = asked.elapsed();
         assert!(took < election_timeout, "the successor took {took:?}");
@@ -122,13 +122,13 @@ async fn a_stopping_leader_transfers_leadership_first() {
     cluster.check_history(&history).await;
 }
 
-/// Submits to a stopping node until it has ended, and returns the leaders in its answers. The operations of each round differ.
-async fn submit_until_refused(port: u16, round: usize) -> Vec<u32> {
+/// Submits to a stopping node until it has ended, and returns the leaders in its responses. The operations of each round differ.
+async fn submit_until_rejected(port: u16, round: usize) -> Vec<u32> {
     let mut leaders = Vec::new();
     for count in 0_u64.. {
         match api::submit(port, format!("while leaving {round} {count}")).await {
-            Ok(answer) => leaders.push(answer.leader_node),
-            // While there is no leader, the node refuses operations with a reason.
+            Ok(response) => leaders.push(response.leader_node),
+            // While there is no leader, the node rejects operations with a reason.
             Err(status) if reason_of(&status).is_some() => {}
             Err(_) => break,
         }
@@ -140,7 +140,7 @@ async fn submit_until_refused(port: u16, round: usize) -> Vec<u32> {
 /// A script may not wait between stop and start, and a stopping node keeps its ports for seconds.
 #[test_support::test]
 async fn a_program_that_is_started_too_early_waits_for_the_end_of_the_previous_process() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("haste", 4, 3);
     load.wait_for_acknowledgements(50).await;
     let leader = cluster.leader().await;
@@ -160,7 +160,7 @@ async fn a_program_that_is_started_too_early_waits_for_the_end_of_the_previous_p
 
 #[test_support::test]
 async fn leadership_is_transferred_on_request() {
-    let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms").of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("6s..8s", "500ms").of(3)).await;
     let load = cluster.load("transfer", 8, 3);
     for _ in 0..3 {
         load.wait_for_acknowledgements(50).await;

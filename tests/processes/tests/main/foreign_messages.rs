@@ -1,8 +1,8 @@
-//! Messages for another cluster or member, and invalid messages, are refused without effect.
+//! Messages for another cluster or member, and invalid messages, are rejected without effect.
 
 use bytes::Bytes;
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::cluster_client::ClusterClient;
@@ -19,20 +19,20 @@ use tonic::{Code, Status};
 /// No case may change anything, so they share a cluster.
 #[test_support::test]
 async fn foreign_and_invalid_messages_are_refused_and_change_nothing() {
-    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(3)).await;
     cluster.submit(1, "before").await.expect("the cluster works");
     let leader = cluster.leader_among(&cluster.numbers()).await;
     let follower = cluster.others(&[leader.node])[0];
     let follower = cluster.status(follower).await.expect("it runs");
-    messages_for_another_cluster_or_member_are_refused(&cluster, &leader, &follower).await;
-    a_member_of_a_cluster_refuses_bootstrap(&cluster, &leader, &follower).await;
-    a_replicator_refuses_another_clusters_node(&mut cluster, &follower).await;
-    invalid_entries_from_the_leader_are_refused(&mut cluster, &leader, &follower).await;
+    messages_for_another_cluster_or_member_are_rejected(&cluster, &leader, &follower).await;
+    a_member_of_a_cluster_rejects_bootstrap(&cluster, &leader, &follower).await;
+    a_replicator_rejects_another_clusters_node(&mut cluster, &follower).await;
+    invalid_entries_from_the_leader_are_rejected(&mut cluster, &leader, &follower).await;
     expect_undisturbed(&mut cluster, &leader).await;
 }
 
 /// Checks that the leader and the term are unchanged, and that the cluster accepts operations.
-async fn expect_undisturbed(cluster: &mut Cluster, before: &NodeStatus) {
+async fn expect_undisturbed(cluster: &mut TestCluster, before: &NodeStatus) {
     let after = cluster.leader_among(&cluster.numbers()).await;
     assert_eq!((after.node, after.term), (before.node, before.term));
     cluster.submit(1, "after").await.expect("the cluster works");
@@ -43,13 +43,13 @@ async fn expect_undisturbed(cluster: &mut Cluster, before: &NodeStatus) {
 
 async fn append(port: u16, request: AppendEntriesRequest) -> Result<(), Status> {
     let mut client = RaftClient::new(api::channel(port));
-    let mut answers = api::call(client.append_entries(tokio_stream::once(request))).await?;
-    while answers.message().await?.is_some() {}
+    let mut responses = api::call(client.append_entries(tokio_stream::once(request))).await?;
+    while responses.message().await?.is_some() {}
     Ok(())
 }
 
-async fn messages_for_another_cluster_or_member_are_refused(
-    cluster: &Cluster,
+async fn messages_for_another_cluster_or_member_are_rejected(
+    cluster: &TestCluster,
     leader: &NodeStatus,
     follower: &NodeStatus,
 ) {
@@ -83,19 +83,19 @@ async fn messages_for_another_cluster_or_member_are_refused(
             last_log_term: term,
             ..Default::default()
         };
-        let refused = api::call(raft.request_vote(vote)).await.expect_err("RequestVote");
+        let rejected = api::call(raft.request_vote(vote)).await.expect_err("RequestVote");
         assert_eq!(
-            reason_of(&refused).as_deref(),
+            reason_of(&rejected).as_deref(),
             Some(reason),
-            "RequestVote: {refused:?}"
+            "RequestVote: {rejected:?}"
         );
-        let refused = api::call(raft.timeout_now(TimeoutNowRequest { header, term }))
+        let rejected = api::call(raft.timeout_now(TimeoutNowRequest { header, term }))
             .await
             .expect_err("TimeoutNow");
         assert_eq!(
-            reason_of(&refused).as_deref(),
+            reason_of(&rejected).as_deref(),
             Some(reason),
-            "TimeoutNow: {refused:?}"
+            "TimeoutNow: {rejected:?}"
         );
         let heartbeat = AppendEntriesRequest {
             header,
@@ -104,17 +104,17 @@ async fn messages_for_another_cluster_or_member_are_refused(
             heartbeat: true,
             ..Default::default()
         };
-        let refused = append(port, heartbeat).await.expect_err("AppendEntries");
+        let rejected = append(port, heartbeat).await.expect_err("AppendEntries");
         assert_eq!(
-            reason_of(&refused).as_deref(),
+            reason_of(&rejected).as_deref(),
             Some(reason),
-            "AppendEntries: {refused:?}"
+            "AppendEntries: {rejected:?}"
         );
     }
 }
 
-async fn a_member_of_a_cluster_refuses_bootstrap(
-    cluster: &Cluster,
+async fn a_member_of_a_cluster_rejects_bootstrap(
+    cluster: &TestCluster,
     leader: &NodeStatus,
     follower: &NodeStatus,
 ) {
@@ -137,15 +137,15 @@ async fn a_member_of_a_cluster_refuses_bootstrap(
             members,
             to_member: follower.member_id,
         };
-        let refused = api::call(client.bootstrap(request.clone()))
+        let rejected = api::call(client.bootstrap(request.clone()))
             .await
             .expect_err("Bootstrap");
-        let explained = reason_of(&refused).is_some() || refused.code() == Code::InvalidArgument;
-        assert!(explained, "{request:?} is refused without a reason: {refused:?}");
+        let explained = reason_of(&rejected).is_some() || rejected.code() == Code::InvalidArgument;
+        assert!(explained, "{request:?} is refused without a reason: {rejected:?}");
     }
 }
 
-async fn a_replicator_refuses_another_clusters_node(cluster: &mut Cluster, follower: &NodeStatus) {
+async fn a_replicator_rejects_another_clusters_node(cluster: &mut TestCluster, follower: &NodeStatus) {
     let hello = NodeHello {
         cluster_id: follower.cluster_id ^ 1,
         member_id: follower.member_id,
@@ -159,23 +159,23 @@ async fn a_replicator_refuses_another_clusters_node(cluster: &mut Cluster, follo
     let mut client = ReplicatorClient::new(api::channel(cluster.replicator_port(follower.node)));
     // The stream stays open, as a node's does.
     let requests = tokio_stream::once(request).chain(tokio_stream::pending());
-    let refused = async {
-        let mut answers = api::call(client.replicate_log(requests)).await?;
-        while answers.message().await?.is_some() {}
+    let rejected = async {
+        let mut responses = api::call(client.replicate_log(requests)).await?;
+        while responses.message().await?.is_some() {}
         Ok::<(), Status>(())
     };
-    let refused = refused.await.expect_err("a node of another cluster");
+    let rejected = rejected.await.expect_err("a node of another cluster");
     assert_eq!(
-        reason_of(&refused).as_deref(),
+        reason_of(&rejected).as_deref(),
         Some(reason::WRONG_CLUSTER),
-        "{refused:?}"
+        "{rejected:?}"
     );
     cluster.wait_until_ready().await;
 }
 
 /// Valid protobuf messages from the leader with invalid contents cause an error, and no panic.
-async fn invalid_entries_from_the_leader_are_refused(
-    cluster: &mut Cluster,
+async fn invalid_entries_from_the_leader_are_rejected(
+    cluster: &mut TestCluster,
     leader: &NodeStatus,
     follower: &NodeStatus,
 ) {
@@ -260,9 +260,9 @@ async fn invalid_entries_from_the_leader_are_refused(
         ),
     ];
     for (what, request) in table {
-        // The node may refuse the request in any way, as long as it has no effect.
-        let answer = append(cluster.port(follower.node), request).await;
-        println!("{what}: {answer:?}");
+        // The node may reject the request in any way, as long as it has no effect.
+        let response = append(cluster.port(follower.node), request).await;
+        println!("{what}: {response:?}");
         assert!(cluster.node(follower.node).is_running(), "{what} ended the node");
     }
     cluster.wait_until_ready().await;

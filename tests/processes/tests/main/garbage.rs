@@ -1,7 +1,7 @@
 //! Invalid bytes on all ports.
 
 use bytes::Bytes;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::{api, seed};
 use rand::Rng;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use tonic::{Request, Status};
 
 /// A codec that sends and returns raw bytes.
 #[derive(Debug, Clone, Copy, Default)]
-struct Raw;
+struct RawBytesCodec;
 
-impl Codec for Raw {
+impl Codec for RawBytesCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -31,7 +31,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawBytesCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -45,7 +45,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawBytesCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -62,14 +62,14 @@ async fn send_garbage(port: u16, bytes: &[u8]) {
         .expect("the port is open");
     // The process may close the connection before the end.
     let _ = stream.write_all(bytes).await;
-    let mut answer = Vec::new();
-    let _ = timeout(Duration::from_millis(200), stream.read_to_end(&mut answer)).await;
+    let mut response = Vec::new();
+    let _ = timeout(Duration::from_millis(200), stream.read_to_end(&mut response)).await;
 }
 
 #[test_support::test]
 async fn garbage_on_any_port_does_not_affect_the_cluster() {
     let (_, mut random) = seed::announce("garbage::garbage_on_any_port_does_not_affect_the_cluster");
-    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(3)).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
     let node = before.node;
     let mut noise = vec![0; 64 << 10];
@@ -91,7 +91,7 @@ async fn garbage_on_any_port_does_not_affect_the_cluster() {
         cluster.http_port(node),
         cluster.replicator_http_port(node),
     ];
-    // Silent connections do not block others.
+    // Idle connections do not block others.
     let mut silent = Vec::new();
     for port in ports {
         for _ in 0..100 {
@@ -134,7 +134,7 @@ fn noise(random: &mut impl Rng, length: usize) -> Vec<u8> {
 #[test_support::test]
 async fn malformed_messages_are_refused_by_every_method() {
     let (_, mut random) = seed::announce("garbage::malformed_messages_are_refused_by_every_method");
-    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(3)).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
     let node = before.node;
     let to_node = cluster.port(node);
@@ -162,15 +162,18 @@ async fn malformed_messages_are_refused_by_every_method() {
             let mut client = tonic::client::Grpc::new(api::channel(port));
             client.ready().await.expect("the port is open");
             let request = Request::new(tokio_stream::once(Bytes::from(noise)));
-            let answer = async {
-                let mut answers = client.streaming(request, path.clone(), Raw).await?.into_inner();
-                while answers.message().await?.is_some() {}
+            let response = async {
+                let mut responses = client
+                    .streaming(request, path.clone(), RawBytesCodec)
+                    .await?
+                    .into_inner();
+                while responses.message().await?.is_some() {}
                 Ok::<(), Status>(())
             };
-            let answer = timeout(api::CALL_TIMEOUT, answer).await;
+            let response = timeout(api::CALL_TIMEOUT, response).await;
             assert!(
-                matches!(answer, Ok(Err(_))),
-                "{method} answers {answer:?} to noise of {length} bytes"
+                matches!(response, Ok(Err(_))),
+                "{method} answers {response:?} to noise of {length} bytes"
             );
         }
     }

@@ -1,10 +1,10 @@
-//! Every gRPC server accepts gzip, and refuses requests that are not gRPC.
+//! Every gRPC server accepts gzip, and rejects requests that are not gRPC.
 
 use bytes::Bytes;
 use http_body_util::Full;
 use processes::api;
-use processes::cluster::{Cluster, Options};
-use processes::stateless::Stateless;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::stateless::PositionOnlyStateMachine;
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::v1::SubmitClientRequestRequest;
@@ -39,7 +39,7 @@ async fn send(port: u16, method: &str, path: &str, content_type: Option<&str>) -
         .as_u16()
 }
 
-/// Calls a method with an empty message in gzip, and returns the code of its first answer.
+/// Calls a method with an empty message in gzip, and returns the code of its first response.
 async fn call_compressed(port: u16, path: &'static str) -> Code {
     let mut client = Grpc::new(api::channel(port)).send_compressed(Gzip);
     client.ready().await.unwrap();
@@ -52,12 +52,19 @@ async fn call_compressed(port: u16, path: &'static str) -> Code {
 
 #[test_support::test]
 async fn every_server_takes_gzip_and_only_grpc() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let node = cluster.port(1);
     let replicator = cluster.replicator_port(1);
     let machine = cluster.spare_port(0);
     let listen = Listen::Tcp(([127, 0, 0, 1], machine).into());
-    tokio::spawn(async move { serve_until(&listen, Stateless::default(), std::future::pending()).await });
+    tokio::spawn(async move {
+        serve_until(
+            &listen,
+            PositionOnlyStateMachine::default(),
+            std::future::pending(),
+        )
+        .await
+    });
     eventually("the state machine to listen", async || {
         tokio::net::TcpStream::connect(("127.0.0.1", machine))
             .await
@@ -109,11 +116,11 @@ async fn every_server_takes_gzip_and_only_grpc() {
             client.ready().await.unwrap();
             let request = tonic::Request::new("x".repeat(1 << 20));
             let codec = ProstCodec::<String, ()>::default();
-            let refusal = match client
+            let rejection = match client
                 .server_streaming(request, path.parse().unwrap(), codec)
                 .await
             {
-                Ok(answers) => answers
+                Ok(responses) => responses
                     .into_inner()
                     .message()
                     .await
@@ -123,8 +130,8 @@ async fn every_server_takes_gzip_and_only_grpc() {
                 Err(status) => Some(status.code()),
             };
             assert!(
-                matches!(refusal, None | Some(Code::ResourceExhausted)),
-                "{port} {path}: {refusal:?}"
+                matches!(rejection, None | Some(Code::ResourceExhausted)),
+                "{port} {path}: {rejection:?}"
             );
         }
     }

@@ -1,7 +1,7 @@
-//! `raftctl health`, `explain` and the live page agree with each other, and with what a client gets.
+//! `raftctl health`, `explain` and the web UI agree with each other, and with what a client gets.
 
-use processes::cluster::{Cluster, Options};
-use processes::volume::{self, Volume};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use serde_json::Value;
 
@@ -10,22 +10,22 @@ use crate::explain::explained;
 
 #[test_support::test]
 async fn cluster_is_unavailable_while_all_disks_are_full() {
-    let volumes = Volume::mount_each(3, 64);
-    let mut options = Options::quick()
+    let volumes = TestVolume::mount_each(3, 64);
+    let mut options = TestClusterConfig::quick()
         .of(3)
         .with_node_flags(&["--snapshot-every-bytes", "16MiB"]);
     options.volumes = volume::directories(&volumes);
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     for volume in volumes.values() {
         volume.fill(0);
     }
     eventually("a refusal", async || {
         let operation = vec![b'.'; 512 << 10];
-        let answer = cluster
+        let response = cluster
             .raftctl_with(&["submit", "--timeout", "1s", "--file", "-"], &operation)
             .await;
-        let error = answer.stderr.concat();
-        (answer.code == 3 && error.contains("disk"))
+        let error = response.stderr.concat();
+        (response.code == 3 && error.contains("disk"))
             .then_some(())
             .ok_or(error)
     })
@@ -37,7 +37,7 @@ async fn cluster_is_unavailable_while_all_disks_are_full() {
     let explanation = cluster.raftctl(&["explain"]).await.text();
     assert!(explanation.contains("refused with DISK_FULL"), "{explanation}");
     for volume in volumes.values() {
-        volume.make_room();
+        volume.free_space();
     }
     cluster
         .raftctl(&["health", "--wait", "--available"])
@@ -47,7 +47,7 @@ async fn cluster_is_unavailable_while_all_disks_are_full() {
 
 #[test_support::test]
 async fn killed_leader_is_not_named_while_its_followers_still_wait_for_it() {
-    let mut cluster = Cluster::start(Options::with_timings("5s..6s", "100ms").of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("5s..6s", "100ms").of(3)).await;
     let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
     let page = console::address_of_page(&mut ui).await;
     let leader = cluster.leader().await;
@@ -67,7 +67,7 @@ async fn killed_leader_is_not_named_while_its_followers_still_wait_for_it() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn executor_that_hangs_is_reported() {
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     let flags = [
         "--executor",
         "exec",
@@ -77,7 +77,7 @@ async fn executor_that_hangs_is_reported() {
         r#"["sleep", "3600"]"#,
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     cluster
         .submit(1, "hangs")
         .await
@@ -95,11 +95,11 @@ async fn executor_that_hangs_is_reported() {
 
 #[test_support::test]
 async fn replicators_with_different_settings_are_reported() {
-    let mut options = Options::quick().of(3);
+    let mut options = TestClusterConfig::quick().of(3);
     options
         .replicator_flags
         .extend(["--execute-on", "leader"].map(str::to_owned));
-    let mut cluster = Cluster::prepare(options).await;
+    let mut cluster = TestCluster::prepare(options).await;
     cluster
         .replicator(3)
         .change_arguments(|flag| if flag == "leader" { "every-node" } else { flag }.to_owned());

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
-use processes::wait::PATIENCE;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::wait::WAIT_TIMEOUT;
 use raftlog_client::{Client, Endpoint, OperationLog};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -48,17 +48,17 @@ async fn proxy(port: u16) -> (Vec<Endpoint>, watch::Receiver<u32>) {
 
 #[test_support::test]
 async fn streams_and_watches_outlast_a_pause_that_is_longer_than_their_timeout() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let (proxied_node, _) = proxy(cluster.port(1)).await;
     let mut streams = Vec::new();
     for client in [
         cluster.client(options()),
         Client::new(proxied_node, options()).unwrap(),
     ] {
-        let (sender, mut answers) = client.open_session().await.unwrap().into_stream();
+        let (sender, mut responses) = client.open_session().await.unwrap().into_stream();
         assert!(sender.send("before").await.unwrap());
-        answers.next().await.unwrap().unwrap();
-        streams.push((sender, answers));
+        responses.next().await.unwrap().unwrap();
+        streams.push((sender, responses));
     }
     let (replicator, mut ended) = proxy(cluster.replicator_port(1)).await;
     let mut watch = OperationLog::new(replicator, options())
@@ -70,13 +70,13 @@ async fn streams_and_watches_outlast_a_pause_that_is_longer_than_their_timeout()
         early = &mut next => panic!("{early:?}"),
         ended = ended.wait_for(|&count| count * LIFETIME > 2 * TIMEOUT) => drop(ended.unwrap()),
     }
-    for (index, (sender, mut answers)) in (3..).zip(streams) {
+    for (index, (sender, mut responses)) in (3..).zip(streams) {
         assert!(sender.send("after").await.unwrap());
-        assert_eq!(answers.next().await.unwrap().unwrap().first_index, index);
+        assert_eq!(responses.next().await.unwrap().unwrap().first_index, index);
         drop(sender);
-        assert_eq!(timeout(PATIENCE, answers.next()).await, Ok(None));
+        assert_eq!(timeout(WAIT_TIMEOUT, responses.next()).await, Ok(None));
     }
-    let batch = timeout(PATIENCE, next).await.unwrap().unwrap().unwrap();
+    let batch = timeout(WAIT_TIMEOUT, next).await.unwrap().unwrap().unwrap();
     assert_eq!(batch.operations[0].index, 3);
     assert_eq!(api::read_log(cluster.replicator_port(1)).await.unwrap().len(), 4);
 }

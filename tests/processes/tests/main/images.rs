@@ -1,7 +1,7 @@
 //! Builds each target of `deploy/Dockerfile`, and runs it in a container runtime.
 
-use processes::containers::{Container, Containerd};
-use processes::ports::Ports;
+use processes::containers::{RunningContainer, TestContainerd};
+use processes::ports::ReservedPorts;
 use processes::wait::eventually;
 use processes::{api, http};
 use rustix::process::Signal;
@@ -11,7 +11,7 @@ const USER: &str = "65532";
 
 #[test_support::test]
 async fn images_run_a_single_node_cluster() {
-    let mut containerd = Containerd::start().await;
+    let mut containerd = TestContainerd::start().await;
     let (node_image, node_configuration) = containerd.build("raft-node").await;
     let (replicator_image, replicator_configuration) = containerd.build("raft-replicator").await;
     for (configuration, target) in [
@@ -23,7 +23,7 @@ async fn images_run_a_single_node_cluster() {
         assert_eq!(configuration["Entrypoint"][0], format!("/{target}"));
     }
 
-    let ports = Ports::claim();
+    let ports = ReservedPorts::claim();
     let local = |offset| format!("127.0.0.1:{}", ports.at(offset));
     let environment = [
         ("RAFT_ID", "1".to_owned()),
@@ -44,11 +44,11 @@ async fn images_run_a_single_node_cluster() {
     let mut node = containerd.run("node1", &node_image, &environment, &[]).await;
     for offset in [2, 4] {
         eventually("the containers to be ready", async || {
-            let answer = http::get(ports.at(offset), "/readyz").await?;
-            if answer.status == 200 {
+            let response = http::get(ports.at(offset), "/readyz").await?;
+            if response.status == 200 {
                 Ok(())
             } else {
-                Err(answer.body)
+                Err(response.body)
             }
         })
         .await;
@@ -57,10 +57,10 @@ async fn images_run_a_single_node_cluster() {
         assert_eq!(user(container), USER, "{} runs as root", container.client.name());
     }
 
-    let answer = api::submit(ports.at(3), "from a container")
+    let response = api::submit(ports.at(3), "from a container")
         .await
         .expect("a cluster of one commits");
-    assert_eq!(answer.index, 1);
+    assert_eq!(response.index, 1);
     replicator
         .client
         .wait_for_line("Node 1 executes op=from a container at index=1")
@@ -76,8 +76,8 @@ async fn images_run_a_single_node_cluster() {
     let mut dev = containerd.run("dev", &node_image, &[], &command).await;
     let ready = format!(r#"{{"address": "{listen}"}}"#);
     dev.client.wait_for_line(&ready).await;
-    let answer = api::submit(ports.at(5), "to raftctl dev").await;
-    assert_eq!(answer.expect("it is ready").index, 1);
+    let response = api::submit(ports.at(5), "to raftctl dev").await;
+    assert_eq!(response.expect("it is ready").index, 1);
 
     for container in [&mut node, &mut replicator, &mut dev] {
         container.client.signal(Signal::TERM);
@@ -91,7 +91,7 @@ async fn images_run_a_single_node_cluster() {
 }
 
 /// The effective user of the container's first process.
-fn user(container: &Container) -> String {
+fn user(container: &RunningContainer) -> String {
     let status = fs::read_to_string(format!("/proc/{}/status", container.id)).expect("the container runs");
     let line = status
         .lines()

@@ -1,23 +1,23 @@
 //! Hosts with only one version of IP: network namespaces whose loopback interface lacks the address of the other.
 
 use processes::binaries;
-use processes::namespace::Namespace;
-use processes::process::{self, Finished, Process};
+use processes::namespace::LinuxNamespace;
+use processes::process::{self, FinishedProcess, TestProcess};
 use std::path::Path;
 use test_support::requirements;
 
 const TOOLS: [&str; 3] = ["unshare", "nsenter", "ip"];
 
-struct Machine(Namespace);
+struct SingleStackHost(LinuxNamespace);
 
-impl Machine {
+impl SingleStackHost {
     /// A host without this address. Skips the test if that is impossible.
     fn without(address: &str) -> Self {
         requirements::root("create network namespaces");
         for tool in TOOLS {
             requirements::binary(tool);
         }
-        let made = Namespace::network().and_then(|namespace| {
+        let made = LinuxNamespace::network().and_then(|namespace| {
             namespace.run(&["ip", "link", "set", "lo", "up"], "")?;
             namespace.run(&["ip", "address", "delete", address, "dev", "lo"], "")?;
             Ok(Self(namespace))
@@ -33,12 +33,12 @@ impl Machine {
         (command.remove(0), command)
     }
 
-    fn start(&self, program: &'static str, flags: &str) -> Process {
+    fn start(&self, program: &'static str, flags: &str) -> TestProcess {
         let (launcher, arguments) = self.command(program, flags);
-        Process::spawn(program, Path::new(&launcher), &arguments)
+        TestProcess::spawn(program, Path::new(&launcher), &arguments)
     }
 
-    async fn raftctl(&self, flags: &str) -> Finished {
+    async fn raftctl(&self, flags: &str) -> FinishedProcess {
         let (launcher, arguments) = self.command("raftctl", flags);
         process::run(Path::new(&launcher), &arguments, b"").await
     }
@@ -47,7 +47,7 @@ impl Machine {
 #[test_support::test]
 async fn programs_work_with_their_defaults_where_one_version_of_ip_is_missing() {
     for (missing, own) in [("127.0.0.1/8", "[::1]"), ("::1/128", "127.0.0.1")] {
-        let machine = Machine::without(missing);
+        let machine = SingleStackHost::without(missing);
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let directory = directory.path().display();
         let _replicator = machine.start(

@@ -1,10 +1,12 @@
 //! A Python ledger behind each replicator. The total of all accounts stays constant, and each transfer is applied once,
 //! while processes are killed.
 
-use processes::cluster::{Cluster, Options, kill_together};
-use processes::ledger::{self, ACCOUNTS, Entry, OPENED, Python, Transfers};
-use processes::load::{Load, Outcomes};
-use processes::machines::{Kind, Machines};
+use processes::cluster::{TestCluster, TestClusterConfig, kill_together};
+use processes::ledger::{
+    self, ACCOUNTS, LedgerJournalEntry, LedgerTransferGenerator, OPENING_BALANCE, PythonInterpreter,
+};
+use processes::load::{WorkloadOutcomes, WriteWorkload};
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
 use processes::seed;
 use processes::wait::eventually;
 use raftlog_client::{Client, Options as ClientOptions, WaitFor};
@@ -27,7 +29,7 @@ const SECONDS_DEFAULT: u64 = 15;
 
 /// Processes that are killed at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Victim {
+enum KillTarget {
     Ledger(u32),
     Replicator(u32),
     Node(u32),
@@ -39,7 +41,7 @@ enum Victim {
     LedgerWithData(u32),
 }
 
-impl Victim {
+impl KillTarget {
     fn draw(random: &mut ChaCha8Rng) -> Self {
         let node = random.random_range(1..=NODES);
         let victims = [
@@ -82,20 +84,20 @@ impl Victim {
 }
 
 /// Three nodes, replicators and ledgers.
-struct Ledgers {
-    cluster: Cluster,
-    machines: Machines,
+struct LedgerClusterFixture {
+    cluster: TestCluster,
+    machines: StateMachineProcesses,
 }
 
-impl Ledgers {
-    async fn start(python: Python) -> Self {
+impl LedgerClusterFixture {
+    async fn start(python: PythonInterpreter) -> Self {
         // Snapshots are frequent, so that ledgers without data are restored from them.
-        let mut options = Options::quick()
+        let mut options = TestClusterConfig::quick()
             .of(NODES)
             .with_node_flags(&["--snapshot-every-operations", "400"]);
-        let mut machines = Machines::beside(&mut options, Kind::Ledger(python));
+        let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::Ledger(python));
         machines.start_all();
-        let cluster = Cluster::start(options).await;
+        let cluster = TestCluster::start(options).await;
         Self { cluster, machines }
     }
 
@@ -109,7 +111,7 @@ impl Ledgers {
     async fn open_accounts(&self) {
         let session = self.client().session("bank", 1).expect("a session");
         for number in 0..ACCOUNTS {
-            let operation = format!("open {} {OPENED}", ledger::account(number));
+            let operation = format!("open {} {OPENING_BALANCE}", ledger::account(number));
             let opened = session.submit_and_wait(operation, WaitFor::Executed).await;
             let result = opened.expect("it is committed").result;
             assert_eq!(result.as_deref(), Some(&b"done"[..]));
@@ -120,10 +122,10 @@ impl Ledgers {
     async fn assert_total(&self, client: &Client) {
         let total = client.query("total", false).await;
         let total = total.expect("a majority works again");
-        assert_eq!(total.result, (ACCOUNTS * OPENED).to_string());
+        assert_eq!(total.result, (ACCOUNTS * OPENING_BALANCE).to_string());
     }
 
-    async fn strike(&mut self, victim: Victim, away: Duration) {
+    async fn kill_and_restart(&mut self, victim: KillTarget, away: Duration) {
         let ledgers = victim.ledgers();
         let replicators = victim.replicators();
         let nodes = victim.nodes();
@@ -131,7 +133,7 @@ impl Ledgers {
         programs.extend(self.cluster.nodes_of(&nodes));
         kill_together(programs).await;
         kill_together(self.cluster.replicators_of(&replicators)).await;
-        if let Victim::LedgerWithData(node) = victim {
+        if let KillTarget::LedgerWithData(node) = victim {
             self.machines.of(node).delete_directory();
         }
         sleep(away).await;
@@ -151,9 +153,12 @@ impl Ledgers {
     }
 
     /// Queries the ledger of a node, without waiting for the latest operations.
-    async fn ask(&self, node: u32, query: &str) -> Result<(String, u64), String> {
-        let answer = processes::machines::own_answer(&self.cluster, node, query).await?;
-        Ok((String::from_utf8_lossy(&answer.result).into_owned(), answer.index))
+    async fn stale_query(&self, node: u32, query: &str) -> Result<(String, u64), String> {
+        let response = processes::machines::query_locally(&self.cluster, node, query).await?;
+        Ok((
+            String::from_utf8_lossy(&response.result).into_owned(),
+            response.index,
+        ))
     }
 
     /// Waits until all ledgers have executed all operations.
@@ -164,12 +169,17 @@ impl Ledgers {
         self.cluster.wait_until_executed(index).await;
     }
 
-    async fn journal(&self, node: u32) -> Vec<Entry> {
-        let mut journal: Vec<Entry> = Vec::new();
+    async fn journal(&self, node: u32) -> Vec<LedgerJournalEntry> {
+        let mut journal: Vec<LedgerJournalEntry> = Vec::new();
         loop {
             let from = journal.last().map_or(0, |last| last.operation + 1);
-            let (page, _) = self.ask(node, &format!("journal {from}")).await.expect("a page");
-            let entries = page.lines().map(|line| Entry::parse(line).expect("an entry"));
+            let (page, _) = self
+                .stale_query(node, &format!("journal {from}"))
+                .await
+                .expect("a page");
+            let entries = page
+                .lines()
+                .map(|line| LedgerJournalEntry::parse(line).expect("an entry"));
             let before = journal.len();
             journal.extend(entries);
             if journal.len() == before {
@@ -183,7 +193,7 @@ impl Ledgers {
         for number in 0..ACCOUNTS {
             let account = ledger::account(number);
             let (balance, _) = self
-                .ask(node, &format!("balance {account}"))
+                .stale_query(node, &format!("balance {account}"))
                 .await
                 .expect("a balance");
             balances.insert(account, balance.parse().expect("a number"));
@@ -191,16 +201,18 @@ impl Ledgers {
         balances
     }
 
-    async fn check(&self, told: &Outcomes) {
+    async fn check(&self, told: &WorkloadOutcomes) {
         self.settle().await;
         let mut journals = Vec::new();
         for node in 1..=NODES {
             let journal = self.journal(node).await;
             let balances = self.balances(node).await;
-            if let Err(violation) = ledger::check(&told.acknowledged, &told.unanswered, &journal, &balances) {
+            if let Err(violation) =
+                ledger::check(&told.acknowledged, &told.indeterminate, &journal, &balances)
+            {
                 panic!("ledger {node}: {violation:#?}");
             }
-            assert_eq!(balances.values().sum::<u64>(), ACCOUNTS * OPENED);
+            assert_eq!(balances.values().sum::<u64>(), ACCOUNTS * OPENING_BALANCE);
             journals.push(journal);
         }
         assert!(
@@ -208,8 +220,8 @@ impl Ledgers {
             "ledgers differ in their journals"
         );
         let of = |result: &str| {
-            let answers = told.acknowledged.iter();
-            let results = answers.filter_map(|answer| answer.result.as_ref());
+            let responses = told.acknowledged.iter();
+            let results = responses.filter_map(|response| response.result.as_ref());
             results
                 .filter(|found| found.starts_with(result.as_bytes()))
                 .count()
@@ -236,23 +248,25 @@ fn length() -> Duration {
 #[ignore = "long test of a rare fault"]
 async fn each_transfer_is_applied_once_while_processes_are_killed() {
     const TEST: &str = "ledger::each_transfer_is_applied_once_while_processes_are_killed";
-    let python = Python::find();
+    let python = PythonInterpreter::find();
     let (seed, mut random) = seed::announce(TEST);
-    let mut ledgers = Ledgers::start(python).await;
+    let mut ledgers = LedgerClusterFixture::start(python).await;
     ledgers.open_accounts().await;
     let client = ledgers.client();
     let nodes = ledgers.cluster.addresses();
-    let load = Load::start_with_commands("payer", &nodes, CLIENTS, seed, PAUSE_MAX, || Transfers);
-    // Some of these are completed and some are refused, however few transfers get through between the kills.
+    let load = WriteWorkload::start_with_commands("payer", &nodes, CLIENTS, seed, PAUSE_MAX, || {
+        LedgerTransferGenerator
+    });
+    // Some of these are completed and some are rejected, however few transfers get through between the kills.
     load.wait_for_acknowledgements(100).await;
     let began = Instant::now();
     let mut struck: BTreeMap<String, u64> = BTreeMap::new();
     while began.elapsed() < length() {
         load.wait_for_acknowledgements(random.random_range(1..40)).await;
-        let victim = Victim::draw(&mut random);
+        let victim = KillTarget::draw(&mut random);
         let away = Duration::from_millis(random.random_range(0..1_200));
         println!("{:6.2} s: {victim:?} for {away:?}", began.elapsed().as_secs_f64());
-        ledgers.strike(victim, away).await;
+        ledgers.kill_and_restart(victim, away).await;
         *struck.entry(format!("{victim:?}")).or_default() += 1;
         if random.random_bool(0.3) {
             ledgers.assert_total(&client).await;
@@ -269,14 +283,14 @@ async fn each_transfer_is_applied_once_while_processes_are_killed() {
 /// Runs the Python tests of the ledger, which need the same packages.
 #[test_support::test]
 async fn the_python_tests_of_the_ledger_pass() {
-    let python = Python::find();
+    let python = PythonInterpreter::find();
     processes::python::expect_tests_to_pass(&python.command("sdk/examples/ledger/test_ledger.py")).await;
 }
 
 #[test_support::test]
 async fn the_ledger_can_be_used_by_raftctl() {
-    let python = Python::find();
-    let ledgers = Ledgers::start(python).await;
+    let python = PythonInterpreter::find();
+    let ledgers = LedgerClusterFixture::start(python).await;
     let raftctl = async |arguments: &[&str]| ledgers.cluster.raftctl(arguments).await;
     let submit = ["-o", "raw", "submit", "--wait-for", "executed"];
     let operations = [
@@ -308,7 +322,12 @@ async fn the_ledger_can_be_used_by_raftctl() {
         "{unknown:?}"
     );
     eventually("the last of it to be executed everywhere", async || {
-        let count = async |node| ledgers.ask(node, "transfers").await.map(|(count, _)| count);
+        let count = async |node| {
+            ledgers
+                .stale_query(node, "transfers")
+                .await
+                .map(|(count, _)| count)
+        };
         let counts = [count(1).await?, count(2).await?, count(3).await?];
         counts
             .iter()

@@ -1,8 +1,8 @@
 //! The documented log lines, each printed completely by the right process.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::Process;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 /// it through all eleven processes.
 #[test_support::test]
 async fn an_operation_through_a_follower_prints_the_documented_lines() {
-    let mut cluster = Cluster::start(Options::with_default_timings()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings()).await;
     let leader = cluster.leader().await;
     let followers = cluster.others(&[leader]);
     let via = followers[0];
 
     let endpoint = format!("127.0.0.1:{}", cluster.port(via));
     let arguments = ["--endpoints", &endpoint, "client", "--interval", "1h"];
-    let mut client = Process::spawn("client", binaries::path("raftctl"), &arguments);
+    let mut client = TestProcess::spawn("client", binaries::path("raftctl"), &arguments);
     client
         .wait_for_line("Client sends RPC SubmitClientRequest to Node Cluster Leader.")
         .await;
@@ -74,7 +74,7 @@ async fn an_operation_through_a_follower_prints_the_documented_lines() {
 
 #[test_support::test]
 async fn candidate_and_voters_print_the_election() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick()).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
     for &other in &others {
@@ -100,7 +100,7 @@ async fn candidate_and_voters_print_the_election() {
 /// Heartbeat lines are printed once per interval for every follower. Batches under load print no lines.
 #[test_support::test]
 async fn heartbeat_lines_are_printed_at_the_interval_under_load() {
-    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(3)).await;
     let leader = cluster.leader().await;
     let followers = cluster.others(&[leader]);
     let load = cluster.load("pace", 8, 1);
@@ -132,7 +132,7 @@ async fn heartbeat_lines_are_printed_at_the_interval_under_load() {
 /// Execution lines are never dropped, and the last commitIndex line has the final state.
 #[test_support::test]
 async fn request_lines_are_limited_and_execution_lines_are_complete() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let began = Instant::now();
     let load = cluster.load("flood", 32, 2);
     load.wait_for_acknowledgements(2_000).await;

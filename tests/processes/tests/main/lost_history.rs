@@ -1,26 +1,26 @@
 //! Replicators lose the only copy of their members' history.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 use raftlog_proto::v1::HistoryState;
 
-/// Three members whose nodes have given up their first operations. A short stall on a busy host does not make one count as silent.
-async fn moved() -> Cluster {
+/// Three members whose nodes have discarded their first operations. A short stall on a busy host does not make one count as unreachable.
+async fn start_compacted() -> TestCluster {
     let flags = ["--retain-all", "--snapshot-every-operations=10"];
-    let mut options = Options::with_timings("2s..3s", "100ms")
+    let mut options = TestClusterConfig::with_timings("2s..3s", "100ms")
         .of(3)
         .with_node_flags(&flags);
     options.replicator_flags.push("--retain-all".to_owned());
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     eventually("all nodes to compact their logs", async || {
         for _ in 0..10 {
-            let answer = cluster
+            let response = cluster
                 .submit(1, "event")
                 .await
                 .map_err(|error| error.to_string())?;
             // A follower that fell behind the leader's log would need a copy already.
-            cluster.wait_until_executed(answer.index).await;
+            cluster.wait_until_executed(response.index).await;
         }
         for node in 1..=3 {
             let history = cluster.status(node).await.expect("it runs").history;
@@ -37,7 +37,7 @@ async fn moved() -> Cluster {
     cluster
 }
 
-async fn wait_for(cluster: &Cluster, node: u32, state: HistoryState) {
+async fn wait_for(cluster: &TestCluster, node: u32, state: HistoryState) {
     cluster
         .wait_for(node, state.as_str_name(), |status| {
             status.history.is_some_and(|history| history.state() == state)
@@ -48,7 +48,7 @@ async fn wait_for(cluster: &Cluster, node: u32, state: HistoryState) {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn the_last_member_with_the_history_stays_until_another_has_copied_it() {
-    let mut cluster = moved().await;
+    let mut cluster = start_compacted().await;
     for node in [1, 2] {
         cluster.replicator(node).kill().await;
         cluster.replicator(node).delete_directory();
@@ -81,7 +81,7 @@ async fn the_last_member_with_the_history_stays_until_another_has_copied_it() {
 
 #[test_support::test]
 async fn a_cluster_without_its_history_goes_on_once_the_loss_is_accepted() {
-    let mut cluster = moved().await;
+    let mut cluster = start_compacted().await;
     cluster.node(3).kill().await;
     for node in 1..=3 {
         cluster.replicator(node).kill().await;

@@ -1,6 +1,6 @@
 //! Changes of the cluster's members.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 /// acknowledged operation is lost, and the logs of the remaining members are equal.
 #[test_support::test]
 async fn members_are_added_removed_and_replaced_under_load() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick()).await;
     let load = cluster.load("members", 8, 11);
     load.wait_for_acknowledgements(100).await;
 
@@ -94,7 +94,7 @@ async fn members_are_added_removed_and_replaced_under_load() {
 /// the node reports on stderr that it waits.
 #[test_support::test]
 async fn a_new_node_is_added_and_promoted_without_pauses() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let fourth = cluster.launch_new_node();
     let address = format!("127.0.0.1:{}", cluster.port(fourth));
     cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);
@@ -122,7 +122,7 @@ async fn a_new_node_is_added_and_promoted_without_pauses() {
 /// A member that is removed while it is down learns this from the others, and is a new member after its next start.
 #[test_support::test]
 async fn a_member_removed_while_it_was_down_returns_as_a_new_member() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let leader = cluster.leader().await;
     let away = cluster.others(&[leader])[0];
     let before = cluster.status(away).await.expect("it runs").member_id;
@@ -153,9 +153,9 @@ async fn a_member_removed_while_it_was_down_returns_as_a_new_member() {
 /// second cluster.
 #[test_support::test]
 async fn a_removed_node_forms_no_second_cluster() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let second = cluster.start_new_node().await;
-    let address = |node, cluster: &Cluster| format!("127.0.0.1:{}", cluster.port(node));
+    let address = |node, cluster: &TestCluster| format!("127.0.0.1:{}", cluster.port(node));
     let add = ["member", "add", &address(second, &cluster)].map(str::to_owned);
     let add: Vec<&str> = add.iter().map(String::as_str).collect();
     cluster.raftctl(&add).await.expect(0, &[]);
@@ -179,10 +179,10 @@ async fn a_removed_node_forms_no_second_cluster() {
     assert_eq!(cluster.status(1).await.expect("it runs").cluster_id, before);
 }
 
-/// Impossible changes are refused in one line, with an exit code.
+/// Impossible changes are rejected in one line, with an exit code.
 #[test_support::test]
 async fn changes_that_would_lose_the_quorum_are_refused() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
     let dead = others[0].to_string();
@@ -203,11 +203,11 @@ async fn changes_that_would_lose_the_quorum_are_refused() {
         .expect(1, &["is already a voter"]);
     cluster.node(others[0]).kill().await;
     eventually("the leader to miss it", async || {
-        let refused = cluster.raftctl(&["member", "remove", &alive, "--dry-run"]).await;
-        if refused.code == 3 {
+        let rejected = cluster.raftctl(&["member", "remove", &alive, "--dry-run"]).await;
+        if rejected.code == 3 {
             Ok(())
         } else {
-            Err(refused.text())
+            Err(rejected.text())
         }
     })
     .await;
@@ -228,7 +228,7 @@ async fn changes_that_would_lose_the_quorum_are_refused() {
 }
 
 /// Node numbers of all members, and whether they vote.
-async fn members(cluster: &Cluster) -> Vec<(u32, bool)> {
+async fn members(cluster: &TestCluster) -> Vec<(u32, bool)> {
     let listed = cluster.raftctl(&["member", "list", "-o", "json"]).await;
     let listed: Value = serde_json::from_str(&listed.expect(0, &[]).text()).expect("-o json is JSON");
     let members = listed["members"].as_array().expect("a list of members");
@@ -244,7 +244,7 @@ async fn members(cluster: &Cluster) -> Vec<(u32, bool)> {
 
 #[test_support::test]
 async fn changes_are_audited_without_access_rules() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let second = cluster.start_new_node().await;
     let address = cluster.address(second).to_string();
     cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);

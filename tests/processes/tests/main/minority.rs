@@ -1,6 +1,6 @@
 //! A node whose log differs from that of the majority stops by itself, and rejoins by `raftctl member replace`.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_application::attributes::OperationEnvelope;
 use raftlog_application::entry::{LogEntry, Payload, SubmissionOperations};
 use raftlog_application::replicated_state::ReplicatedState;
@@ -31,7 +31,7 @@ fn forge(directory: &Path, index: u64) -> u64 {
     last
 }
 
-async fn submit(cluster: &Cluster, operations: std::ops::RangeInclusive<u32>) {
+async fn submit(cluster: &TestCluster, operations: std::ops::RangeInclusive<u32>) {
     let lines: Vec<String> = operations.map(|number| format!("number {number}")).collect();
     let lines = lines.join("\n");
     let submitted = cluster
@@ -42,7 +42,7 @@ async fn submit(cluster: &Cluster, operations: std::ops::RangeInclusive<u32>) {
 
 #[test_support::test]
 async fn a_node_with_a_different_log_stops_and_rejoins_by_replacement() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     submit(&cluster, 1..=40).await;
     cluster.settled_logs(&cluster.numbers()).await;
     let leader = cluster.leader().await;

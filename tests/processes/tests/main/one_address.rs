@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use processes::{api, http};
 use raftlog_proto::error::reason_of;
@@ -37,7 +37,7 @@ fn assert_is(status: &Status, code: Code, reason: &str) {
     );
 }
 
-async fn gauge(cluster: &Cluster, name: &str) -> u64 {
+async fn gauge(cluster: &TestCluster, name: &str) -> u64 {
     let metrics = http::get(cluster.http_port(1), "/metrics")
         .await
         .expect("HTTP is served");
@@ -50,7 +50,7 @@ async fn gauge(cluster: &Cluster, name: &str) -> u64 {
 
 #[test_support::test]
 async fn a_node_answers_as_its_replicator_and_says_when_either_goes_away() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let port = cluster.port(1);
     let direct = cluster.replicator_port(1);
     let mut live = watch(port).await;
@@ -88,17 +88,17 @@ async fn a_node_answers_as_its_replicator_and_says_when_either_goes_away() {
     );
     let mut as_member = tonic::Request::new(WatchRequest::default());
     as_member.metadata_mut().insert("raftlog-forwarded-by", 1.into());
-    let refused = api::call(log.watch(as_member))
+    let rejected = api::call(log.watch(as_member))
         .await
         .expect_err("it would get a reserved connection");
-    assert_is(&refused, Code::InvalidArgument, reason::INVALID_REQUEST);
+    assert_is(&rejected, Code::InvalidArgument, reason::INVALID_REQUEST);
 
     cluster.replicator(1).kill().await;
     let ended = next(&mut live).await.expect_err("the replicator is away");
     assert_is(&ended, Code::Unavailable, reason::NO_REPLICATOR);
-    let refused = api::call(log.watch(WatchRequest::default())).await;
+    let rejected = api::call(log.watch(WatchRequest::default())).await;
     assert_is(
-        &refused.expect_err("the replicator is away"),
+        &rejected.expect_err("the replicator is away"),
         Code::Unavailable,
         reason::NO_REPLICATOR,
     );
@@ -118,7 +118,7 @@ async fn a_node_answers_as_its_replicator_and_says_when_either_goes_away() {
 #[test_support::test]
 async fn stalled_watches_take_bounded_memory_and_hold_up_nobody() {
     const WATCHES: u64 = 4_096;
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let port = cluster.port(1);
     let mut live = watch(port).await;
     let before = cluster.node(1).process().resident_bytes();

@@ -4,10 +4,10 @@ use std::fs;
 use std::time::SystemTime;
 
 use processes::binaries;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished, Process};
-use processes::released::{Released, Version};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess, TestProcess};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
 use serde_json::Value;
 use test_support::requirements;
@@ -23,8 +23,8 @@ rules:
 ";
 
 /// Three nodes that advertise unused ports to clients.
-async fn start(options: Options, release: Option<&Released>) -> Cluster {
-    let mut cluster = Cluster::prepare(options.of(3).with_node_flags(&["--advertise", "NOWHERE"])).await;
+async fn start(options: TestClusterConfig, release: Option<&ReleasedBinaries>) -> TestCluster {
+    let mut cluster = TestCluster::prepare(options.of(3).with_node_flags(&["--advertise", "NOWHERE"])).await;
     for number in 1..=3_u16 {
         let node = number.into();
         let nowhere = format!("127.0.0.1:{}", cluster.spare_port(number));
@@ -44,7 +44,7 @@ async fn start(options: Options, release: Option<&Released>) -> Cluster {
 }
 
 /// Runs raftctl with the flags of a caller.
-async fn raftctl(caller: &[String], line: &str) -> Finished {
+async fn raftctl(caller: &[String], line: &str) -> FinishedProcess {
     let arguments: Vec<&str> = caller.iter().map(String::as_str).chain(line.split(' ')).collect();
     process::run(binaries::path("raftctl"), &arguments, b"").await
 }
@@ -81,7 +81,7 @@ async fn expect_not_named(caller: &[String], killed: u32) {
 #[test_support::test]
 async fn one_follower_shows_all_members_to_a_caller_without_permissions() {
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(directory.path());
+    let certificates = TestCertificates::create(directory.path());
     let mut cluster = start(secured(&certificates, "5s..6s"), None).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
@@ -109,19 +109,19 @@ async fn one_follower_shows_all_members_to_a_caller_without_permissions() {
     expect_not_named(&caller, leader).await;
 }
 
-fn secured(certificates: &Certificates, election_timeout: &str) -> Options {
+fn secured(certificates: &TestCertificates, election_timeout: &str) -> TestClusterConfig {
     certificates.write("access.yaml", RULES);
-    let mut options = Options::with_timings(election_timeout, "100ms");
+    let mut options = TestClusterConfig::with_timings(election_timeout, "100ms");
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.with_node_flags(&["--access", &access])
 }
 
 /// The election timeout is shorter than the default, which callers without permissions rely on.
-async fn released_follower_confirms_its_leader(version: Version) {
-    let release = Released::unpack(version);
+async fn released_follower_confirms_its_leader(version: ReleasedVersion) {
+    let release = ReleasedBinaries::unpack(version);
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(directory.path());
+    let certificates = TestCertificates::create(directory.path());
     let mut cluster = start(secured(&certificates, "2000ms..2400ms"), Some(&release)).await;
     let leader = cluster.leader().await;
     let anonymous = at(cluster.port(cluster.others(&[leader])[0]));
@@ -166,18 +166,18 @@ async fn released_follower_confirms_its_leader(version: Version) {
 
 #[test_support::test]
 async fn follower_of_version_0_1_confirms_its_leader() {
-    released_follower_confirms_its_leader(Version::V0_1).await;
+    released_follower_confirms_its_leader(ReleasedVersion::V0_1).await;
 }
 
 #[test_support::test]
 async fn follower_of_version_0_2_confirms_its_leader() {
-    released_follower_confirms_its_leader(Version::V0_2).await;
+    released_follower_confirms_its_leader(ReleasedVersion::V0_2).await;
 }
 
 #[test_support::test]
 async fn page_keeps_its_members_while_a_load_balancer_changes_its_backend() {
     let nginx = requirements::binary("nginx");
-    let cluster = start(Options::quick(), None).await;
+    let cluster = start(TestClusterConfig::quick(), None).await;
     let directory = tempfile::tempdir().unwrap();
     let port = cluster.spare_port(0);
     let servers: String = (1..=3)
@@ -194,7 +194,7 @@ async fn page_keeps_its_members_while_a_load_balancer_changes_its_backend() {
     );
     fs::write(directory.path().join("nginx.conf"), configuration).unwrap();
     let prefix = directory.path().to_str().unwrap();
-    let _nginx = Process::spawn(
+    let _nginx = TestProcess::spawn(
         "nginx",
         &nginx,
         &["-p", prefix, "-c", "nginx.conf", "-e", "stderr"],
@@ -204,7 +204,7 @@ async fn page_keeps_its_members_while_a_load_balancer_changes_its_backend() {
         assert_eq!(healthy(&caller).await["ready"], 3);
     }
     let arguments = [&caller[..], &["ui", "--port", "0"].map(str::to_owned)].concat();
-    let mut ui = Process::spawn("ui", binaries::path("raftctl"), &arguments);
+    let mut ui = TestProcess::spawn("ui", binaries::path("raftctl"), &arguments);
     let page = console::address_of_page(&mut ui).await;
     eventually("the page to show each member at its own address", async || {
         let state = console::state(&page).await?;

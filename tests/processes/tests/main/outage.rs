@@ -1,6 +1,6 @@
 //! Crashes of all processes.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::seed;
 use rand::RngExt;
 
@@ -9,7 +9,7 @@ use rand::RngExt;
 async fn acknowledged_operations_survive_a_kill_of_all_processes() {
     let (seed, mut random) =
         seed::announce("outage::acknowledged_operations_survive_a_kill_of_all_processes");
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("outage", 64, seed);
     let outages = if crate::soak::is_full() { 4 } else { 2 };
     for _ in 0..outages {
@@ -27,7 +27,7 @@ async fn acknowledged_operations_survive_a_kill_of_all_processes() {
 /// After a clean stop of all processes, each operation has exactly one execution line.
 #[test_support::test]
 async fn a_clean_restart_repeats_no_operation() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("clean", 16, 4);
     load.wait_for_acknowledgements(500).await;
     let mut history = load.stop().await;
@@ -40,11 +40,11 @@ async fn a_clean_restart_repeats_no_operation() {
     cluster.wait_until_ready().await;
     let load = cluster.load("again", 16, 5);
     load.wait_for_acknowledgements(500).await;
-    history.extend(load.stop().await.into_iter().map(|mut answer| {
+    history.extend(load.stop().await.into_iter().map(|mut response| {
         // Times of the second load are relative to its own start. Real-time order is checked within each load.
-        answer.submitted_micros += 1 << 40;
-        answer.acknowledged_micros += 1 << 40;
-        answer
+        response.submitted_micros += 1 << 40;
+        response.acknowledged_micros += 1 << 40;
+        response
     }));
     let log = cluster.check_history(&history).await;
     for node in cluster.numbers() {

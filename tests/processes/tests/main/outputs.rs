@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use processes::cluster::{Cluster, Options, Program};
+use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use processes::{api, binaries, events, http, process};
 use raftlog_proto::v1::ReadRequest;
 use tempfile::TempDir;
 
 /// Subject and data of the outputs that a replicator has from an operation on.
-pub(crate) async fn read(cluster: &Cluster, node: u32, from_index: u64) -> Result<Vec<String>, String> {
+pub(crate) async fn read(cluster: &TestCluster, node: u32, from_index: u64) -> Result<Vec<String>, String> {
     let request = ReadRequest {
         from_index,
         ..ReadRequest::default()
@@ -24,7 +24,7 @@ pub(crate) async fn read(cluster: &Cluster, node: u32, from_index: u64) -> Resul
 }
 
 /// Waits for as many outputs as are expected, and compares them.
-pub(crate) async fn expect(cluster: &Cluster, node: u32, from_index: u64, expected: &[&str]) {
+pub(crate) async fn expect(cluster: &TestCluster, node: u32, from_index: u64, expected: &[&str]) {
     let found = eventually("the outputs", async || {
         let found = read(cluster, node, from_index).await?;
         if found.len() < expected.len() {
@@ -36,21 +36,21 @@ pub(crate) async fn expect(cluster: &Cluster, node: u32, from_index: u64, expect
     assert_eq!(found, expected);
 }
 
-struct Members {
-    cluster: Cluster,
-    machines: Vec<Program>,
+struct OutputClusterFixture {
+    cluster: TestCluster,
+    machines: Vec<RestartableProcess>,
     directory: TempDir,
 }
 
-impl Members {
+impl OutputClusterFixture {
     async fn start(nodes: u32) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let url = format!("unix://{}/{{node}}", directory.path().display());
-        let mut options = Options::quick().of(nodes);
+        let mut options = TestClusterConfig::quick().of(nodes);
         let flags = ["--executor", "state-machine", "--state-machine", &url];
         options.replicator_flags.extend(flags.map(str::to_owned));
         let mut members = Self {
-            cluster: Cluster::start(options).await,
+            cluster: TestCluster::start(options).await,
             machines: Vec::new(),
             directory,
         };
@@ -74,7 +74,8 @@ impl Members {
                 format!("STATE_MACHINE_DATA_DIR={directory}/data{node}"),
             ];
             let binary = binaries::path(binary).to_owned();
-            let mut machine = Program::launched(format!("machine{node}"), launcher, binary, PathBuf::new());
+            let mut machine =
+                RestartableProcess::launched(format!("machine{node}"), launcher, binary, PathBuf::new());
             machine.start();
             self.machines.push(machine);
         }
@@ -120,7 +121,7 @@ impl Members {
 
 #[test_support::test]
 async fn each_expiry_is_appended_once_and_mailed_through_kills_of_leaders_and_state_machines() {
-    let mut members = Members::start(3).await;
+    let mut members = OutputClusterFixture::start(3).await;
     for seat in ["A", "B"] {
         members.hold(&format!("{seat}1")).await;
         let leader = members.cluster.leader().await;
@@ -174,7 +175,7 @@ async fn each_expiry_is_appended_once_and_mailed_through_kills_of_leaders_and_st
 
 #[test_support::test]
 async fn numbers_continue_after_a_restore_a_recovery_and_a_backup_and_version_2_gets_no_output() {
-    let mut members = Members::start(1).await;
+    let mut members = OutputClusterFixture::start(1).await;
     // Each reservation takes three indexes: the hold, a tick, and the output.
     members.hold("A").await;
     expect(&members.cluster, 1, 1, &["expired/A ada"]).await;

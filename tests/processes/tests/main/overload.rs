@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use processes::api;
-use processes::cluster::{Cluster, Options};
-use processes::process::Process;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::TestProcess;
 use raftlog_net::listener::raise_descriptor_limit;
 use raftlog_proto::v1::{SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest};
 use rustix::process::Signal;
@@ -18,17 +18,17 @@ use tonic::Code;
 
 use crate::http_api::client::metric;
 
-const PATIENCE: Duration = Duration::from_mins(3);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// A cluster of one, and the memory of its node.
-async fn start() -> (Cluster, u64) {
-    let mut cluster = Cluster::start(Options::with_timings("2s..3s", "100ms").of(1)).await;
+async fn start() -> (TestCluster, u64) {
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("2s..3s", "100ms").of(1)).await;
     cluster.leader().await;
     let resident = cluster.node(1).process().resident_bytes();
     (cluster, resident)
 }
 
-fn assert_growth(node: &Process, before: u64, mebibytes_max: u64) {
+fn assert_growth(node: &TestProcess, before: u64, mebibytes_max: u64) {
     let growth = (node.peak_resident_bytes() - before) >> 20;
     println!("the node has grown by {growth} MiB");
     assert!(growth <= mebibytes_max, "{growth} MiB");
@@ -48,32 +48,32 @@ async fn streams_wait_for_their_turn_and_propose_each_operation_once() {
             ..Default::default()
         });
         let mut client = connections[usize::from(number.is_multiple_of(2))].clone();
-        let mut answers = client
+        let mut responses = client
             .submit_stream(tokio_stream::iter(messages))
             .await
             .unwrap()
             .into_inner();
         let mut answered = 0;
-        while let Some(answer) = answers.message().await.unwrap() {
-            answered += answer.runs.iter().map(|run| run.count).sum::<u64>();
+        while let Some(response) = responses.message().await.unwrap() {
+            answered += response.runs.iter().map(|run| run.count).sum::<u64>();
         }
         assert_eq!(answered, EACH);
     };
-    timeout(PATIENCE, join_all((0..STREAMS).map(stream)))
+    timeout(WAIT_TIMEOUT, join_all((0..STREAMS).map(stream)))
         .await
         .unwrap();
     assert_eq!(
         metric(&cluster, 1, "raftlog_node_proposals_total").await,
         STREAMS * EACH
     );
-    // Of the 312 MiB that are offered.
+    // The clients offer 312 MiB.
     assert_growth(cluster.node(1).process(), before, 200);
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn follower_leaves_the_messages_that_the_leader_does_not_read_with_their_clients() {
-    let mut cluster = Cluster::start(Options::with_timings("2s..3s", "100ms").of(2)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("2s..3s", "100ms").of(2)).await;
     let leader = cluster.leader().await;
     let follower = 3 - leader;
     let client = api::operations(cluster.address(follower));
@@ -86,10 +86,10 @@ async fn follower_leaves_the_messages_that_the_leader_does_not_read_with_their_c
         let (messages, queue) = mpsc::channel(4);
         let first = message(Some(SubmitStreamHeader::default()), vec!["x".into()]);
         messages.send(first).await.unwrap();
-        let answers = client.clone().submit_stream(ReceiverStream::new(queue)).await;
-        let mut answers = answers.unwrap().into_inner();
-        answers.message().await.unwrap().unwrap();
-        (messages, answers)
+        let responses = client.clone().submit_stream(ReceiverStream::new(queue)).await;
+        let mut responses = responses.unwrap().into_inner();
+        responses.message().await.unwrap().unwrap();
+        (messages, responses)
     };
     let streams = join_all((0..100).map(open)).await;
     let before = cluster.node(follower).process().resident_bytes();
@@ -99,18 +99,21 @@ async fn follower_leaves_the_messages_that_the_leader_does_not_read_with_their_c
         messages.send(long.clone()).await.unwrap();
         messages.send(long.clone()).await.unwrap();
     }
-    for (_messages, mut answers) in streams {
-        let broken = timeout(PATIENCE, answers.message()).await.unwrap().unwrap_err();
+    for (_messages, mut responses) in streams {
+        let broken = timeout(WAIT_TIMEOUT, responses.message())
+            .await
+            .unwrap()
+            .unwrap_err();
         assert_eq!(broken.code(), Code::Aborted, "{broken}");
     }
-    // Of the 400 MiB that are offered.
+    // The clients offer 400 MiB.
     assert_growth(cluster.node(follower).process(), before, 100);
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn long_calls_on_many_connections_are_committed_or_refused() {
-    // A port gets a quarter of them, and keeps an eighth of that from clients.
+    // A port gets a quarter of the file descriptors, and clients cannot use an eighth of that share.
     if raise_descriptor_limit() < 4_096 {
         requirements::skip("the limit of open files is below 4,096");
     }
@@ -121,16 +124,16 @@ async fn long_calls_on_many_connections_are_committed_or_refused() {
             operation: operation.clone(),
             ..Default::default()
         };
-        let answer = api::operations(cluster.address(1))
+        let response = api::operations(cluster.address(1))
             .submit_client_request(request)
             .await;
-        answer.map(drop)
+        response.map(drop)
     };
-    let answers = timeout(PATIENCE, join_all((0..600).map(call))).await.unwrap();
-    for refusal in answers.iter().filter_map(|answer| answer.as_ref().err()) {
-        assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal:?}");
+    let responses = timeout(WAIT_TIMEOUT, join_all((0..600).map(call))).await.unwrap();
+    for rejection in responses.iter().filter_map(|response| response.as_ref().err()) {
+        assert_eq!(rejection.code(), Code::ResourceExhausted, "{rejection:?}");
     }
-    let committed = answers.iter().filter(|answer| answer.is_ok()).count() as u64;
+    let committed = responses.iter().filter(|response| response.is_ok()).count() as u64;
     assert!(
         committed >= 63,
         "{committed} fit into the limit on requests in progress"
@@ -155,12 +158,12 @@ async fn burst_of_short_frames_does_not_close_the_connection() {
         .send(message(Some(SubmitStreamHeader::default())))
         .await
         .unwrap();
-    let mut answers = client
+    let mut responses = client
         .submit_stream(ReceiverStream::new(queue))
         .await
         .unwrap()
         .into_inner();
-    answers.message().await.unwrap();
+    responses.message().await.unwrap();
     cluster.node(1).process().signal(Signal::STOP);
     for _ in 0..MESSAGES {
         // The queue has room for one, so each message leaves in a frame of its own.
@@ -170,8 +173,8 @@ async fn burst_of_short_frames_does_not_close_the_connection() {
     drop(messages);
     cluster.node(1).process().signal(Signal::CONT);
     let mut answered = 0;
-    while let Some(answer) = timeout(PATIENCE, answers.message()).await.unwrap().unwrap() {
-        answered += answer.runs.iter().map(|run| run.count).sum::<u64>();
+    while let Some(response) = timeout(WAIT_TIMEOUT, responses.message()).await.unwrap().unwrap() {
+        answered += response.runs.iter().map(|run| run.count).sum::<u64>();
     }
     assert_eq!(answered, MESSAGES);
 }

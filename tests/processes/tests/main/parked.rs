@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use processes::address::Address;
-use processes::browser::Browser;
-use processes::cluster::{Cluster, Options};
+use processes::address::ServiceAddress;
+use processes::browser::HeadlessBrowser;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use processes::{api, binaries, process};
 use raftlog_proto::v1::cluster_client::ClusterClient;
@@ -18,13 +18,13 @@ use crate::http_api::client::metric;
 
 /// Options for a command that rejects the operation `bad`, fails for a while if the file `down-SELF` exists, and otherwise adds the index
 /// to the file `executed-SELF`.
-pub(crate) fn options(nodes: u32, directory: &Path, execute_on: &str) -> Options {
+pub(crate) fn options(nodes: u32, directory: &Path, execute_on: &str) -> TestClusterConfig {
     let script = format!(
         r#"cd {}; it=$(head -c 4); cat >/dev/null; [ "$it" != bad ] || exit 65; [ ! -e down-SELF ] || exit 1; echo $RAFTLOG_INDEX >>executed-SELF"#,
         directory.display()
     );
     let command = serde_json::json!(["sh", "-c", script]).to_string();
-    let mut options = Options::quick().of(nodes);
+    let mut options = TestClusterConfig::quick().of(nodes);
     let flags = format!(
         "--executor exec --on-failure park --retry-backoff 10ms..100ms --execute-on {execute_on} --exec-command"
     );
@@ -35,11 +35,11 @@ pub(crate) fn options(nodes: u32, directory: &Path, execute_on: &str) -> Options
 }
 
 /// Appends an operation once, and returns why it is not executed, if it is not.
-async fn cause(cluster: &Cluster, node: u32, operation: (&str, &'static str)) -> Option<String> {
+async fn cause(cluster: &TestCluster, node: u32, operation: (&str, &'static str)) -> Option<String> {
     cause_at(cluster.address(node), operation).await
 }
 
-async fn cause_at(address: Address, (subject, data): (&str, &'static str)) -> Option<String> {
+async fn cause_at(address: ServiceAddress, (subject, data): (&str, &'static str)) -> Option<String> {
     let request = v1::AppendRequest {
         submissions: vec![v1::AppendSubmission {
             operations: vec![v1::NewOperation {
@@ -66,7 +66,7 @@ async fn cause_at(address: Address, (subject, data): (&str, &'static str)) -> Op
 }
 
 async fn list(
-    cluster: &Cluster,
+    cluster: &TestCluster,
     at: u32,
     request: v1::ListParkedRequest,
 ) -> Result<(Vec<u64>, bool), Status> {
@@ -74,7 +74,7 @@ async fn list(
     Ok((page.operations.iter().map(|it| it.index).collect(), page.more))
 }
 
-async fn wait_until_held(cluster: &Cluster, node: u32, indexes: &[u64]) {
+async fn wait_until_held(cluster: &TestCluster, node: u32, indexes: &[u64]) {
     eventually(&format!("replicator {node} to hold {indexes:?}"), async || {
         let request = v1::ListParkedRequest {
             node,
@@ -88,7 +88,7 @@ async fn wait_until_held(cluster: &Cluster, node: u32, indexes: &[u64]) {
     .await;
 }
 
-async fn drop_parked(cluster: &Cluster, at: u32, node: u32, index: u64) -> Result<u64, Status> {
+async fn drop_parked(cluster: &TestCluster, at: u32, node: u32, index: u64) -> Result<u64, Status> {
     let command = Some(Command::Drop(v1::ParkedSelection {
         indexes: vec![index],
         ..Default::default()
@@ -101,7 +101,7 @@ async fn drop_parked(cluster: &Cluster, at: u32, node: u32, index: u64) -> Resul
 #[test_support::test]
 async fn causes_and_drops_survive_a_failover() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(options(3, directory.path(), "leader")).await;
+    let mut cluster = TestCluster::start(options(3, directory.path(), "leader")).await;
     let operations = [("a", "bad"), ("a", "good"), ("b", "bad"), ("c", "good")];
     for (operation, expected) in
         operations
@@ -130,7 +130,7 @@ async fn causes_and_drops_survive_a_failover() {
     );
     assert_eq!(list(&cluster, follower, page(2)).await.unwrap(), (vec![3], false));
 
-    // The answer means that the drop is committed.
+    // The response means that the drop is committed.
     assert_eq!(drop_parked(&cluster, follower, 0, 3).await.unwrap(), 1);
     cluster.node(leader).kill().await;
     cluster.replicator(leader).kill().await;
@@ -146,7 +146,7 @@ async fn causes_and_drops_survive_a_failover() {
         );
     }
 
-    // A stream answers the operations before the parked operation.
+    // A stream acknowledges the operations before the parked operation.
     let request = v1::SubmitStreamRequest {
         header: Some(v1::SubmitStreamHeader {
             wait_for: WaitFor::Executed.into(),
@@ -185,10 +185,10 @@ async fn causes_and_drops_survive_a_failover() {
 #[test_support::test]
 async fn a_replicator_with_parked_operations_needs_its_flags() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(options(1, directory.path(), "every-node")).await;
+    let mut cluster = TestCluster::start(options(1, directory.path(), "every-node")).await;
     assert_eq!(cause(&cluster, 1, ("a", "bad")).await.as_deref(), Some("parked"));
     cluster.replicator(1).terminate().await;
-    let change = |cluster: &mut Cluster, from: &str, to: &str| {
+    let change = |cluster: &mut TestCluster, from: &str, to: &str| {
         let replace = |argument: &str| if argument == from { to } else { argument }.to_owned();
         cluster.replicator(1).change_arguments(replace);
     };
@@ -218,7 +218,7 @@ async fn with_every_node_a_failing_member_fills_the_log_instead_of_skipping() {
     let directory = tempfile::tempdir().unwrap();
     let options =
         options(3, directory.path(), "every-node").with_node_flags(&["--snapshot-every-bytes", "4MiB"]);
-    let mut cluster = Cluster::prepare(options).await;
+    let mut cluster = TestCluster::prepare(options).await;
     cluster
         .replicator(3)
         .change_arguments(|argument| argument.replace("SELF", "3"));
@@ -269,10 +269,10 @@ async fn with_every_node_a_failing_member_fills_the_log_instead_of_skipping() {
 #[test_support::test]
 async fn a_restore_from_an_archive_starts_without_parked_operations() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(options(1, directory.path(), "leader")).await;
+    let mut cluster = TestCluster::start(options(1, directory.path(), "leader")).await;
     assert_eq!(cause(&cluster, 1, ("a", "bad")).await.as_deref(), Some("parked"));
     let url = format!("file://{}/archive", directory.path().display());
-    let archive = async |cluster: &Cluster, more: &[&str]| {
+    let archive = async |cluster: &TestCluster, more: &[&str]| {
         cluster
             .raftctl(&[&["archive", "--to", &url], more].concat())
             .await
@@ -302,7 +302,7 @@ async fn a_restore_from_an_archive_starts_without_parked_operations() {
 #[test_support::test]
 async fn recovery_and_backups_keep_the_parked_operations_of_a_leader() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(options(1, directory.path(), "leader")).await;
+    let mut cluster = TestCluster::start(options(1, directory.path(), "leader")).await;
     for (operation, expected) in [
         (("a", "bad"), Some("parked")),
         (("a", "good"), Some("parked")),
@@ -348,9 +348,9 @@ async fn recovery_and_backups_keep_the_parked_operations_of_a_leader() {
 
 #[test_support::test(Browser)]
 async fn the_live_page_shows_a_parked_operation_and_its_error() {
-    let mut browser = Browser::start().await;
+    let mut browser = HeadlessBrowser::start().await;
     let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(options(1, directory.path(), "leader")).await;
+    let cluster = TestCluster::start(options(1, directory.path(), "leader")).await;
     assert_eq!(cause(&cluster, 1, ("a", "bad")).await.as_deref(), Some("parked"));
     let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
     let address = console::address_of_page(&mut ui).await;
@@ -370,7 +370,7 @@ async fn an_executed_operation_is_not_unknown_while_the_replicator_is_refilled()
     let directory = tempfile::tempdir().unwrap();
     let options =
         options(1, directory.path(), "leader").with_node_flags(&["--snapshot-every-operations", "2"]);
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     assert_eq!(cause(&cluster, 1, ("a", "good")).await, None);
     eventually("the node to compact the operation", async || {
         cluster
@@ -399,7 +399,7 @@ async fn an_executed_operation_is_not_unknown_while_the_replicator_is_refilled()
 #[test_support::test]
 async fn explain_asks_the_followers_while_the_leaders_replicator_cannot_tell() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(options(2, directory.path(), "leader")).await;
+    let mut cluster = TestCluster::start(options(2, directory.path(), "leader")).await;
     let leader = cluster.leader().await;
     assert_eq!(cause(&cluster, leader, ("a", "good")).await, None);
     cluster.wait_until_executed(1).await;

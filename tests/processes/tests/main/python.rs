@@ -3,30 +3,30 @@
 use std::path::Path;
 
 use processes::binaries;
-use processes::ports::Ports;
-use processes::process::{self, Process};
-use processes::python::{Grpcio, Python};
-use processes::released::{Released, Version};
+use processes::ports::ReservedPorts;
+use processes::process::{self, TestProcess};
+use processes::python::{GrpcioVersion, PythonInterpreter};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 
-fn demo(ports: &Ports, flags: &[&str], command: &[String]) -> Process {
+fn demo(ports: &ReservedPorts, flags: &[&str], command: &[String]) -> TestProcess {
     let port = ports.at(1).to_string();
     let mut arguments = vec!["demo", "--nodes", "3", "--base-port", &port, "--state-machine"];
     arguments.extend(flags.iter().chain(&["--"]));
     arguments.extend(command.iter().map(String::as_str));
-    Process::spawn("demo", binaries::path("raftctl"), &arguments)
+    TestProcess::spawn("demo", binaries::path("raftctl"), &arguments)
 }
 
 #[test_support::test]
 async fn the_python_tests_without_a_cluster_pass() {
-    without_a_cluster(&Python::find()).await;
+    without_a_cluster(&PythonInterpreter::find()).await;
 }
 
 #[test_support::test]
 async fn the_python_tests_without_a_cluster_pass_with_the_newest_grpcio() {
-    without_a_cluster(&Python::with(Grpcio::Newest)).await;
+    without_a_cluster(&PythonInterpreter::with(GrpcioVersion::Newest)).await;
 }
 
-async fn without_a_cluster(python: &Python) {
+async fn without_a_cluster(python: &PythonInterpreter) {
     let directory = binaries::workspace()
         .join("sdk/python/tests")
         .display()
@@ -38,23 +38,23 @@ async fn without_a_cluster(python: &Python) {
 
 #[test_support::test]
 async fn the_python_tests_with_raftctl_dev_pass() {
-    let mut command = Python::find().command("sdk/python/tests/with_dev_server.py");
+    let mut command = PythonInterpreter::find().command("sdk/python/tests/with_dev_server.py");
     command.push(binaries::path("raftctl").display().to_string());
     processes::python::expect_tests_to_pass(&command).await;
 }
 
 #[test_support::test]
 async fn the_python_tests_with_a_cluster_pass() {
-    with_a_cluster(&Python::find()).await;
+    with_a_cluster(&PythonInterpreter::find()).await;
 }
 
 #[test_support::test]
 async fn the_python_tests_with_a_cluster_pass_with_the_newest_grpcio() {
-    with_a_cluster(&Python::with(Grpcio::Newest)).await;
+    with_a_cluster(&PythonInterpreter::with(GrpcioVersion::Newest)).await;
 }
 
-async fn with_a_cluster(python: &Python) {
-    let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
+async fn with_a_cluster(python: &PythonInterpreter) {
+    let ports = ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let mut demo = demo(
         &ports,
         &["--no-heartbeats"],
@@ -84,16 +84,16 @@ async fn with_a_cluster(python: &Python) {
 }
 
 /// Starts a cluster of one member, whose client port is `ports.at(1)`.
-async fn one_member(raftctl: &Path, ports: &Ports) -> Process {
+async fn one_member(raftctl: &Path, ports: &ReservedPorts) -> TestProcess {
     let port = ports.at(1).to_string();
     let mut arguments = vec!["demo", "--nodes", "1", "--base-port", &port];
     arguments.extend(["--no-heartbeats", "--interval", "1h"]);
-    let mut demo = Process::spawn("demo", raftctl, &arguments);
+    let mut demo = TestProcess::spawn("demo", raftctl, &arguments);
     demo.wait_for_line("demo | ready at feature level 3").await;
     demo
 }
 
-async fn run_tests(python: &Python, script: &str, ports: &Ports, arguments: &[&str]) {
+async fn run_tests(python: &PythonInterpreter, script: &str, ports: &ReservedPorts, arguments: &[&str]) {
     let mut command = python.command(&format!("sdk/python/tests/{script}"));
     command.push(format!("127.0.0.1:{}", ports.at(1)));
     command.extend(arguments.iter().copied().map(str::to_owned));
@@ -102,8 +102,8 @@ async fn run_tests(python: &Python, script: &str, ports: &Ports, arguments: &[&s
 
 #[test_support::test]
 async fn the_python_clients_work_in_forks_loops_and_frameworks() {
-    let pythons = [Grpcio::Oldest, Grpcio::Newest].map(Python::with);
-    let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
+    let pythons = [GrpcioVersion::Oldest, GrpcioVersion::Newest].map(PythonInterpreter::with);
+    let ports = ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let _demo = one_member(binaries::path("raftctl"), &ports).await;
     let metrics = format!("http://127.0.0.1:{}/metrics", ports.at(1) + 3_000);
     for python in &pythons {
@@ -116,8 +116,8 @@ async fn the_python_clients_work_in_forks_loops_and_frameworks() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn the_python_clients_work_on_slow_networks() {
-    let pythons = [Grpcio::Oldest, Grpcio::Newest].map(Python::with);
-    let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
+    let pythons = [GrpcioVersion::Oldest, GrpcioVersion::Newest].map(PythonInterpreter::with);
+    let ports = ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let _demo = one_member(binaries::path("raftctl"), &ports).await;
     let runs = pythons
         .iter()
@@ -132,20 +132,20 @@ async fn a_python_watch_resumes_exactly_after_each_operation() {
 
 #[test_support::test]
 async fn a_python_watch_resumes_exactly_with_version_0_2() {
-    let released = Released::unpack(Version::V0_2);
+    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
     resumes_exactly(&released.path("raftctl")).await;
 }
 
 async fn resumes_exactly(raftctl: &Path) {
-    let python = Python::find();
-    let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
+    let python = PythonInterpreter::find();
+    let ports = ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let _demo = one_member(raftctl, &ports).await;
     run_tests(&python, "with_tokens.py", &ports, &[]).await;
 }
 
 #[test_support::test]
 async fn the_demo_ends_when_its_state_machines_have_executed_its_operations() {
-    let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
+    let ports = ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let command = [binaries::path("key-value").display().to_string()];
     let mut demo = demo(&ports, &["--operations", "2", "--interval", "10ms"], &command);
     assert!(demo.wait().await.success(), "{:?}", demo.stderr());

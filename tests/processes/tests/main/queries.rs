@@ -1,9 +1,9 @@
 //! Queries of executors through nodes, while leaders and replicators fail.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
-use processes::linearizability::History;
-use processes::readers::Readers;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::linearizability::ClientHistory;
+use processes::readers::ReadWorkload;
 use processes::seed;
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
@@ -18,14 +18,14 @@ use tonic::Code;
 async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
     let test = "queries::queries_are_linearizable_while_leaders_are_killed_and_paused";
     let (seed, _) = seed::announce(test);
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("queried", 8, seed);
     let numbers = cluster.numbers();
     let pods: Vec<_> = numbers
         .iter()
         .map(|&node| (node, cluster.address(node), cluster.replicator_address(node)))
         .collect();
-    let readers = Readers::start(&pods, 8, load.began(), seed);
+    let readers = ReadWorkload::start(&pods, 8, load.began(), seed);
     for signal in [Signal::KILL, Signal::STOP, Signal::KILL, Signal::STOP] {
         load.wait_for_acknowledgements(100).await;
         let before = cluster.leader_among(&numbers).await;
@@ -54,11 +54,11 @@ async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
         read.reads.len()
     );
     assert_eq!(asked, numbers.iter().copied().collect(), "every node answers");
-    let history = History {
+    let history = ClientHistory {
         acknowledged: told.acknowledged,
-        unanswered: told.unanswered,
+        indeterminate: told.indeterminate,
         reads: [read.reads, read.queries].concat(),
-        views: read.views,
+        statuses: read.statuses,
     };
     cluster.check_linearizability(&history).await;
 }
@@ -67,10 +67,10 @@ async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
 #[test_support::test]
 async fn a_query_sees_the_operation_that_was_acknowledged_before_it() {
     for lease_reads in ["true", "false"] {
-        let options = Options::quick()
+        let options = TestClusterConfig::quick()
             .of(3)
             .with_node_flags(&["--lease-reads", lease_reads]);
-        let mut cluster = Cluster::start(options).await;
+        let mut cluster = TestCluster::start(options).await;
         let mut nodes: Vec<_> = cluster.addresses().into_iter().map(api::operations).collect();
         for round in 0..50_usize {
             let submitted = cluster.submit(1, format!("operation {round}")).await;
@@ -91,7 +91,7 @@ async fn a_query_sees_the_operation_that_was_acknowledged_before_it() {
 
 #[test_support::test]
 async fn a_minority_answers_stale_queries_only() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick()).await;
     let leader = cluster.leader().await;
     let submitted = cluster.submit(leader, "before").await.expect("the cluster works");
     cluster.settled_logs(&cluster.numbers()).await;
@@ -109,11 +109,11 @@ async fn a_minority_answers_stale_queries_only() {
             "the lease to be over and the leader to be gone",
             async || match api::query(&mut client, "last", false).await {
                 Ok(_) => Err("it answers".to_owned()),
-                Err(refused) => {
+                Err(rejected) => {
                     assert_eq!(
-                        reason_of(&refused).as_deref(),
+                        reason_of(&rejected).as_deref(),
                         Some(reason::NO_LEADER),
-                        "{refused}"
+                        "{rejected}"
                     );
                     Ok(())
                 }
@@ -135,16 +135,16 @@ async fn a_minority_answers_stale_queries_only() {
 
 #[test_support::test]
 async fn a_query_fails_at_a_paused_replicator_and_succeeds_at_another_node() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let submitted = cluster.submit(1, "before").await.expect("the cluster works");
     cluster.settled_logs(&cluster.numbers()).await;
     let mut frozen = api::operations(cluster.address(2));
-    // The node answers 20 ms before the deadline. On a busy host, the client's own timeout, which has no reason, can come first.
+    // The node responds 20 ms before the deadline. On a busy host, the client's own timeout, which has no reason, can come first.
     let stuck = eventually("an answer of the node", async || {
         cluster.replicator(2).process().signal(Signal::CONT);
         api::query(&mut frozen, "last", true)
             .await
-            .map_err(|refused| refused.to_string())?;
+            .map_err(|rejected| rejected.to_string())?;
         cluster.replicator(2).process().signal(Signal::STOP);
         let stuck = api::query(&mut frozen, "last", true)
             .await
@@ -160,23 +160,23 @@ async fn a_query_fails_at_a_paused_replicator_and_succeeds_at_another_node() {
         Some(reason::NOT_EXECUTED),
         "{stuck}"
     );
-    // After a while, the node detects that its replicator does not answer.
-    let refused = eventually(
+    // After a while, the node detects that its replicator does not respond.
+    let rejected = eventually(
         "the node to notice the paused replicator",
         async || match api::query(&mut frozen, "last", false).await {
-            Ok(answer) => panic!("a paused replicator answers {answer:?}"),
-            Err(refused) if reason_of(&refused).as_deref() == Some(reason::NO_REPLICATOR) => Ok(refused),
+            Ok(response) => panic!("a paused replicator answers {response:?}"),
+            Err(rejected) if reason_of(&rejected).as_deref() == Some(reason::NO_REPLICATOR) => Ok(rejected),
             Err(other) => Err(other.to_string()),
         },
     )
     .await;
-    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+    assert_eq!(rejected.code(), Code::Unavailable, "{rejected}");
     let last = cluster.raftctl(&["-o", "raw", "query", "last"]).await;
     assert_eq!(last.expect(0, &[]).text(), "before\n");
     cluster.replicator(2).process().signal(Signal::CONT);
     eventually("the replicator to answer again", async || {
         let last = api::query(&mut frozen, "last", false).await;
-        let last = last.map_err(|refused| refused.to_string())?;
+        let last = last.map_err(|rejected| rejected.to_string())?;
         assert_eq!(last.index, submitted.index);
         Ok(())
     })

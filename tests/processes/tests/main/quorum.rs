@@ -1,6 +1,6 @@
 //! With and without a majority.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::{eventually, holds_for};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
@@ -10,7 +10,7 @@ use tonic::Code;
 
 #[test_support::test]
 async fn five_nodes_tolerate_two_failures_and_not_three() {
-    let mut cluster = Cluster::start(Options::with_default_timings()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings()).await;
     let leader = cluster.leader().await;
     let down = &cluster.others(&[leader])[..3];
     let up = cluster.others(down);
@@ -39,12 +39,12 @@ async fn five_nodes_tolerate_two_failures_and_not_three() {
         .raftctl(&["submit", "--timeout=3s", "without a leader"])
         .await
         .expect(3, &["leader"]);
-    let refused = cluster
+    let rejected = cluster
         .submit(up[0], "without a leader")
         .await
         .expect_err("there is no leader");
     assert_eq!(
-        (refused.code(), reason_of(&refused).as_deref()),
+        (rejected.code(), reason_of(&rejected).as_deref()),
         (Code::Unavailable, Some(reason::NO_LEADER))
     );
     holds_for(
@@ -80,12 +80,12 @@ async fn five_nodes_tolerate_two_failures_and_not_three() {
 /// Sessions survive a change of the leader and a restart of all processes.
 #[test_support::test]
 async fn a_repeated_sequence_is_appended_once() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
-    let submit = async |cluster: &Cluster, node: u32| {
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
+    let submit = async |cluster: &TestCluster, node: u32| {
         eventually("a repeated submission to be answered", async || {
-            let answer =
+            let response =
                 processes::api::submit_in_session(cluster.port(node), "repeater", 7, "only once").await;
-            answer.map_err(|error| error.to_string())
+            response.map_err(|error| error.to_string())
         })
         .await
     };

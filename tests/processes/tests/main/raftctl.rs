@@ -1,8 +1,8 @@
 //! Output and exit codes of raftctl.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Process};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, TestProcess};
 use processes::wait::eventually;
 use raftlog_proto::v1::{Role, SubmitClientRequestRequest};
 use rustix::process::Signal;
@@ -13,7 +13,7 @@ use std::path::Path;
 
 #[test_support::test]
 async fn raftctl_submits_reads_and_reports() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let leader = cluster.leader().await;
 
     let status = cluster.raftctl(&["status"]).await;
@@ -51,21 +51,21 @@ async fn raftctl_submits_reads_and_reports() {
 
     for (query, expected) in [("last", "second\n"), ("1", "first\n")] {
         for more in [&[][..], &["--stale"]] {
-            let answer = cluster
+            let response = cluster
                 .raftctl(&[&["-o", "raw", "query", query], more].concat())
                 .await;
-            assert_eq!(answer.expect(0, &[]).text(), expected);
+            assert_eq!(response.expect(0, &[]).text(), expected);
         }
     }
-    let answer = cluster.raftctl(&["-o", "json", "query", "last"]).await;
-    let answer: Value = serde_json::from_str(&answer.expect(0, &[]).text()).expect("-o json is JSON");
+    let response = cluster.raftctl(&["-o", "json", "query", "last"]).await;
+    let response: Value = serde_json::from_str(&response.expect(0, &[]).text()).expect("-o json is JSON");
     assert_eq!(
-        (&answer["index"], &answer["result"]),
+        (&response["index"], &response["result"]),
         (&2.into(), &"second".into())
     );
     for format in ["table", "yaml"] {
-        let answer = cluster.raftctl(&["-o", format, "query", "last"]).await;
-        assert!(answer.expect(0, &[]).text().contains("second"), "-o {format}");
+        let response = cluster.raftctl(&["-o", format, "query", "last"]).await;
+        assert!(response.expect(0, &[]).text().contains("second"), "-o {format}");
     }
     cluster.raftctl(&["query", "first"]).await.expect(3, &["'last'"]);
     cluster.raftctl(&["query", "3"]).await.expect(1, &["index 2"]);
@@ -95,7 +95,7 @@ async fn raftctl_submits_reads_and_reports() {
 }
 
 /// Resumes a watch after the token of its last line, at any replicator, and from a file.
-async fn check_resumed_watches(cluster: &Cluster, json: &str) {
+async fn check_resumed_watches(cluster: &TestCluster, json: &str) {
     let last: Value = serde_json::from_str(json.lines().last().expect("a line")).expect("it is JSON");
     let token = last["resume_token"].as_str().expect("the last line has a token");
     let directory = tempfile::tempdir().expect("a directory");
@@ -137,8 +137,8 @@ async fn check_resumed_watches(cluster: &Cluster, json: &str) {
 /// The nodes name the other members and the replicators, so that a single address is enough.
 #[test_support::test]
 async fn a_saved_address_leads_to_all_members_and_replicators() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
-    let other = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
+    let other = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
     let config = cluster.directory().join("saved/clusters.json");
@@ -195,7 +195,7 @@ async fn a_saved_address_leads_to_all_members_and_replicators() {
 /// With exit code 1 alone, a script would repeat the operation.
 #[test_support::test]
 async fn errors_say_whether_anything_was_changed() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     cluster
         .raftctl_to_a_full_disk(&["submit", "once"])
         .await
@@ -213,7 +213,7 @@ async fn errors_say_whether_anything_was_changed() {
 
 #[test_support::test]
 async fn an_unreachable_cluster_is_reported_in_one_line() {
-    let cluster = Cluster::prepare(Options::quick().of(3)).await;
+    let cluster = TestCluster::prepare(TestClusterConfig::quick().of(3)).await;
     let table: [(&[&str], i32, &str); 6] = [
         (&["submit", "--timeout", "1s", "x"], 3, "127.0.0.1"),
         (&["query", "--timeout", "1s", "last"], 3, "127.0.0.1"),
@@ -234,7 +234,7 @@ async fn an_unreachable_cluster_is_reported_in_one_line() {
 /// A command that waits for a cluster says so at once, and succeeds when the cluster has started.
 #[test_support::test]
 async fn a_command_reports_that_nothing_listens_yet() {
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     let mut submit = cluster.start_raftctl("submit", &["submit", "--timeout", "60s", "early"]);
     let address = cluster.address(1).to_string();
     eventually("the report on stderr", async || {
@@ -260,7 +260,7 @@ async fn a_command_reports_that_nothing_listens_yet() {
 /// Operations from files as Windows and editors save them, from standard input, and from whole files.
 #[test_support::test]
 async fn saved_files_are_submitted_as_their_text() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let submit = async |arguments: &[&str], stdin: &[u8]| {
         let arguments = [&["submit"], arguments].concat();
         cluster.raftctl_with(&arguments, stdin).await
@@ -299,7 +299,7 @@ async fn saved_files_are_submitted_as_their_text() {
 /// Ctrl-C ends a submission at a known line.
 #[test_support::test]
 async fn an_interrupted_submission_says_how_to_continue() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
     let input = format!("/proc/self/fd/{}", reader.as_raw_fd());
     let mut submit = cluster.start_raftctl_reading("submit", &["submit", "--stdin"], Path::new(&input));
@@ -317,10 +317,10 @@ async fn an_interrupted_submission_says_how_to_continue() {
     }
 }
 
-/// The first Ctrl-C leaves no operation without an answer, also after the end of the input.
+/// The first Ctrl-C leaves no operation without a response, also after the end of the input.
 #[test_support::test]
 async fn an_interrupted_submission_waits_for_its_answers() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
     let input = format!("/proc/self/fd/{}", reader.as_raw_fd());
     let mut submit = cluster.start_raftctl_reading("submit", &["submit", "--stdin"], Path::new(&input));
@@ -356,7 +356,7 @@ async fn an_interrupted_submission_waits_for_its_answers() {
 
 #[test_support::test]
 async fn parts_of_the_log_are_printed() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     cluster
         .raftctl(&["submit", "1", "2", "3", "4", "5"])
         .await
@@ -381,7 +381,7 @@ async fn parts_of_the_log_are_printed() {
 
 #[test_support::test]
 async fn a_promotion_waits_until_the_learner_has_caught_up_and_is_ready() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let learner = cluster.start_new_node().await;
     cluster
         .wait_until_unready(learner, &["waits to be bootstrapped or added"])
@@ -446,9 +446,9 @@ async fn completions_are_generated_for_every_shell() {
 /// The test client resumes its count, so that no number is submitted twice.
 #[test_support::test]
 async fn the_test_client_resumes_its_count() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let start = |cluster: &Cluster| cluster.start_raftctl("client", &["client", "--interval", "50ms"]);
-    let accepted = async |client: &mut Process, number: u64| {
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let start = |cluster: &TestCluster| cluster.start_raftctl("client", &["client", "--interval", "50ms"]);
+    let accepted = async |client: &mut TestProcess, number: u64| {
         let operation = format!("Operation 'operation-{number}' committed at index {number}");
         client
             .wait_for_line_after(0, &operation, |line| line.ends_with(&operation))
@@ -478,7 +478,7 @@ async fn the_test_client_resumes_its_count() {
 
 #[test_support::test]
 async fn the_test_client_ends_when_another_client_uses_its_id() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let other = SubmitClientRequestRequest {
         operation: "of another client".into(),
         client_id: "raftctl-client".into(),
@@ -501,7 +501,7 @@ async fn the_test_client_ends_when_another_client_uses_its_id() {
 /// The test client does not prefer the leader.
 #[test_support::test]
 async fn the_test_client_submits_to_all_nodes_in_turn() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let mut client = cluster.start_raftctl("client", &["client", "--interval", "50ms", "--count", "10"]);
     assert_eq!(client.wait().await.code(), Some(0));
     for node in cluster.numbers() {
@@ -512,7 +512,7 @@ async fn the_test_client_submits_to_all_nodes_in_turn() {
 
 #[test_support::test]
 async fn bench_prints_throughput_latency_and_the_limits_of_the_machine() {
-    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(3)).await;
     let runs = [&[][..], &["--stream"], &["--shared"]].map(async |more| {
         let bench = [
             "bench",

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
-use processes::process::Finished;
-use processes::released::{Released, Version, upgrade_at_once};
+use processes::process::FinishedProcess;
+use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
 use processes::wait::eventually;
 use raftlog_client::consumer::{AcknowledgeRequest, Acknowledgement, LeaseAction, PullRequest};
 use raftlog_client::{Append, NewOperation};
 use serde_json::{Value, json};
 
-use crate::consumers::{Consumer, append_all, indexes, workers};
+use crate::consumers::{ConsumerHttpClient, append_all, indexes, workers};
 use crate::raftctl_deliver::{deliver, stop};
 use crate::situations;
 
@@ -20,7 +20,7 @@ const SUBJECT: &str = "users/\u{202e}7\u{2028}";
 const ERROR: &str = "\u{1b}[2J\u{9b}31m550\nhealthy: forged\r\u{202e}";
 
 /// Pulls this many queues, and parks them.
-pub(crate) async fn park(cluster: &Cluster, name: &str, mut queues: u32, error: &str) {
+pub(crate) async fn park(cluster: &TestCluster, name: &str, mut queues: u32, error: &str) {
     let client = cluster.client(raftlog_client::Options::default());
     while queues > 0 {
         let pull = PullRequest {
@@ -44,8 +44,8 @@ pub(crate) async fn park(cluster: &Cluster, name: &str, mut queues: u32, error: 
     }
 }
 
-/// Runs raftctl, and checks that it prints nothing that a terminal would obey.
-async fn raftctl(cluster: &Cluster, line: &str) -> Finished {
+/// Runs raftctl, and checks that it prints no control characters that a terminal would interpret.
+async fn raftctl(cluster: &TestCluster, line: &str) -> FinishedProcess {
     let finished = cluster.raftctl(&line.split(' ').collect::<Vec<_>>()).await;
     let text = finished.text() + &finished.stderr.concat();
     let is_obeyed =
@@ -57,16 +57,16 @@ async fn raftctl(cluster: &Cluster, line: &str) -> Finished {
     finished
 }
 
-async fn json(cluster: &Cluster, line: &str) -> Value {
+async fn json(cluster: &TestCluster, line: &str) -> Value {
     let finished = raftctl(cluster, &format!("{line} -o json")).await;
     serde_json::from_slice(&finished.stdout).unwrap_or_else(|error| panic!("{line}: {error}: {finished:?}"))
 }
 
 #[test_support::test]
 async fn consumers_are_managed_and_a_failing_one_leaves_the_cluster_healthy() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let says = async |line: &str, code: i32, words: &[&str]| {
-        // On a busy host, the leader may answer before it has counted.
+        // On a busy host, the leader may respond before it has counted.
         let is_view = !["add", "retry", "drop", "reset"]
             .iter()
             .any(|word| line.contains(word));
@@ -110,9 +110,9 @@ async fn consumers_are_managed_and_a_failing_one_leaves_the_cluster_healthy() {
         ("consumer list", "/v1/consumers"),
         ("consumer queues mailer", "/v1/consumers/mailer/queues"),
     ] {
-        let answer = http::get(cluster.address(1), path).await.unwrap();
-        let answer: Value = serde_json::from_str(&answer.body).unwrap();
-        assert_eq!(json(&cluster, line).await, answer, "{line}");
+        let response = http::get(cluster.address(1), path).await.unwrap();
+        let response: Value = serde_json::from_str(&response.body).unwrap();
+        assert_eq!(json(&cluster, line).await, response, "{line}");
     }
     let escaped = [r"users/\xE2\x80\xAE7", r"\x1B[2J\xC2\x9B31m550\x0Ahealthy"];
     for line in [
@@ -339,12 +339,12 @@ async fn a_subject_is_explained_from_its_failure_through_a_pause_to_its_redelive
 
 #[test_support::test]
 async fn scheduled_operations_are_shown_and_are_no_problem() {
-    let mut options = Options::quick()
+    let mut options = TestClusterConfig::quick()
         .of(1)
         .with_node_flags(&["--retain-all", "--allow-erasure"]);
     options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    let cluster = Cluster::start(options).await;
-    let consumer = Consumer::at(&cluster, 1, "c");
+    let cluster = TestCluster::start(options).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "c");
     let says = async |line: &str, words: &[&str]| {
         raftctl(&cluster, line).await.expect(0, words);
     };
@@ -375,8 +375,8 @@ async fn scheduled_operations_are_shown_and_are_no_problem() {
 
 #[test_support::test]
 async fn what_an_earlier_version_or_level_would_ignore_is_refused() {
-    let release = Released::unpack(Version::V0_3);
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     cluster.node(1).install_from(&release.path("raft-node"));
     cluster
         .replicator(1)
@@ -397,7 +397,7 @@ async fn what_an_earlier_version_or_level_would_ignore_is_refused() {
         report["consumers"].is_null() && report["notes"].to_string().contains("upgrade all members"),
         "{report}"
     );
-    let consumer = Consumer::at(&cluster, 1, "c");
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "c");
     consumer.http.append("a", "x").await;
     consumer.lease("").await;
     raftctl(&cluster, "consumer queues c --failing")
@@ -409,10 +409,10 @@ async fn what_an_earlier_version_or_level_would_ignore_is_refused() {
 
     upgrade_at_once(&mut cluster).await;
     consumer.wait_for(json!({"attempt_timeout": null})).await;
-    let refusal = consumer.ask("PUT", json!({"attempt_timeout": "1m"})).await;
-    refusal.problem(503, "FEATURE_UNAVAILABLE");
+    let rejection = consumer.request("PUT", json!({"attempt_timeout": "1m"})).await;
+    rejection.problem(503, "FEATURE_UNAVAILABLE");
     consumer
-        .ask("PUT", json!({"attempt_timeout": "0s"}))
+        .request("PUT", json!({"attempt_timeout": "0s"}))
         .await
         .json(200);
     raftctl(&cluster, "feature-level raise").await.expect(0, &[]);
@@ -425,7 +425,7 @@ async fn a_caller_without_the_permission_is_told_that_consumers_were_not_checked
     let directory = tempfile::tempdir().unwrap();
     let rules = "clients: allow\nrules: [{who: {commonName: ops}, may: [admin]}]";
     let (options, certificates) = situations::secured(directory.path(), rules);
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let _ = certificates.client("ops", SystemTime::now());
     let files = [
         ("cacert", "peer-ca.crt"),

@@ -3,38 +3,38 @@
 use std::io::{PipeWriter, Write as _};
 use std::ops::Range;
 
-use processes::cluster::{Cluster, Options};
-use processes::process::Process;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use processes::{binaries, http};
 use serde_json::{Value, json};
 
 const TIME: &str = "2020-01-31T12:00:00.000001Z";
 
-async fn event_store(members: u32) -> Cluster {
-    let mut options = Options::quick()
+async fn event_store(members: u32) -> TestCluster {
+    let mut options = TestClusterConfig::quick()
         .of(members)
         .with_node_flags(&["--retain-all", "--allow-erasure"]);
     options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    Cluster::start(options).await
+    TestCluster::start(options).await
 }
 
-async fn output(cluster: &Cluster, line: &str) -> String {
+async fn output(cluster: &TestCluster, line: &str) -> String {
     let arguments: Vec<&str> = line.split(' ').collect();
     cluster.raftctl(&arguments).await.expect(0, &[]).text()
 }
 
 /// Imports a text, and returns the summary.
-async fn import(cluster: &Cluster, text: &str) -> Value {
+async fn import(cluster: &TestCluster, text: &str) -> Value {
     let arguments = ["import", "-", "-o", "json", "--timeout=60s"];
     let finished = cluster.raftctl_with(&arguments, text.as_bytes()).await;
     serde_json::from_str(&finished.expect(0, &[]).text()).expect("the summary is JSON")
 }
 
-fn start_import(cluster: &Cluster) -> (Process, PipeWriter) {
+fn start_import(cluster: &TestCluster) -> (TestProcess, PipeWriter) {
     let (reader, writer) = std::io::pipe().expect("a pipe can be made");
     let arguments = cluster.with_addresses(&["import", "-", "--timeout=60s"]);
-    let process = Process::spawn_with(
+    let process = TestProcess::spawn_with(
         "import",
         binaries::path("raftctl"),
         &arguments,
@@ -50,7 +50,7 @@ fn orders(numbers: Range<u32>) -> String {
 }
 
 /// Waits until the log has exactly the orders with these numbers.
-async fn expect_orders(cluster: &Cluster, numbers: Range<u32>) {
+async fn expect_orders(cluster: &TestCluster, numbers: Range<u32>) {
     let expected: String = numbers.map(|number| format!("{number}\n")).collect();
     eventually("each order once", async || {
         let found = output(cluster, "watch --prefix o/ -o raw").await;
@@ -158,12 +158,12 @@ async fn overlap_neither_doubles_nor_reorders_a_subject() {
     let last = json!({"stream_name": "s", "type": "t", "data": {}, "tenant": 1});
     std::fs::write(&file, format!("{}{}{last}", orders(8..1_100), orders(5..6)))
         .expect("the file can be written");
-    let refused = cluster.raftctl(&["import", &file]).await;
-    assert_eq!(refused.code, 1);
+    let rejected = cluster.raftctl(&["import", &file]).await;
+    assert_eq!(rejected.code, 1);
     assert!(
-        refused.stderr.concat().contains("earlier line 1 of 'o/2'"),
+        rejected.stderr.concat().contains("earlier line 1 of 'o/2'"),
         "{:?}",
-        refused.stderr
+        rejected.stderr
     );
     let allowed = cluster
         .raftctl(&["import", &file, "--allow-reordering", "--dry-run"])
@@ -202,7 +202,7 @@ async fn overlapping_import_brings_no_erased_data_back_and_names_doubtful_lines(
     assert_eq!(summary["imported"], 0);
     assert_eq!(summary["unproven"]["count"], 0);
 
-    // Among anonymous clients, the other writer's stub could be the copy of order 9.
+    // Among anonymous clients, the other writer's tombstone could be the copy of order 9.
     let input = orders(7..8) + &orders(9..10);
     let finished = cluster
         .raftctl_with(&["import", "-", "--timeout=60s"], input.as_bytes())
@@ -210,7 +210,7 @@ async fn overlapping_import_brings_no_erased_data_back_and_names_doubtful_lines(
     let stderr = finished.stderr.concat();
     assert!(stderr.contains("without proof (line 2)"), "{stderr}");
 
-    // A stub alone does not make a new input an old one.
+    // A tombstone alone does not make a new input count as already imported.
     assert_eq!(import(&cluster, &orders(12..14)).await["imported"], 2);
 }
 

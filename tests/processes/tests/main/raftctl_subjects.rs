@@ -1,29 +1,29 @@
 //! Subjects, conditions and feature levels in raftctl.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess};
 use processes::wait::eventually;
 use serde_json::{Value, json};
 
-async fn run(cluster: &Cluster, line: &str, stdin: &str) -> Finished {
+async fn run(cluster: &TestCluster, line: &str, stdin: &str) -> FinishedProcess {
     let arguments: Vec<&str> = line.split(' ').collect();
     cluster.raftctl_with(&arguments, stdin.as_bytes()).await
 }
 
 /// The output of a command that succeeds, with spaces for line ends.
-async fn words(cluster: &Cluster, line: &str) -> String {
+async fn words(cluster: &TestCluster, line: &str) -> String {
     let text = run(cluster, line, "").await.expect(0, &[]).text();
     text.trim_end().replace('\n', " ")
 }
 
-async fn object(cluster: &Cluster, line: &str) -> Value {
+async fn object(cluster: &TestCluster, line: &str) -> Value {
     serde_json::from_str(&words(cluster, &format!("{line} -o json")).await).expect("-o json is JSON")
 }
 
 #[test_support::test]
 async fn raftctl_appends_on_conditions_and_reads_by_subject() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let create = "submit -o raw --subject o/1 --header type=a=b --unchanged-since 0";
     assert_eq!(words(&cluster, &format!("{create} --atomic a b")).await, "1 2");
     let keyed = "submit -o raw --subject o/2 --idempotency-key k";
@@ -109,9 +109,11 @@ async fn raftctl_appends_on_conditions_and_reads_by_subject() {
 
 #[test_support::test]
 async fn raftctl_reports_the_history_and_members_that_differ_in_keeping_it() {
-    let mut options = Options::quick().of(1).with_node_flags(&["--retain-all"]);
+    let mut options = TestClusterConfig::quick()
+        .of(1)
+        .with_node_flags(&["--retain-all"]);
     options.replicator_flags.push("--retain-all".to_owned());
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     words(&cluster, "submit a").await;
     cluster.wait_until_executed(1).await;
     for command in ["status", "health", "explain"] {

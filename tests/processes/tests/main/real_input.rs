@@ -1,14 +1,14 @@
 //! Submits text files, and compares the log with them.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use std::fs;
 
 /// Submits the workspace's Cargo.lock line by line with `submit --stdin`, and reads it with `watch -o raw` from each
 /// replicator.
 #[test_support::test]
 async fn a_submitted_file_is_read_unchanged() {
-    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(3)).await;
     let file =
         fs::read_to_string(binaries::workspace().join("Cargo.lock")).expect("the workspace has a Cargo.lock");
     let lines: Vec<&str> = file.lines().filter(|line| !line.is_empty()).collect();
@@ -55,7 +55,7 @@ async fn a_submitted_file_is_read_unchanged() {
 #[ignore = "long test of a rare fault"]
 async fn a_file_is_submitted_once_while_leaders_are_killed() {
     const LINES: u64 = 30_000;
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let lines: Vec<String> = (1..=LINES).map(|line| format!("line {line}")).collect();
     let input = cluster.directory().join("input");
     fs::write(&input, lines.join("\n")).expect("the temporary directory can be written");

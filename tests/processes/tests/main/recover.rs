@@ -1,8 +1,8 @@
 //! Recovery after the permanent loss of a majority.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished, Process};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess, TestProcess};
 use processes::seed;
 use raftlog_proto::v1::Role;
 use rand::RngExt as _;
@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-pub(crate) async fn recover(directory: &Path, more: &[&str]) -> Finished {
+pub(crate) async fn recover(directory: &Path, more: &[&str]) -> FinishedProcess {
     let directory = directory.display().to_string();
     let arguments = [&["recover", "--data-dir", &directory][..], more].concat();
     process::run(binaries::path("raft-node"), &arguments, b"").await
@@ -36,7 +36,7 @@ async fn last_entry(directory: &Path) -> (u64, u64) {
 /// the same log.
 #[test_support::test]
 async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick()).await;
     let load = cluster.load("before", 8, 3);
     load.wait_for_acknowledgements(200).await;
     let before = load.stop().await;
@@ -150,7 +150,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 #[test_support::test]
 async fn a_killed_recover_can_be_repeated() {
     let (_, mut random) = seed::announce("recover::a_killed_recover_can_be_repeated");
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     for number in 1..=20 {
         cluster.submit(1, format!("{number}")).await.expect("a leader");
     }
@@ -165,7 +165,7 @@ async fn a_killed_recover_can_be_repeated() {
     let mut seen = [0, 0];
     for round in 0..12 {
         copy(&pristine, &directory);
-        let mut killed = Process::spawn("recover", binaries::path("raft-node"), &arguments);
+        let mut killed = TestProcess::spawn("recover", binaries::path("raft-node"), &arguments);
         tokio::time::sleep(Duration::from_micros(random.random_range(0..60_000))).await;
         killed.kill().await;
         let identity = fs::read_to_string(directory.join("identity")).expect("it has an identity");

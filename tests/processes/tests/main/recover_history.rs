@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use processes::cluster::Cluster;
-use processes::history::Logged;
-use processes::process::Finished;
-use processes::volume::{self, Volume};
+use processes::cluster::TestCluster;
+use processes::history::OperationInLog;
+use processes::process::FinishedProcess;
+use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use serde_json::Value;
 
@@ -14,16 +14,16 @@ use crate::recover::{copy, recover};
 use crate::sealed_history::{chunks, event_store, fill};
 
 /// A cluster whose replicators have a chunk, and whose nodes have compacted their logs.
-struct Store {
-    cluster: Cluster,
-    history: Vec<Logged>,
-    _volumes: BTreeMap<u32, Volume>,
+struct HistoryRecoveryFixture {
+    cluster: TestCluster,
+    history: Vec<OperationInLog>,
+    _volumes: BTreeMap<u32, TestVolume>,
 }
 
-impl Store {
+impl HistoryRecoveryFixture {
     async fn stopped(members: u32) -> Self {
-        let volumes = Volume::mount_each(members, 64);
-        let mut cluster = Cluster::start(event_store(&volumes)).await;
+        let volumes = TestVolume::mount_each(members, 64);
+        let mut cluster = TestCluster::start(event_store(&volumes)).await;
         fill(&cluster, 3).await;
         for node in cluster.numbers() {
             eventually("a chunk and a compacted log", async || {
@@ -52,7 +52,7 @@ impl Store {
         copy(&earlier, self.cluster.node(1).directory());
     }
 
-    async fn commit(&mut self, operation: &str) -> Vec<Logged> {
+    async fn commit(&mut self, operation: &str) -> Vec<OperationInLog> {
         self.cluster.start_all();
         self.cluster.wait_until_ready().await;
         self.cluster.raftctl(&["submit", operation]).await.expect(0, &[]);
@@ -60,7 +60,7 @@ impl Store {
     }
 
     /// Runs `recover` with both directories of a member, and also returns its report.
-    async fn recover(&mut self, node: u32, more: &[&str]) -> (Finished, Value) {
+    async fn recover(&mut self, node: u32, more: &[&str]) -> (FinishedProcess, Value) {
         let file = self.cluster.directory().join("report.json");
         let report = format!("--report={}", file.display());
         let replicator = format!(
@@ -99,7 +99,7 @@ impl Store {
 }
 
 /// Stops all processes with everything on disk, and returns the history.
-async fn stop(cluster: &mut Cluster) -> Vec<Logged> {
+async fn stop(cluster: &mut TestCluster) -> Vec<OperationInLog> {
     let mut logs = cluster.settled_logs(&cluster.numbers()).await;
     for node in cluster.numbers() {
         cluster.node(node).terminate().await;
@@ -111,7 +111,7 @@ async fn stop(cluster: &mut Cluster) -> Vec<Logged> {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn replicators_that_are_ahead_keep_the_shared_history() {
-    let mut store = Store::stopped(3).await;
+    let mut store = HistoryRecoveryFixture::stopped(3).await;
     store.get_replicators_ahead().await;
     store.recover_node_alone().await;
     let kept = format!("keeps the operations up to index {}", store.history.len());
@@ -143,12 +143,12 @@ async fn replicators_that_are_ahead_keep_the_shared_history() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn log_of_one_member_is_combined_with_the_history_of_another() {
-    let mut store = Store::stopped(2).await;
+    let mut store = HistoryRecoveryFixture::stopped(2).await;
     store.get_replicators_ahead().await;
     let damaged = chunks(&mut store.cluster, 1).remove(0);
     fs::write(damaged, "rotten").unwrap();
-    let (refused, report) = store.recover(1, &["--yes"]).await;
-    refused.expect(1, &["has a gap", "--accept-gap"]);
+    let (rejected, report) = store.recover(1, &["--yes"]).await;
+    rejected.expect(1, &["has a gap", "--accept-gap"]);
     assert_eq!(report["gap_first"], 1, "{report}");
     assert_eq!(report["replicator_damaged"][0]["first"], 1, "{report}");
 
@@ -178,7 +178,7 @@ async fn log_of_one_member_is_combined_with_the_history_of_another() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn replicator_with_another_end_keeps_the_history_before_the_log() {
-    let mut store = Store::stopped(1).await;
+    let mut store = HistoryRecoveryFixture::stopped(1).await;
     let replicator = store.cluster.replicator(1).directory().to_owned();
     let shared = store.cluster.directory().join("shared");
     let diverged = store.cluster.directory().join("diverged");
@@ -199,7 +199,7 @@ async fn replicator_with_another_end_keeps_the_history_before_the_log() {
 
 #[test_support::test]
 async fn history_survives_two_recoveries_without_the_replicator() {
-    let mut store = Store::stopped(1).await;
+    let mut store = HistoryRecoveryFixture::stopped(1).await;
     store.get_replicators_ahead().await;
     store.recover_node_alone().await;
     store.cluster.node(1).start();
@@ -214,7 +214,7 @@ async fn history_survives_two_recoveries_without_the_replicator() {
 
 #[test_support::test]
 async fn accepted_gap_lets_the_history_begin_with_the_log() {
-    let mut store = Store::stopped(1).await;
+    let mut store = HistoryRecoveryFixture::stopped(1).await;
     fs::write(store.cluster.replicator(1).directory().join("identity"), "rotten").unwrap();
     let (done, report) = store.recover(1, &["--yes", "--accept-gap"]).await;
     done.expect(0, &[]);
@@ -225,9 +225,9 @@ async fn accepted_gap_lets_the_history_begin_with_the_log() {
 
 #[test_support::test]
 async fn replicator_announces_the_end_of_retain_all_only_when_its_promise_ends() {
-    let mut store = Store::stopped(1).await;
+    let mut store = HistoryRecoveryFixture::stopped(1).await;
     let end = |argument: &str| argument.replace("--retain-all", "--retain-all=false");
-    let count = |cluster: &mut Cluster, words: &str| {
+    let count = |cluster: &mut TestCluster, words: &str| {
         let lines = cluster.replicator(1).process().stdout();
         lines.iter().filter(|line| line.contains(words)).count()
     };

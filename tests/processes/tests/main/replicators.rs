@@ -1,7 +1,7 @@
 //! Replicators that are killed.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_client::{Endpoint, OperationLog, Options as ClientOptions};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
@@ -12,7 +12,7 @@ use tonic::Code;
 
 #[test_support::test]
 async fn a_restarted_replicator_catches_up() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("replicator", 16, 7);
     load.wait_for_acknowledgements(300).await;
     let leader = cluster.leader().await;
@@ -39,7 +39,7 @@ async fn a_restarted_replicator_catches_up() {
 /// The loss of the leader's replicator causes no election.
 #[test_support::test]
 async fn the_leaders_replicator_starts_again_without_its_directory() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let load = cluster.load("amnesia", 16, 8);
     load.wait_for_acknowledgements(300).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
@@ -73,7 +73,7 @@ async fn the_leaders_replicator_starts_again_without_its_directory() {
 /// A watch prints all operations from its first index on, in order.
 #[test_support::test]
 async fn a_watch_prints_new_operations() {
-    let cluster = Cluster::start(Options::quick().of(3)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     for number in 1..=3 {
         cluster
             .submit(1, format!("operation {number}"))
@@ -92,7 +92,7 @@ async fn a_watch_prints_new_operations() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_watch_leaves_a_replicator_whose_node_died() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let addresses: BTreeMap<u32, Endpoint> = cluster
         .numbers()
         .into_iter()
@@ -155,7 +155,7 @@ async fn a_watch_leaves_a_replicator_whose_node_died() {
 #[test_support::test]
 async fn a_blocked_stdout_stops_only_execution() {
     const LINES: usize = 30_000;
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     cluster.replicator(1).kill().await;
     cluster.replicator(1).start_with_blocked_stdout();
     cluster.wait_until_ready().await;
@@ -184,9 +184,9 @@ async fn a_blocked_stdout_stops_only_execution() {
         "{} lines went nowhere",
         status.executed_index
     );
-    // The error of a linearizable query contains the executed index. A stale query is answered at that index.
+    // The error of a linearizable query contains the executed index. A stale query is served at that index.
     let mut node = api::operations(cluster.address(1));
-    // The node answers 20 ms before the deadline. On a busy host, the client's own timeout, which has no reason, can come first.
+    // The node responds 20 ms before the deadline. On a busy host, the client's own timeout, which has no reason, can come first.
     let late = processes::wait::eventually("an answer of the node", async || {
         let late = api::query(&mut node, "last", false).await;
         let late = late.expect_err("execution is held up");

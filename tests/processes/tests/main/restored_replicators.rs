@@ -1,16 +1,16 @@
 //! Replicators that are restored from a snapshot of their node.
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess};
 
 /// Starts a cluster with frequent snapshots, so that nodes soon drop their first entries.
-async fn start() -> Cluster {
+async fn start() -> TestCluster {
     let flags = ["--snapshot-every-operations", "200"];
-    Cluster::start(Options::quick().of(3).with_node_flags(&flags)).await
+    TestCluster::start(TestClusterConfig::quick().of(3).with_node_flags(&flags)).await
 }
 
-async fn submit(cluster: &Cluster, numbers: std::ops::RangeInclusive<u64>) {
+async fn submit(cluster: &TestCluster, numbers: std::ops::RangeInclusive<u64>) {
     let lines: Vec<String> = numbers.map(|number| format!("operation-{number}")).collect();
     let input = lines.join("\n");
     let submitted = cluster
@@ -20,7 +20,7 @@ async fn submit(cluster: &Cluster, numbers: std::ops::RangeInclusive<u64>) {
 }
 
 /// Waits until the first operation in a node's log is beyond an index, and returns it.
-async fn first_index_beyond(cluster: &Cluster, node: u32, index: u64) -> u64 {
+async fn first_index_beyond(cluster: &TestCluster, node: u32, index: u64) -> u64 {
     let what = format!("node {node} to drop operations up to {index}");
     let status = cluster
         .wait_for(node, &what, |status| status.first_index > index)
@@ -29,7 +29,7 @@ async fn first_index_beyond(cluster: &Cluster, node: u32, index: u64) -> u64 {
 }
 
 /// Runs `raftctl watch` with a single replicator.
-async fn watch(cluster: &Cluster, node: u32, more: &[&str]) -> Finished {
+async fn watch(cluster: &TestCluster, node: u32, more: &[&str]) -> FinishedProcess {
     let address = cluster.replicator_address(node).to_string();
     let arguments = [
         &["--replicators", &address, "-o", "raw", "watch", "--stale"],
@@ -40,7 +40,7 @@ async fn watch(cluster: &Cluster, node: u32, more: &[&str]) -> Finished {
 }
 
 /// The indexes that a replicator has executed since its last start.
-fn executed(cluster: &mut Cluster, node: u32) -> Vec<u64> {
+fn executed(cluster: &mut TestCluster, node: u32) -> Vec<u64> {
     let lines = cluster.replicator(node).process().stdout();
     let number = |line: &String| line.rsplit_once("at index=")?.1.parse().ok();
     let executes = lines.iter().filter(|line| line.contains(" executes "));

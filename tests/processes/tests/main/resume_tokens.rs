@@ -3,15 +3,15 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
-use processes::cluster::{Cluster, Options};
-use processes::released::{Released, Version};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::{api, binaries, events};
 use raftlog_proto::v1::WatchRequest;
 use serde_json::Value;
 
 #[test_support::test]
 async fn each_operation_of_a_watch_has_a_token() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let tokens = check_printed_tokens(&cluster).await;
     for (until_current, subjects, expected) in [
         (true, vec![], &tokens[0]),
@@ -36,8 +36,8 @@ async fn each_operation_of_a_watch_has_a_token() {
 
 #[test_support::test]
 async fn the_client_makes_the_tokens_that_version_0_2_does_not_send() {
-    let release = Released::unpack(Version::V0_2);
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     cluster.node(1).install_from(&release.path("raft-node"));
     cluster
         .replicator(1)
@@ -48,7 +48,7 @@ async fn the_client_makes_the_tokens_that_version_0_2_does_not_send() {
 }
 
 /// Appends two submissions, and returns the tokens of their operations.
-async fn check_printed_tokens(cluster: &Cluster) -> Vec<String> {
+async fn check_printed_tokens(cluster: &TestCluster) -> Vec<String> {
     let submissions = [
         events::submission(&[("a", "1"), ("b", "2"), ("a", "3")], &[]),
         events::submission(&[("a", "4"), ("b", "5")], &[]),
@@ -91,7 +91,7 @@ async fn check_printed_tokens(cluster: &Cluster) -> Vec<String> {
 async fn a_resume_file_follows_each_operation_into_a_pipe() {
     /// One message, which is longer than a pipe and the buffer of its reader.
     const COUNT: usize = 200;
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let data = "x".repeat(1_000);
     let submission = events::submission(&[("a", data.as_str()); COUNT], &[]);
     events::append(cluster.address(1), events::request([submission]))

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use processes::api;
-use processes::cluster::{Cluster, Options, Program};
+use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig};
 use processes::http;
-use processes::released::{Released, Version};
-use processes::volume::{self, Volume};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 
 /// Without the flag, each of these members would start from a snapshot.
@@ -14,9 +14,9 @@ use processes::wait::eventually;
 #[ignore = "long test of a rare fault"]
 async fn history_survives_the_replacement_of_every_member() {
     let flags = ["--retain-all", "--snapshot-every-operations", "100"];
-    let mut options = Options::quick().of(3).with_node_flags(&flags);
+    let mut options = TestClusterConfig::quick().of(3).with_node_flags(&flags);
     options.replicator_flags.push("--retain-all".to_owned());
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let load = cluster.load("history", 4, 5);
     cluster
         .wait_for_all("all nodes to take several snapshots", |status| {
@@ -65,20 +65,20 @@ async fn history_survives_the_replacement_of_every_member() {
 }
 
 const FLAG: &str = "--retain-all";
-/// Stands in the arguments for a missing flag, and changes nothing.
+/// A placeholder for the flag in the arguments, which changes nothing.
 const NO_FLAG: &str = "--log-format=plain";
 
 /// A cluster of one that keeps everything, and takes a snapshot every 10 operations.
-fn event_store(volumes: &BTreeMap<u32, Volume>) -> Options {
+fn event_store(volumes: &BTreeMap<u32, TestVolume>) -> TestClusterConfig {
     let flags = [FLAG, "--snapshot-every-operations", "10"];
-    let mut options = Options::quick().of(1).with_node_flags(&flags);
+    let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
     options.replicator_flags.push(FLAG.to_owned());
     options.volumes = volume::directories(volumes);
     options
 }
 
 /// Restarts the node and its replicator after a change of each, which also gets the name of its binary.
-async fn restart(cluster: &mut Cluster, change: impl Fn(&mut Program, &'static str)) {
+async fn restart(cluster: &mut TestCluster, change: impl Fn(&mut RestartableProcess, &'static str)) {
     cluster.kill_all().await;
     change(cluster.node(1), "raft-node");
     change(cluster.replicator(1), "raft-replicator");
@@ -86,12 +86,12 @@ async fn restart(cluster: &mut Cluster, change: impl Fn(&mut Program, &'static s
     cluster.wait_until_ready().await;
 }
 
-fn replace_flag(program: &mut Program, old: &str, new: &str) {
+fn replace_flag(program: &mut RestartableProcess, old: &str, new: &str) {
     program.change_arguments(|argument| if argument == old { new } else { argument }.to_owned());
 }
 
 /// Whether the node and its replicator keep everything.
-async fn settings(cluster: &Cluster) -> (bool, bool) {
+async fn settings(cluster: &TestCluster) -> (bool, bool) {
     let status = cluster.status(1).await.expect("it runs");
     (
         status.retain_all,
@@ -100,7 +100,7 @@ async fn settings(cluster: &Cluster) -> (bool, bool) {
 }
 
 /// Submits until the node has taken three more snapshots, and returns the first index of its log.
-async fn first_index_after_snapshots(cluster: &Cluster) -> u64 {
+async fn first_index_after_snapshots(cluster: &TestCluster) -> u64 {
     let before = cluster.status(1).await.expect("it runs").commit_index;
     eventually("three snapshots", async || {
         for _ in 0..10 {
@@ -120,11 +120,11 @@ async fn first_index_after_snapshots(cluster: &Cluster) -> u64 {
 
 #[test_support::test]
 async fn flag_is_remembered_until_it_is_set_to_false() {
-    let mut cluster = Cluster::start(event_store(&BTreeMap::new())).await;
+    let mut cluster = TestCluster::start(event_store(&BTreeMap::new())).await;
     restart(&mut cluster, |program, _| replace_flag(program, FLAG, NO_FLAG)).await;
     assert_eq!(settings(&cluster).await, (true, true));
     assert_eq!(first_index_after_snapshots(&cluster).await, 1);
-    let warns = |program: &mut Program| {
+    let warns = |program: &mut RestartableProcess| {
         let lines = program.process().stdout();
         lines
             .iter()
@@ -132,7 +132,7 @@ async fn flag_is_remembered_until_it_is_set_to_false() {
     };
     assert!(warns(cluster.node(1)) && warns(cluster.replicator(1)));
 
-    // The operator ends it by the variables.
+    // The operator turns `--retain-all` off by environment variables.
     let variables = ["env", "RAFT_RETAIN_ALL=false", "REPLICATOR_RETAIN_ALL=false"];
     restart(&mut cluster, |program, _| {
         program.launch_with(variables.map(str::to_owned).to_vec());
@@ -155,8 +155,8 @@ async fn flag_is_remembered_until_it_is_set_to_false() {
 /// The directories remember the flag, and the logs have continued in their reserves.
 #[test_support::test]
 async fn version_0_2_opens_the_directories_and_leaves_the_flag_remembered() {
-    let released = Released::unpack(Version::V0_2);
-    let volumes = Volume::mount_each(1, 64);
+    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
+    let volumes = TestVolume::mount_each(1, 64);
     let mut cluster = released.start_upgraded(event_store(&volumes)).await;
     assert_eq!(first_index_after_snapshots(&cluster).await, 1);
     volumes[&1].fill(0);
@@ -165,7 +165,7 @@ async fn version_0_2_opens_the_directories_and_leaves_the_flag_remembered() {
     assert!(!cluster.node(1).directory().join("reserve-segment").exists());
     cluster.wait_until_executed(last).await;
     cluster.kill_all().await;
-    volumes[&1].make_room();
+    volumes[&1].free_space();
 
     restart(&mut cluster, |program, binary| {
         program.install_from(&released.path(binary));

@@ -1,7 +1,7 @@
 //! Sequences that are used again after the leader has compacted their first operation.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use raftlog_client::Submission;
 use raftlog_proto::error::reason_of;
@@ -30,7 +30,7 @@ async fn submit_all(port: u16, name: &str) -> SubmitManyResponse {
 #[test_support::test]
 async fn compacted_operations_are_compared_as_far_as_the_replicator_has_them() {
     let flags = ["--snapshot-every-operations", "10"];
-    let mut cluster = Cluster::start(Options::quick().of(1).with_node_flags(&flags)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1).with_node_flags(&flags)).await;
     let port = cluster.port(1);
     let first = submit_all(port, "sale").await;
     eventually("the node to compact the operations", async || {
@@ -54,16 +54,16 @@ async fn compacted_operations_are_compared_as_far_as_the_replicator_has_them() {
         (&first.indexes, &vec![])
     );
     assert_eq!(submit_all(port, "refund").await.refused.len() as u64, OPERATIONS);
-    let refused = api::submit_in_session(port, "till", 1, "refund")
+    let rejected = api::submit_in_session(port, "till", 1, "refund")
         .await
         .unwrap_err();
-    assert_eq!(reason_of(&refused).as_deref(), Some(reason::SEQUENCE_REUSED));
+    assert_eq!(reason_of(&rejected).as_deref(), Some(reason::SEQUENCE_REUSED));
     let client = cluster.client(raftlog_client::Options::default());
-    let (sender, mut answers) = client.session("till", OPERATIONS).unwrap().into_stream();
+    let (sender, mut responses) = client.session("till", OPERATIONS).unwrap().into_stream();
     for operation in ["refund", "a new sequence"] {
         sender.send(operation).await.unwrap();
     }
-    let error = answers.next().await.unwrap().unwrap_err();
+    let error = responses.next().await.unwrap().unwrap_err();
     assert!(error.to_string().contains(reason::SEQUENCE_REUSED), "{error}");
     let log = api::read_log(cluster.replicator_port(1)).await.unwrap();
     assert!(log.iter().all(|logged| logged.data != "a new sequence"));
@@ -78,8 +78,8 @@ async fn compacted_operations_are_compared_as_far_as_the_replicator_has_them() {
     };
     let receipt = client.submit_with_receipt(refund).await.unwrap();
     assert_eq!((receipt.committed.index, receipt.not_compared), (1, true));
-    let (sender, mut answers) = client.session("till", 2).unwrap().into_stream();
+    let (sender, mut responses) = client.session("till", 2).unwrap().into_stream();
     sender.send("refund").await.unwrap();
-    assert_eq!(answers.next().await.unwrap().unwrap().first_index, 2);
-    assert_eq!(answers.not_compared(), 1);
+    assert_eq!(responses.next().await.unwrap().unwrap().first_index, 2);
+    assert_eq!(responses.not_compared(), 1);
 }

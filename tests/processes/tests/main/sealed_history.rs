@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use processes::cluster::{Cluster, Options};
-use processes::orders::Event;
-use processes::released::{Released, Version, upgrade_at_once};
-use processes::volume::{self, Volume};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::orders::SampleOrderEvent;
+use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
+use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use processes::{api, events, seed};
 use raftlog_client::Append;
@@ -18,9 +18,9 @@ const VOLUME_MEBIBYTES: u32 = 64;
 /// An operation has this many orders, so that few operations fill a segment.
 const ORDERS_PER_OPERATION: u64 = 30;
 
-pub(crate) fn event_store(volumes: &BTreeMap<u32, Volume>) -> Options {
+pub(crate) fn event_store(volumes: &BTreeMap<u32, TestVolume>) -> TestClusterConfig {
     let members = u32::try_from(volumes.len()).expect("a few");
-    let mut options = Options::quick()
+    let mut options = TestClusterConfig::quick()
         .of(members)
         .with_node_flags(&["--retain-all", "--snapshot-every-operations=100"]);
     options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
@@ -29,17 +29,17 @@ pub(crate) fn event_store(volumes: &BTreeMap<u32, Volume>) -> Options {
 }
 
 /// Appends about this many MiB of orders.
-pub(crate) async fn fill(cluster: &Cluster, mebibytes: u64) {
+pub(crate) async fn fill(cluster: &TestCluster, mebibytes: u64) {
     let client = cluster.client(raftlog_client::Options::default());
     let orders = |number| {
         (0..ORDERS_PER_OPERATION)
-            .map(|part| Event::new(number * ORDERS_PER_OPERATION + part).data)
+            .map(|part| SampleOrderEvent::new(number * ORDERS_PER_OPERATION + part).data)
             .collect()
     };
     let quarter: Vec<String> = (0..25).map(orders).collect();
     // The check of a history takes equal data for a duplicate.
     let unique = |orders: &String| {
-        let mut event = Event::new(rand::random::<u32>().into());
+        let mut event = SampleOrderEvent::new(rand::random::<u32>().into());
         event.data.push_str(orders);
         event.into_operation()
     };
@@ -51,7 +51,7 @@ pub(crate) async fn fill(cluster: &Cluster, mebibytes: u64) {
     }
 }
 
-async fn history(cluster: &Cluster, node: u32) -> Vec<LoggedOperation> {
+async fn history(cluster: &TestCluster, node: u32) -> Vec<LoggedOperation> {
     let mut log = events::log(cluster.replicator_address(node)).await;
     // Only the last operation of each message has a token.
     for operation in &mut log {
@@ -60,11 +60,11 @@ async fn history(cluster: &Cluster, node: u32) -> Vec<LoggedOperation> {
     log
 }
 
-pub(crate) fn chunks(cluster: &mut Cluster, node: u32) -> Vec<PathBuf> {
+pub(crate) fn chunks(cluster: &mut TestCluster, node: u32) -> Vec<PathBuf> {
     replicator_files(cluster, node, "chunk-")
 }
 
-fn replicator_files(cluster: &mut Cluster, node: u32, prefix: &str) -> Vec<PathBuf> {
+fn replicator_files(cluster: &mut TestCluster, node: u32, prefix: &str) -> Vec<PathBuf> {
     let files = volume::files(cluster.replicator(node).directory()).into_keys();
     files
         .filter(|file| {
@@ -75,7 +75,7 @@ fn replicator_files(cluster: &mut Cluster, node: u32, prefix: &str) -> Vec<PathB
 }
 
 /// Waits until neither process has its first segments, and the replicator has compressed all but its newest.
-async fn wait_until_moved(cluster: &mut Cluster, node: u32) {
+async fn wait_until_moved(cluster: &mut TestCluster, node: u32) {
     for directory in [
         cluster.node(node).directory().to_owned(),
         cluster.replicator(node).directory().to_owned(),
@@ -98,7 +98,7 @@ async fn wait_until_moved(cluster: &mut Cluster, node: u32) {
     .await;
 }
 
-async fn start_released(cluster: &mut Cluster, released: &Released) {
+async fn start_released(cluster: &mut TestCluster, released: &ReleasedBinaries) {
     for node in cluster.numbers() {
         cluster.node(node).install_from(&released.path("raft-node"));
         cluster
@@ -109,17 +109,17 @@ async fn start_released(cluster: &mut Cluster, released: &Released) {
     cluster.wait_until_ready().await;
 }
 
-async fn migrate(version: Version, members: u32) {
+async fn migrate(version: ReleasedVersion, members: u32) {
     let (seed, mut random) = seed::announce("sealed_history");
-    let released = Released::unpack(version);
-    let volumes = Volume::mount_each(members, VOLUME_MEBIBYTES);
+    let released = ReleasedBinaries::unpack(version);
+    let volumes = TestVolume::mount_each(members, VOLUME_MEBIBYTES);
     let mut options = event_store(&volumes);
     // Version 0.2.0 has only the default executor.
     options.replicator_flags.truncate(1);
     let mut cluster = released.start_upgraded(options).await;
     fill(&cluster, 3).await;
 
-    // Until the raise, a rollback works.
+    // Until the feature level is raised, a rollback works.
     cluster.kill_all().await;
     start_released(&mut cluster, &released).await;
     fill(&cluster, 17).await;
@@ -134,7 +134,7 @@ async fn migrate(version: Version, members: u32) {
     assert!(chunks(&mut cluster, 1).is_empty());
 
     let load = cluster.load("migration", 2, seed);
-    // The leader refuses while a follower is silent, as it can be on a busy host.
+    // The leader rejects the command while a follower is unresponsive, as it can be on a busy host.
     let raised = eventually("all followers to answer the leader", async || {
         let raised = cluster.raftctl(&["feature-level", "raise"]).await;
         let told = raised.stderr.join(" ");
@@ -169,7 +169,7 @@ async fn migrate(version: Version, members: u32) {
     let logs = cluster.settled_logs(&cluster.numbers()).await;
     assert_eq!(processes::history::check(&acknowledged, &logs), Ok(()));
 
-    // The released replicator refuses the chunks, instead of taking them for dropped history.
+    // The released replicator rejects the chunks, instead of taking them for dropped history.
     let replicator = cluster.replicator(1);
     replicator.kill().await;
     replicator.install_from(&released.path("raft-replicator"));
@@ -183,19 +183,19 @@ async fn migrate(version: Version, members: u32) {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_store_of_version_0_2_migrates_with_kills_on_a_nearly_full_volume() {
-    migrate(Version::V0_2, 1).await;
+    migrate(ReleasedVersion::V0_2, 1).await;
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_store_of_version_0_3_migrates_with_kills_on_nearly_full_volumes() {
-    migrate(Version::V0_3, 3).await;
+    migrate(ReleasedVersion::V0_3, 3).await;
 }
 
 #[test_support::test]
 async fn a_copy_takes_each_chunk_from_a_member_that_has_it_intact() {
-    let volumes = Volume::mount_each(3, VOLUME_MEBIBYTES);
-    let mut cluster = Cluster::start(event_store(&volumes)).await;
+    let volumes = TestVolume::mount_each(3, VOLUME_MEBIBYTES);
+    let mut cluster = TestCluster::start(event_store(&volumes)).await;
     fill(&cluster, 10).await;
     let before = history(&cluster, 3).await;
     for (node, damaged) in [(1, 0), (2, 2)] {
@@ -230,16 +230,16 @@ async fn a_copy_takes_each_chunk_from_a_member_that_has_it_intact() {
 
 #[test_support::test]
 async fn a_volume_holds_more_than_its_size_and_stays_readable_when_it_is_full() {
-    let volumes = Volume::mount_each(1, VOLUME_MEBIBYTES);
-    let mut cluster = Cluster::start(event_store(&volumes)).await;
+    let volumes = TestVolume::mount_each(1, VOLUME_MEBIBYTES);
+    let mut cluster = TestCluster::start(event_store(&volumes)).await;
     fill(&cluster, VOLUME_MEBIBYTES.into()).await;
 
     volumes[&1].fill(0);
     let mut last = 0;
     eventually("appends to stop", async || {
         match cluster.submit(1, vec![b'.'; 100_000]).await {
-            Ok(answer) => {
-                last = answer.index;
+            Ok(response) => {
+                last = response.index;
                 Err("one was committed".to_owned())
             }
             Err(error) => error
@@ -254,7 +254,7 @@ async fn a_volume_holds_more_than_its_size_and_stays_readable_when_it_is_full() 
     cluster.start_all();
     assert!(history(&cluster, 1).await.len() as u64 >= last.max(100 * u64::from(VOLUME_MEBIBYTES)));
 
-    volumes[&1].make_room();
+    volumes[&1].free_space();
     eventually("appends to resume", async || {
         cluster
             .submit(1, "again")

@@ -1,8 +1,8 @@
 //! No error repeats a key, a token or a password, however it was saved or passed.
 
 use processes::binaries;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::{http, process};
 use std::fs;
 
@@ -29,7 +29,7 @@ fn assert_hidden(secret: &str, text: &str) {
 }
 
 /// Runs a command that has to fail, and returns all its output.
-async fn refusal(program: &str, arguments: &[&str], environment: &[(&str, &str)]) -> String {
+async fn rejection(program: &str, arguments: &[&str], environment: &[(&str, &str)]) -> String {
     let finished = process::run_with(binaries::path(program), arguments, environment, b"").await;
     assert_ne!(finished.code, 0, "{program} {arguments:?}");
     finished.text() + &finished.stderr.join("\n")
@@ -50,13 +50,13 @@ fn broken(key: &str) -> [String; 5] {
 #[test_support::test]
 async fn a_renewed_key_with_joined_lines_is_in_no_status_or_log() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(directory.path());
+    let certificates = TestCertificates::create(directory.path());
     let key = fs::read_to_string(certificates.path("peer.key")).expect("the key");
-    let mut options = Options::quick()
+    let mut options = TestClusterConfig::quick()
         .of(1)
         .with_node_flags(&["--tls-peers", "require"]);
     options.node_flags.extend(certificates.flags());
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
 
     certificates.write("peer.key", &key.replace('\n', " "));
     let status = cluster
@@ -71,8 +71,8 @@ async fn a_renewed_key_with_joined_lines_is_in_no_status_or_log() {
         "{problem}"
     );
     for path in ["/status", "/readyz"] {
-        let answer = http::get(cluster.http_port(1), path).await.expect("an answer");
-        assert_hidden(&key, &answer.body);
+        let response = http::get(cluster.http_port(1), path).await.expect("an answer");
+        assert_hidden(&key, &response.body);
     }
     cluster.node(1).terminate().await;
     let log = cluster.node(1).outputs().concat().join("\n");
@@ -83,7 +83,7 @@ async fn a_renewed_key_with_joined_lines_is_in_no_status_or_log() {
 #[test_support::test]
 async fn no_parser_quotes_a_broken_or_misplaced_key() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(directory.path());
+    let certificates = TestCertificates::create(directory.path());
     let path = |name| certificates.path(name).display().to_string();
     let key = fs::read_to_string(path("peer.key")).expect("the key");
     let certificate = path("peer.crt");
@@ -118,7 +118,7 @@ async fn no_parser_quotes_a_broken_or_misplaced_key() {
             ),
             ("raftctl", [&client[..], &["--cacert", &bad_ca]].concat()),
         ] {
-            let said = refusal(program, &arguments, &[]).await;
+            let said = rejection(program, &arguments, &[]).await;
             assert!(!said.contains("--help"), "the file is read: {said}");
             assert_hidden(&key, &said);
         }
@@ -133,7 +133,7 @@ async fn no_parser_quotes_a_broken_or_misplaced_key() {
 #[test_support::test]
 async fn a_secret_in_place_of_its_file_is_not_repeated() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(directory.path());
+    let certificates = TestCertificates::create(directory.path());
     let path = |name| certificates.path(name).display().to_string();
     let key = fs::read_to_string(path("peer.key")).expect("the key");
     let certificate = path("peer.crt");
@@ -163,12 +163,12 @@ async fn a_secret_in_place_of_its_file_is_not_repeated() {
         ("raftctl", &client, "--token-file", "RAFTCTL_TOKEN_FILE", TOKEN),
     ] {
         let environment = [(variable, secret)];
-        let said = refusal(program, arguments, &environment).await;
+        let said = rejection(program, arguments, &environment).await;
         assert_hidden(secret, &said);
         assert!(said.contains("instead of the name of its file"), "{said}");
         assert_hidden(
             secret,
-            &refusal(program, &[arguments, &[flag, secret]].concat(), &[]).await,
+            &rejection(program, &[arguments, &[flag, secret]].concat(), &[]).await,
         );
         let help = process::run_with(binaries::path(program), &["--help"], &environment, b"").await;
         assert_hidden(secret, &help.expect(0, &[]).text());
@@ -231,7 +231,7 @@ async fn an_invalid_flag_is_reported_without_its_password() {
         if words.is_empty() {
             words.push("--id=1");
         }
-        let said = refusal(program, &[&words[..], &[flag, &value]].concat(), &[]).await;
+        let said = rejection(program, &[&words[..], &[flag, &value]].concat(), &[]).await;
         assert!(said.contains(flag), "{said}");
         assert_hidden(PASSWORD, &said);
     }
@@ -259,7 +259,7 @@ async fn the_operator_does_not_quote_a_broken_kubeconfig() {
         ),
     ] {
         fs::write(&file, text).expect("a new file");
-        let said = refusal("raft-operator", &[], &environment).await;
+        let said = rejection("raft-operator", &[], &environment).await;
         assert!(said.contains("KUBECONFIG"), "{said}");
         assert_hidden(PASSWORD, &said);
     }
@@ -267,9 +267,9 @@ async fn the_operator_does_not_quote_a_broken_kubeconfig() {
 
 #[test_support::test]
 async fn a_session_token_that_s3_repeats_is_hidden() {
-    let answer =
+    let response =
         format!("<Error><Code>InvalidArgument</Code><Message>Invalid token {PASSWORD}</Message></Error>");
-    let store = axum::Router::new().fallback(async move || (axum::http::StatusCode::BAD_REQUEST, answer));
+    let store = axum::Router::new().fallback(async move || (axum::http::StatusCode::BAD_REQUEST, response));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .expect("a port");
@@ -283,7 +283,7 @@ async fn a_session_token_that_s3_repeats_is_hidden() {
         ("AWS_SECRET_ACCESS_KEY", "key"),
         ("AWS_SESSION_TOKEN", PASSWORD),
     ];
-    let said = refusal(
+    let said = rejection(
         "raftctl",
         &["archive", "list", "s3://backups", &endpoint],
         &environment,

@@ -2,10 +2,10 @@
 
 use processes::api;
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
-use processes::ports::Ports;
-use processes::process::Process;
+use processes::ports::ReservedPorts;
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use raftlog_proto::v1::raft_client::RaftClient;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
@@ -25,7 +25,7 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
 #[test_support::test]
 async fn every_grpc_port_serves_health_and_reflection() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let table: [(u16, &[&str]); 2] = [
         (
             cluster.port(1),
@@ -51,10 +51,10 @@ async fn every_grpc_port_serves_health_and_reflection() {
         let mut health = HealthClient::new(api::channel(port));
         for service in [""].iter().chain(services) {
             let service = (*service).to_owned();
-            let answer = api::call(health.check(HealthCheckRequest { service }))
+            let response = api::call(health.check(HealthCheckRequest { service }))
                 .await
                 .expect("health is served");
-            assert_eq!(answer.status(), ServingStatus::Serving);
+            assert_eq!(response.status(), ServingStatus::Serving);
         }
         let reflected = reflected_services(port).await;
         for &service in services.iter().chain(&["grpc.health.v1.Health"]) {
@@ -72,13 +72,13 @@ async fn reflected_services(port: u16) -> BTreeSet<String> {
         ..Default::default()
     };
     let mut client = ServerReflectionClient::new(api::channel(port));
-    let answers = api::call(client.server_reflection_info(tokio_stream::once(request))).await;
-    let answer = answers
+    let responses = api::call(client.server_reflection_info(tokio_stream::once(request))).await;
+    let response = responses
         .expect("reflection is served")
         .message()
         .await
         .expect("reflection answers");
-    match answer.and_then(|answer| answer.message_response) {
+    match response.and_then(|response| response.message_response) {
         Some(MessageResponse::ListServicesResponse(list)) => {
             list.service.into_iter().map(|service| service.name).collect()
         }
@@ -90,7 +90,7 @@ async fn reflected_services(port: u16) -> BTreeSet<String> {
 async fn http_serves_health_metrics_and_status() {
     let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/metrics.md");
     let manual = fs::read_to_string(manual).expect("the manual is readable");
-    let cluster = Cluster::start(Options::quick().of(3)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     cluster
         .submit(1, "to be counted")
         .await
@@ -98,9 +98,9 @@ async fn http_serves_health_metrics_and_status() {
     cluster.settled_logs(&cluster.numbers()).await;
     for port in [cluster.http_port(1), cluster.replicator_http_port(1)] {
         for path in ["/livez", "/readyz"] {
-            let answer = http::get(port, path).await.expect("HTTP is served");
-            assert_eq!(answer.status, 200, "{path}: {answer:?}");
-            assert!(!answer.body.trim().is_empty(), "{path} has a reason");
+            let response = http::get(port, path).await.expect("HTTP is served");
+            assert_eq!(response.status, 200, "{path}: {response:?}");
+            assert!(!response.body.trim().is_empty(), "{path} has a reason");
         }
         let metrics = http::get(port, "/metrics").await.expect("HTTP is served");
         assert_eq!(metrics.status, 200);
@@ -136,13 +136,13 @@ async fn http_serves_health_metrics_and_status() {
 #[test_support::test]
 async fn json_logs_have_one_object_with_fields_per_line() {
     let json = ["--log-format", "json"].map(str::to_owned).to_vec();
-    let mut options = Options {
+    let mut options = TestClusterConfig {
         nodes: 1,
         replicator_flags: json.clone(),
-        ..Options::quick()
+        ..TestClusterConfig::quick()
     };
     options.node_flags.extend(json);
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     cluster
         .submit(1, "a \"quoted\" operation")
         .await
@@ -183,17 +183,17 @@ async fn json_logs_have_one_object_with_fields_per_line() {
 }
 
 /// A node and its replicator, which are configured by environment variables and have separate ports.
-struct Pod {
-    ports: Ports,
-    node: Process,
-    replicator: Process,
+struct EnvConfiguredMember {
+    ports: ReservedPorts,
+    node: TestProcess,
+    replicator: TestProcess,
     _directory: tempfile::TempDir,
 }
 
-impl Pod {
+impl EnvConfiguredMember {
     /// Starts a node and its replicator with these additional variables.
     async fn start(node: &[(&str, &str)], replicator: &[(&str, &str)]) -> Self {
-        let ports = Ports::claim();
+        let ports = ReservedPorts::claim();
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let local = |offset| format!("127.0.0.1:{}", ports.at(offset));
         let location = |name| directory.path().join(name).display().to_string();
@@ -235,9 +235,9 @@ impl Pod {
                 "the pod ended"
             );
             for offset in [1, 3] {
-                let answer = http::get(pod.ports.at(offset), "/readyz").await?;
-                if answer.status != 200 {
-                    return Err(answer.body);
+                let response = http::get(pod.ports.at(offset), "/readyz").await?;
+                if response.status != 200 {
+                    return Err(response.body);
                 }
             }
             Ok(())
@@ -256,14 +256,14 @@ impl Pod {
     }
 }
 
-fn spawn(program: &str, environment: &[(&str, &str)]) -> Process {
+fn spawn(program: &str, environment: &[(&str, &str)]) -> TestProcess {
     // If a variable occurs twice, the last value applies.
-    Process::spawn_with::<&str>(program, binaries::path(program), &[], environment, Stdio::null())
+    TestProcess::spawn_with::<&str>(program, binaries::path(program), &[], environment, Stdio::null())
 }
 
 #[test_support::test]
 async fn environment_variables_can_replace_flags() {
-    let mut pod = Pod::start(
+    let mut pod = EnvConfiguredMember::start(
         &[("RAFT_REPLICATOR_NAME", "mirror")],
         &[("RAFT_REPLICATOR_NAME", "mirror")],
     )
@@ -279,25 +279,27 @@ async fn environment_variables_can_replace_flags() {
 async fn a_unix_socket_connects_node_and_replicator() {
     let directory = tempfile::tempdir().expect("cannot make a temporary directory");
     let url = format!("unix://{}", directory.path().join("replicate.sock").display());
-    let mut pod = Pod::start(&[("RAFT_REPLICATOR", &url)], &[("REPLICATE_LISTEN", &url)]).await;
+    let mut pod =
+        EnvConfiguredMember::start(&[("RAFT_REPLICATOR", &url)], &[("REPLICATE_LISTEN", &url)]).await;
     pod.executes_an_operation().await;
     let through_node = api::read_log(pod.ports.at(4)).await;
     assert_eq!(through_node.expect("the node reads on the socket").len(), 1);
     let mut client = ReplicatorClient::new(api::channel(pod.ports.at(2)));
     let requests = tokio_stream::once(ReplicateLogRequest::default());
-    let refused = api::call(client.replicate_log(requests))
+    let rejected = api::call(client.replicate_log(requests))
         .await
         .expect_err("it is served elsewhere");
-    assert_eq!(refused.code(), Code::Unimplemented);
+    assert_eq!(rejected.code(), Code::Unimplemented);
 }
 
 /// The services Raft and Cluster can be on a port that clients do not need.
 #[test_support::test]
 async fn peers_can_have_a_separate_port() {
-    let ports = Ports::claim();
+    let ports = ReservedPorts::claim();
     let peer = format!("127.0.0.1:{}", ports.at(0));
     let peers = format!("1={peer}");
-    let mut pod = Pod::start(&[("RAFT_PEER_LISTEN", &peer), ("RAFT_PEERS", &peers)], &[]).await;
+    let mut pod =
+        EnvConfiguredMember::start(&[("RAFT_PEER_LISTEN", &peer), ("RAFT_PEERS", &peers)], &[]).await;
     pod.executes_an_operation().await;
     let timeout_now = async |port| {
         let mut client = RaftClient::new(api::channel(port));

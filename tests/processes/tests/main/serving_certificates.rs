@@ -1,7 +1,7 @@
 //! Several certificates for clients.
 
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use std::fs;
 use std::time::SystemTime;
@@ -9,7 +9,7 @@ use std::time::SystemTime;
 #[test_support::test]
 async fn nodes_start_with_a_wrong_certificate_if_the_next_is_good() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.client("other", SystemTime::now());
     let read = |name: &str| fs::read_to_string(certificates.path(name)).expect("the file exists");
     certificates.write("own.crt", &read("peer.crt"));
@@ -19,7 +19,7 @@ async fn nodes_start_with_a_wrong_certificate_if_the_next_is_good() {
             .map(|name| certificates.path(&format!("{name}.{kind}")).display().to_string())
             .join(",")
     };
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     options.node_flags.extend(certificates.flags());
     for (flag, value) in [
         ("--serving-cert", both("crt")),
@@ -29,7 +29,7 @@ async fn nodes_start_with_a_wrong_certificate_if_the_next_is_good() {
     ] {
         options.node_flags.extend([flag.to_owned(), value]);
     }
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let leader = cluster.leader().await;
     let problem = async || {
         let status = cluster.status(leader).await.map_err(|status| status.to_string());

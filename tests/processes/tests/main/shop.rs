@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use processes::binaries;
-use processes::ports::Ports;
-use processes::process::Process;
-use processes::python::Python;
-use processes::room::Room;
+use processes::permit::TestClusterPermit;
+use processes::ports::ReservedPorts;
+use processes::process::TestProcess;
+use processes::python::PythonInterpreter;
 use processes::wait::eventually_within;
 use test_support::requirements;
 
@@ -28,7 +28,7 @@ fn postgres_directory() -> Option<PathBuf> {
 
 #[test_support::test]
 async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
-    let python = Python::find();
+    let python = PythonInterpreter::find();
     if !python.succeeds("import psycopg") {
         requirements::skip("Python cannot import psycopg: install python3-psycopg");
     }
@@ -41,8 +41,8 @@ async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
     let servers = binaries::path("raft-node")
         .parent()
         .expect("a binary is in a directory");
-    let _room = Room::for_heavy_load().await;
-    let ports = Ports::claim();
+    let _room = TestClusterPermit::for_heavy_load().await;
+    let ports = ReservedPorts::claim();
     let mut command = python.command("sdk/examples/shop/test_shop.py");
     command.push(servers.display().to_string());
     command.push(postgres.display().to_string());
@@ -50,7 +50,7 @@ async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
     command.push(ports.at(0).to_string());
     command.push("--failfast".to_owned());
 
-    let mut tests = Process::spawn("shop", Path::new("/usr/bin/env"), &command);
+    let mut tests = TestProcess::spawn("shop", Path::new("/usr/bin/env"), &command);
     eventually_within(TIME_LIMIT, "the tests of the shop", async || {
         tests.try_status().ok_or_else(|| "they still run".to_owned())
     })

@@ -1,23 +1,23 @@
-//! Clusters with problems, for the tests of alerts, explanations and the live page.
+//! Clusters with problems, for the tests of alerts, explanations and the web UI.
 
 use std::path::Path;
 
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
-use processes::volume::Volume;
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::volume::TestVolume;
 use processes::wait::eventually;
 
 /// Starts a cluster whose node 1 has its data on the volume.
-pub(crate) async fn on_volume(volume: &Volume, nodes: u32) -> Cluster {
-    let mut options = Options::quick()
+pub(crate) async fn on_volume(volume: &TestVolume, nodes: u32) -> TestCluster {
+    let mut options = TestClusterConfig::quick()
         .of(nodes)
         .with_node_flags(&["--snapshot-every-bytes", "16MiB"]);
     options.volumes.insert(1, volume.path().to_owned());
-    Cluster::start(options).await
+    TestCluster::start(options).await
 }
 
 /// Submits operations until node 1 notices that its disk is full.
-pub(crate) async fn write_until_disk_is_full(cluster: &Cluster) {
+pub(crate) async fn write_until_disk_is_full(cluster: &TestCluster) {
     eventually("the full disk to be noticed", async || {
         // The operation may wait for room, and the leader may change meanwhile.
         let operation = cluster.submit(1, vec![b'.'; 256 << 10]);
@@ -32,11 +32,11 @@ pub(crate) async fn write_until_disk_is_full(cluster: &Cluster) {
 }
 
 /// Starts a cluster whose executors need half a second for each operation, and submits so many.
-pub(crate) async fn with_backlog(nodes: u32, operations: usize) -> Cluster {
-    let mut options = Options::quick().of(nodes);
+pub(crate) async fn with_backlog(nodes: u32, operations: usize) -> TestCluster {
+    let mut options = TestClusterConfig::quick().of(nodes);
     let flags = ["--executor", "exec", "--exec-command", r#"["sleep", "0.5"]"#];
     options.replicator_flags.extend(flags.map(str::to_owned));
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let lines = "slow\n".repeat(operations);
     cluster
         .raftctl_with(&["submit", "--stdin", "-o", "raw"], lines.as_bytes())
@@ -46,11 +46,13 @@ pub(crate) async fn with_backlog(nodes: u32, operations: usize) -> Cluster {
 }
 
 /// The options of a single node with certificates, and with this content of `access.yaml` in the directory.
-pub(crate) fn secured(directory: &Path, access: &str) -> (Options, Certificates) {
-    let certificates = Certificates::create(directory);
+pub(crate) fn secured(directory: &Path, access: &str) -> (TestClusterConfig, TestCertificates) {
+    let certificates = TestCertificates::create(directory);
     certificates.write("access.yaml", access);
     let access = certificates.path("access.yaml").display().to_string();
-    let mut options = Options::quick().of(1).with_node_flags(&["--access", &access]);
+    let mut options = TestClusterConfig::quick()
+        .of(1)
+        .with_node_flags(&["--access", &access]);
     options.node_flags.extend(certificates.flags());
     (options, certificates)
 }

@@ -1,6 +1,6 @@
 //! An operation that was skipped is never reported as executed.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use processes::{api, http};
 use raftlog_proto::v1::{IndexRun, SubmitStreamHeader, SubmitStreamRequest, WaitFor};
@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use crate::console;
 
-/// Starts a cluster whose leader's replicator skips the operation `bad`, and answers others with `done`.
-async fn start(nodes: u32) -> Cluster {
+/// Starts a cluster whose leader's replicator skips the operation `bad`, and returns `done` for others.
+async fn start(nodes: u32) -> TestCluster {
     let command = json!(["sh", "-c", r#"test "$(cat)" != bad || exit 65; printf done"#]).to_string();
     let flags = [
         "--executor",
@@ -22,13 +22,13 @@ async fn start(nodes: u32) -> Cluster {
         &command,
     ];
     // The leader has to stay.
-    let mut options = Options::with_timings("2s..3s", "100ms").of(nodes);
+    let mut options = TestClusterConfig::with_timings("2s..3s", "100ms").of(nodes);
     options.replicator_flags.extend(flags.map(str::to_owned));
-    Cluster::start(options).await
+    TestCluster::start(options).await
 }
 
 /// Waits until `explain` finds an operation in this state.
-async fn located(cluster: &Cluster, index: &str, state: &str) -> Value {
+async fn located(cluster: &TestCluster, index: &str, state: &str) -> Value {
     eventually(state, async || {
         let text = cluster.raftctl(&["explain", index, "-o", "json"]).await.text();
         let mut explanation: Value = serde_json::from_str(&text).expect("-o json is JSON");
@@ -103,7 +103,7 @@ async fn submit_explain_and_the_page_report_skipped_operations() {
 }
 
 /// Submits four operations in a session, and returns the skipped indexes and those with an unknown outcome.
-async fn stream(cluster: &Cluster) -> [Vec<u64>; 2] {
+async fn stream(cluster: &TestCluster) -> [Vec<u64>; 2] {
     let request = SubmitStreamRequest {
         header: Some(SubmitStreamHeader {
             client_id: "client".to_owned(),

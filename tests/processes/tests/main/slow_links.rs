@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use processes::cluster::{Cluster, Options};
-use processes::drivers::Sdk;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::drivers::SdkLanguage;
 use processes::events;
 use raftlog_client::{Client, Endpoint};
 use rustix::process::Signal;
@@ -23,14 +23,14 @@ const MEGABYTE: usize = 1_000_000;
 /// h2 closes a connection after 1,024 late frames, unless it is told otherwise.
 const LATE_CALLS: u32 = 2_000;
 
-/// What a relay does to each direction of each connection.
+/// The latency and bandwidth limit that a relay applies to each direction of each connection.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Link {
+pub(crate) struct SlowLink {
     delay: Duration,
     time_per_byte: Duration,
 }
 
-impl Link {
+impl SlowLink {
     pub(crate) fn delayed(delay: Duration) -> Self {
         Self {
             delay,
@@ -54,14 +54,14 @@ impl Link {
                 counted.fetch_add(1, Ordering::Relaxed);
                 let near = near.into_split();
                 let far = far.into_split();
-                tokio::spawn(self.pass(near.0, far.1));
-                tokio::spawn(self.pass(far.0, near.1));
+                tokio::spawn(self.forward(near.0, far.1));
+                tokio::spawn(self.forward(far.0, near.1));
             }
         });
         (address.to_string(), connections)
     }
 
-    async fn pass(self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+    async fn forward(self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let (chunks, mut queue) = mpsc::unbounded_channel::<(Instant, Vec<u8>)>();
         tokio::spawn(async move {
             while let Some((due, chunk)) = queue.recv().await {
@@ -85,22 +85,22 @@ fn long_append() -> Value {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn the_rust_sdk_tells_a_slow_link_from_a_node_that_hangs() {
-    Box::pin(tell_slow_from_hanging(Sdk::Rust)).await;
+    Box::pin(distinguish_slow_from_hanging(SdkLanguage::Rust)).await;
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn the_go_sdk_tells_a_slow_link_from_a_node_that_hangs() {
-    Box::pin(tell_slow_from_hanging(Sdk::Go)).await;
+    Box::pin(distinguish_slow_from_hanging(SdkLanguage::Go)).await;
 }
 
-async fn tell_slow_from_hanging(sdk: Sdk) {
+async fn distinguish_slow_from_hanging(sdk: SdkLanguage) {
     let [appender, reader, watcher, mover] = [(); 4].map(|()| sdk.build());
-    let mut cluster = Cluster::start(Options::with_timings("2s..3s", "100ms").of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("2s..3s", "100ms").of(3)).await;
     let leader = cluster.leader().await;
-    let megabit = Link {
+    let megabit = SlowLink {
         time_per_byte: Duration::from_micros(8),
-        ..Link::default()
+        ..SlowLink::default()
     };
     let slow = [megabit.to(cluster.address(leader)).await.0];
     let long = events::submission(&[("long", &"x".repeat(MEGABYTE))], &[]);
@@ -116,9 +116,9 @@ async fn tell_slow_from_hanging(sdk: Sdk) {
         watcher.call(json!({"call": "watch", "subjects": ["long"], "count": 1}), LONG),
     );
     assert!(appended["error"].is_null(), "{appended}");
-    for answer in [read, watched] {
-        let length = answer["operations"][0]["data"].as_str().map(str::len);
-        assert_eq!(length, Some(MEGABYTE), "{}", answer["message"]);
+    for response in [read, watched] {
+        let length = response["operations"][0]["data"].as_str().map(str::len);
+        assert_eq!(length, Some(MEGABYTE), "{}", response["message"]);
     }
 
     // The first append widens the windows, so the next ones are written. A slow link would get more than their timeout for them.
@@ -127,16 +127,16 @@ async fn tell_slow_from_hanging(sdk: Sdk) {
     let append = || mover.call(long_append(), LONG / 2);
     let first = append().await;
     cluster.node(leader).process().signal(Signal::STOP);
-    for answer in join_all([(); 3].map(|()| append())).await.iter().chain([&first]) {
-        assert!(answer["error"].is_null(), "{answer}");
+    for response in join_all([(); 3].map(|()| append())).await.iter().chain([&first]) {
+        assert!(response["error"].is_null(), "{response}");
     }
 }
 
 #[test_support::test]
 async fn a_client_keeps_its_connection_after_many_late_answers() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let delay = Duration::from_millis(300);
-    let (address, connections) = Link::delayed(delay).to(cluster.address(1)).await;
+    let (address, connections) = SlowLink::delayed(delay).to(cluster.address(1)).await;
     let endpoint = Endpoint::parse(&address).unwrap();
     let options = raftlog_client::Options {
         keep_alive: LONG,
@@ -145,7 +145,7 @@ async fn a_client_keeps_its_connection_after_many_late_answers() {
     let client = Client::new(vec![endpoint.clone()], options).unwrap();
     client.status_of(&endpoint, LONG).await.unwrap();
     for _ in 0..4 {
-        // The node answers before it learns that the call was given up.
+        // The node responds before it learns that the call was abandoned.
         let calls = (0..LATE_CALLS / 4).map(|_| client.status_of(&endpoint, delay * 3 / 2));
         assert!(join_all(calls).await.iter().all(Result::is_err));
     }
@@ -163,7 +163,7 @@ async fn servers_keep_a_connection_whose_refused_calls_send_their_bodies_late() 
     const END_STREAM: u8 = 1;
     const END_HEADERS: u8 = 4;
     /// In HPACK: POST, http, an unknown path, an authority, and the content type.
-    const REFUSED: &[u8] = b"\x83\x86\x04\x04/a/b\x01\x09localhost\x0f\x10\x10application/grpc";
+    const REJECTED: &[u8] = b"\x83\x86\x04\x04/a/b\x01\x09localhost\x0f\x10\x10application/grpc";
     let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
         let head = [0, 0, u8::try_from(payload.len()).unwrap(), kind, flags];
         [&head[..], &stream.to_be_bytes(), payload].concat()
@@ -180,7 +180,7 @@ async fn servers_keep_a_connection_whose_refused_calls_send_their_bodies_late() 
             break;
         }
     };
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     for address in [cluster.address(1), cluster.replicator_address(1)] {
         let mut socket = TcpStream::connect(SocketAddr::from(address)).await.unwrap();
         let preface = [
@@ -191,7 +191,7 @@ async fn servers_keep_a_connection_whose_refused_calls_send_their_bodies_late() 
         socket.write_all(&preface).await.unwrap();
         let streams = || (0..LATE_CALLS).map(|call| 2 * call + 1);
         let heads: Vec<u8> = streams()
-            .flat_map(|id| frame(HEADERS, END_HEADERS, id, REFUSED))
+            .flat_map(|id| frame(HEADERS, END_HEADERS, id, REJECTED))
             .collect();
         socket.write_all(&heads).await.unwrap();
         for _ in streams() {

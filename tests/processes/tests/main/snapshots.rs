@@ -1,7 +1,7 @@
 //! Compacted logs, and members that start from a snapshot.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 
@@ -10,7 +10,7 @@ use processes::wait::eventually;
 #[test_support::test]
 async fn a_replaced_member_starts_from_a_snapshot() {
     let flags = ["--snapshot-every-operations", "100"];
-    let mut cluster = Cluster::start(Options::quick().of(3).with_node_flags(&flags)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3).with_node_flags(&flags)).await;
     let load = cluster.load("snapshots", 4, 5);
     cluster
         .wait_for_all("all logs to begin after a snapshot", |status| {

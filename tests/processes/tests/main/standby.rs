@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use processes::{binaries, process};
 use serde_json::{Value, json};
 
-use crate::consumers::Consumer;
-use crate::slow_links::Link;
+use crate::consumers::ConsumerHttpClient;
+use crate::slow_links::SlowLink;
 
 const MAIN: u32 = 1;
 const STANDBY: u32 = 2;
@@ -19,12 +19,12 @@ const DELAY: Duration = Duration::from_millis(80);
 async fn a_distant_learner_becomes_a_cluster_with_all_that_has_reached_it() {
     let mut cluster = start_sites().await;
     assert_eq!(submit(&cluster, MAIN, "first").await, 1);
-    let mailer = Consumer::at(&cluster, MAIN, "mailer");
+    let mailer = ConsumerHttpClient::at(&cluster, MAIN, "mailer");
     let mailer = mailer
         .create(json!({"start": "first", "lease_timeout": "5m"}))
         .await;
     assert_eq!(mailer.consume(1).await, [1]);
-    mailer.settle(7).await;
+    mailer.flush_acks(7).await;
     assert_eq!(submit(&cluster, MAIN, "second").await, 2);
     cluster.wait_until_executed(2).await;
 
@@ -47,9 +47,9 @@ async fn a_distant_learner_becomes_a_cluster_with_all_that_has_reached_it() {
     )
     .await;
     assert_eq!(resumed.expect(0, &[]).text(), "second\nthird\n");
-    let refused = raftctl(&cluster, STANDBY, &["watch", &lost_token]).await;
-    refused.expect(1, &["token"]);
-    let mailer = Consumer::at(&cluster, STANDBY, "mailer");
+    let rejected = raftctl(&cluster, STANDBY, &["watch", &lost_token]).await;
+    rejected.expect(1, &["token"]);
+    let mailer = ConsumerHttpClient::at(&cluster, STANDBY, "mailer");
     mailer.wait_for(json!({"max_attempts": 7})).await;
     assert_eq!(mailer.consume(2).await, [2, 3]);
 
@@ -59,14 +59,14 @@ async fn a_distant_learner_becomes_a_cluster_with_all_that_has_reached_it() {
 }
 
 /// Starts a voter and a learner, which know each other only by the addresses of the link.
-async fn start_sites() -> Cluster {
-    let mut options = Options::with_default_timings()
+async fn start_sites() -> TestCluster {
+    let mut options = TestClusterConfig::with_default_timings()
         .of(2)
         .with_node_flags(&["--retain-all"]);
     options.replicator_flags.push("--retain-all".into());
-    let mut cluster = Cluster::prepare(options).await;
-    let (main, _) = Link::delayed(DELAY).to(cluster.address(MAIN)).await;
-    let (standby, _) = Link::delayed(DELAY).to(cluster.address(STANDBY)).await;
+    let mut cluster = TestCluster::prepare(options).await;
+    let (main, _) = SlowLink::delayed(DELAY).to(cluster.address(MAIN)).await;
+    let (standby, _) = SlowLink::delayed(DELAY).to(cluster.address(STANDBY)).await;
     for (node, flag, value) in [
         (MAIN, "--peer", &format!("{MAIN}={main}")),
         (STANDBY, "--advertise", &standby),
@@ -88,7 +88,7 @@ async fn start_sites() -> Cluster {
 }
 
 /// Makes the stopped standby a cluster of its own, and starts it with the same flags.
-async fn recover(cluster: &mut Cluster) {
+async fn recover(cluster: &mut TestCluster) {
     let node = format!("--data-dir={}", cluster.node(STANDBY).directory().display());
     let replicator = format!(
         "--replicator-data-dir={}",
@@ -103,7 +103,7 @@ async fn recover(cluster: &mut Cluster) {
 }
 
 /// Runs raftctl with the addresses of only one site.
-async fn raftctl(cluster: &Cluster, site: u32, arguments: &[&str]) -> process::Finished {
+async fn raftctl(cluster: &TestCluster, site: u32, arguments: &[&str]) -> process::FinishedProcess {
     let node = format!("--endpoints={}", cluster.address(site));
     let replicator = format!("--replicators={}", cluster.replicator_address(site));
     let mut all = vec![node.as_str(), replicator.as_str()];
@@ -113,7 +113,7 @@ async fn raftctl(cluster: &Cluster, site: u32, arguments: &[&str]) -> process::F
 }
 
 /// Submits an operation that is its own idempotency key, and returns its index.
-async fn submit(cluster: &Cluster, site: u32, data: &str) -> u64 {
+async fn submit(cluster: &TestCluster, site: u32, data: &str) -> u64 {
     let arguments = [
         "submit",
         data,
@@ -123,12 +123,12 @@ async fn submit(cluster: &Cluster, site: u32, data: &str) -> u64 {
         "--output=json",
     ];
     let submitted = raftctl(cluster, site, &arguments).await;
-    let answer: Value = serde_json::from_slice(&submitted.expect(0, &[]).stdout).unwrap();
-    answer["index"].as_u64().unwrap()
+    let response: Value = serde_json::from_slice(&submitted.expect(0, &[]).stdout).unwrap();
+    response["index"].as_u64().unwrap()
 }
 
 /// Returns the flag that resumes a watch after an operation of the main site.
-async fn resume_after(cluster: &Cluster, index: u64) -> String {
+async fn resume_after(cluster: &TestCluster, index: u64) -> String {
     let index = index.to_string();
     let read = raftctl(
         cluster,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::{QueryRequest, TakeSnapshotRequest};
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use state_machine::{AppliedOperation, InMemory, QueryError, State, Timers};
 use tempfile::TempDir;
 
-use crate::diverged::Program;
+use crate::diverged::InProcessStateMachine;
 use crate::outputs;
 
-/// The versions of [`Account`].
+/// The versions of [`VersionedAccountState`].
 const FIRST: u8 = 0;
 const DOUBLES: u8 = 1;
 const AUDITS: u8 = 2;
@@ -27,11 +27,11 @@ static SLOW_QUERIES: AtomicUsize = AtomicUsize::new(0);
 
 /// Each operation deposits its length, and emits a mail.
 #[derive(Default, Serialize, Deserialize)]
-struct Account<const VERSION: u8> {
+struct VersionedAccountState<const VERSION: u8> {
     balance: usize,
 }
 
-impl<const VERSION: u8> State for Account<VERSION> {
+impl<const VERSION: u8> State for VersionedAccountState<VERSION> {
     fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
         self.balance += operation.data.len() * if VERSION == DOUBLES { 2 } else { 1 };
         if VERSION == AUDITS {
@@ -52,12 +52,12 @@ impl<const VERSION: u8> State for Account<VERSION> {
 
 /// A version that has renamed the field.
 #[derive(Default, Serialize, Deserialize)]
-struct Renamed<const ACCEPTS: bool> {
+struct RenamedFieldState<const ACCEPTS: bool> {
     #[serde(default)]
     funds: usize,
 }
 
-impl<const ACCEPTS: bool> State for Renamed<ACCEPTS> {
+impl<const ACCEPTS: bool> State for RenamedFieldState<ACCEPTS> {
     const ACCEPT_DROPPED: &[&str] = if ACCEPTS { &["balance"] } else { &[] };
 
     fn apply(&mut self, _: &AppliedOperation, _: &mut Timers) -> Vec<u8> {
@@ -69,22 +69,22 @@ impl<const ACCEPTS: bool> State for Renamed<ACCEPTS> {
     }
 }
 
-struct Members {
-    cluster: Cluster,
-    machines: BTreeMap<u32, Program>,
+struct MixedVersionFixture {
+    cluster: TestCluster,
+    machines: BTreeMap<u32, InProcessStateMachine>,
     directory: TempDir,
 }
 
-impl Members {
+impl MixedVersionFixture {
     /// Without state machines.
-    async fn prepare(mut options: Options) -> Self {
+    async fn prepare(mut options: TestClusterConfig) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let url = format!("--state-machine=unix://{}/{{node}}", directory.path().display());
         options
             .replicator_flags
             .extend(["--executor=state-machine".to_owned(), url]);
         Self {
-            cluster: Cluster::prepare(options).await,
+            cluster: TestCluster::prepare(options).await,
             machines: BTreeMap::new(),
             directory,
         }
@@ -92,13 +92,13 @@ impl Members {
 
     /// With a balance of 3, and two mails.
     async fn start(nodes: u32) -> Self {
-        Self::start_with(Options::quick().of(nodes)).await
+        Self::start_with(TestClusterConfig::quick().of(nodes)).await
     }
 
-    async fn start_with(options: Options) -> Self {
+    async fn start_with(options: TestClusterConfig) -> Self {
         let mut members = Self::prepare(options).await;
         for node in members.cluster.numbers() {
-            members.run::<Account<FIRST>>(node);
+            members.run::<VersionedAccountState<FIRST>>(node);
         }
         members.cluster.start_all();
         members.cluster.wait_until_ready().await;
@@ -113,8 +113,10 @@ impl Members {
     fn run<S: State>(&mut self, node: u32) {
         self.machines.remove(&node);
         let socket = self.directory.path().join(node.to_string());
-        self.machines
-            .insert(node, Program::start(&socket, InMemory::<S>::default()));
+        self.machines.insert(
+            node,
+            InProcessStateMachine::start(&socket, InMemory::<S>::default()),
+        );
     }
 
     async fn snapshot(&self) {
@@ -138,34 +140,34 @@ impl Members {
         self.cluster.wait_until_executed(4).await;
     }
 
-    /// The answers of one node to a linearizable and to a stale query, without a retry.
-    async fn answers(&self, node: u32) -> Vec<String> {
+    /// The responses of one node to a linearizable and to a stale query, without a retry.
+    async fn responses(&self, node: u32) -> Vec<String> {
         let mut client = api::operations(self.cluster.address(node));
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for allow_stale in [false, true] {
             let request = QueryRequest {
                 query: "balance".into(),
                 allow_stale,
             };
-            answers.push(match api::call(client.query(request)).await {
-                Ok(answer) => String::from_utf8_lossy(&answer.result).into_owned(),
+            responses.push(match api::call(client.query(request)).await {
+                Ok(response) => String::from_utf8_lossy(&response.result).into_owned(),
                 Err(status) => status.to_string(),
             });
         }
-        answers
+        responses
     }
 
-    async fn until_answer(&self, node: u32, expected: &str) {
+    async fn wait_for_response(&self, node: u32, expected: &str) {
         eventually(&format!("node {node} to answer {expected}"), async || {
-            let answers = self.answers(node).await;
-            (answers == [expected; 2])
+            let responses = self.responses(node).await;
+            (responses == [expected; 2])
                 .then_some(())
-                .ok_or(format!("{answers:?}"))
+                .ok_or(format!("{responses:?}"))
         })
         .await;
     }
 
-    async fn until_health(&self, words: &str) {
+    async fn wait_for_health(&self, words: &str) {
         eventually(&format!("raftctl health to say {words}"), async || {
             let text = self.cluster.raftctl(&["health", "-o", "json"]).await.text();
             text.contains(words).then_some(()).ok_or(text)
@@ -189,70 +191,75 @@ const HEALTHY: &str = r#""healthy":true"#;
 
 #[test_support::test]
 async fn member_that_is_absent_or_in_the_minority_forwards_queries_and_hands_over() {
-    let mut members = Members::start(3).await;
+    let mut members = MixedVersionFixture::start(3).await;
     let broken = members.cluster.leader().await;
     members.machines.remove(&broken);
-    assert_eq!(members.answers(broken).await, ["3"; 2]);
+    assert_eq!(members.responses(broken).await, ["3"; 2]);
 
     // A new replicator does not know the earlier results, so only the other members can tell.
     members.cluster.replicator(broken).terminate().await;
-    members.run::<Account<DOUBLES>>(broken);
+    members.run::<VersionedAccountState<DOUBLES>>(broken);
     members.cluster.replicator(broken).start();
-    members.until_health("results-differ").await;
+    members.wait_for_health("results-differ").await;
     eventually("another node to lead", async || {
         let leader = members.cluster.leader().await;
         (leader != broken).then_some(()).ok_or_else(String::new)
     })
     .await;
-    assert_eq!(members.answers(broken).await, ["3"; 2]);
+    assert_eq!(members.responses(broken).await, ["3"; 2]);
 
     // The wrong state outlives all hashes of its results.
     members.cluster.node(broken).kill().await;
     members.cluster.replicator(broken).kill().await;
     members.cluster.start_all();
-    members.until_health("results-differ").await;
-    members.until_answer(broken, "3").await;
+    members.wait_for_health("results-differ").await;
+    members.wait_for_response(broken, "3").await;
 
-    // Members that it cannot reach may be sound.
+    // Members that the node cannot reach may be consistent.
     let others = members.cluster.others(&[broken]);
     for &node in &others {
         members.cluster.node(node).kill().await;
     }
-    for answer in members.answers(broken).await {
-        assert!(answer.contains("which it cannot reach"), "{answer}");
+    for response in members.responses(broken).await {
+        assert!(response.contains("which it cannot reach"), "{response}");
     }
     for node in others {
         members.cluster.node(node).start();
     }
 
-    // Without a sound member, it answers itself.
+    // Without a consistent member, the node responds itself.
     members.machines.retain(|node, _| *node == broken);
-    members.until_answer(broken, "6").await;
+    members.wait_for_response(broken, "6").await;
     members.cluster.replicator(broken).terminate().await;
     for node in 1..=3 {
-        members.run::<Account<FIRST>>(node);
+        members.run::<VersionedAccountState<FIRST>>(node);
     }
     members.cluster.replicator(broken).start();
-    members.until_health(HEALTHY).await;
+    members.wait_for_health(HEALTHY).await;
 }
 
 #[test_support::test]
 async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it() {
-    let mut members = Members::start(1).await;
-    members.add_member::<Renamed<false>>().await;
-    members.until_health("dropped stored values of balance").await;
+    let mut members = MixedVersionFixture::start(1).await;
+    members.add_member::<RenamedFieldState<false>>().await;
+    members.wait_for_health("dropped stored values of balance").await;
     members
         .cluster
         .raftctl(&["verify"])
         .await
         .expect(1, &["node 2 has dropped"]);
-    assert_eq!(members.answers(2).await, ["3"; 2]);
+    assert_eq!(members.responses(2).await, ["3"; 2]);
 
-    // A backup comes from the sound member.
+    // A backup comes from the consistent member.
     let endpoints = [2, 1].map(|node| members.cluster.address(node));
-    let refused =
+    let rejected =
         api::call(ClusterClient::new(api::channel(endpoints[0])).take_snapshot(TakeSnapshotRequest {})).await;
-    assert!(refused.unwrap_err().message().contains("another member is sound"));
+    assert!(
+        rejected
+            .unwrap_err()
+            .message()
+            .contains("another member is sound")
+    );
     let file = members.directory.path().join("backup");
     let endpoints = format!("--endpoints={},{}", endpoints[0], endpoints[1]);
     let arguments = [&endpoints, "snapshot", "save", file.to_str().unwrap()];
@@ -260,27 +267,27 @@ async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it()
         .await
         .expect(0, &[]);
 
-    members.run::<Renamed<true>>(2);
-    members.until_answer(2, "0").await;
-    members.until_health(HEALTHY).await;
+    members.run::<RenamedFieldState<true>>(2);
+    members.wait_for_response(2, "0").await;
+    members.wait_for_health(HEALTHY).await;
 }
 
 #[test_support::test]
 async fn version_that_drops_values_on_all_running_members_keeps_working() {
-    let options = Options::quick()
+    let options = TestClusterConfig::quick()
         .of(3)
         .with_node_flags(&["--snapshot-every-operations=2"]);
-    let mut members = Members::start_with(options).await;
+    let mut members = MixedVersionFixture::start_with(options).await;
     members.cluster.node(3).kill().await;
     for node in [1, 2] {
         // An empty replicator restores the snapshot of its node.
         members.cluster.replicator(node).terminate().await;
         members.cluster.replicator(node).delete_directory();
-        members.run::<Renamed<false>>(node);
+        members.run::<RenamedFieldState<false>>(node);
         members.cluster.replicator(node).start();
     }
-    members.until_health("dropped stored values of balance").await;
-    members.until_answer(1, "0").await;
+    members.wait_for_health("dropped stored values of balance").await;
+    members.wait_for_response(1, "0").await;
     let before = members.logged("took a snapshot");
     eventually("a periodic snapshot", async || {
         members
@@ -298,8 +305,8 @@ async fn version_that_drops_values_on_all_running_members_keeps_working() {
 
 #[test_support::test]
 async fn slow_query_runs_on_one_member() {
-    let mut members = Members::start(1).await;
-    members.add_member::<Account<FIRST>>().await;
+    let mut members = MixedVersionFixture::start(1).await;
+    members.add_member::<VersionedAccountState<FIRST>>().await;
     let mut request = tonic::Request::new(QueryRequest {
         query: "slow".into(),
         allow_stale: true,
@@ -314,9 +321,9 @@ async fn slow_query_runs_on_one_member() {
 
 #[test_support::test]
 async fn added_output_is_reported_and_repeats_no_other() {
-    let mut members = Members::start(1).await;
-    members.run::<Account<AUDITS>>(1);
-    members.until_health("outputs-differ").await;
+    let mut members = MixedVersionFixture::start(1).await;
+    members.run::<VersionedAccountState<AUDITS>>(1);
+    members.wait_for_health("outputs-differ").await;
     members.cluster.raftctl(&["submit", "c"]).await.expect(0, &[]);
     let expected = ["mail a", "mail bb", "audit a", "audit bb", "audit c", "mail c"];
     outputs::expect(&members.cluster, 1, 1, &expected).await;
@@ -326,11 +333,11 @@ async fn added_output_is_reported_and_repeats_no_other() {
 #[test_support::test]
 async fn state_machine_that_is_added_later_is_warned_of_and_works_on_new_members() {
     for retention in ["--retain-all", "--retain-all=false"] {
-        let mut options = Options::quick().of(1).with_node_flags(&[retention]);
+        let mut options = TestClusterConfig::quick().of(1).with_node_flags(&[retention]);
         options.replicator_flags.push(retention.to_owned());
-        let mut members = Members::prepare(options).await;
+        let mut members = MixedVersionFixture::prepare(options).await;
         let url = format!("--state-machine=unix://{}/1", members.directory.path().display());
-        // The format only holds the place of the other flag.
+        // `--log-format` is only a placeholder for the other flag.
         let flags = [
             ("--executor=state-machine", "--executor=none"),
             (&url, "--log-format=plain"),
@@ -359,12 +366,12 @@ async fn state_machine_that_is_added_later_is_warned_of_and_works_on_new_members
                 .replicator(1)
                 .change_arguments(|it| it.replace(without, with));
         }
-        members.run::<Account<FIRST>>(1);
+        members.run::<VersionedAccountState<FIRST>>(1);
         members.cluster.start_all();
         outputs::expect(&members.cluster, 1, 1, &["mail a", "mail bb"]).await;
-        members.add_member::<Account<FIRST>>().await;
+        members.add_member::<VersionedAccountState<FIRST>>().await;
         assert!(members.has_warned_of_history(), "{retention}");
         members.machines.remove(&1);
-        members.until_answer(2, "3").await;
+        members.wait_for_response(2, "3").await;
     }
 }

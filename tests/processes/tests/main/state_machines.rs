@@ -1,10 +1,10 @@
 //! A key-value store behind each replicator applies operations exactly once and returns results, while processes are
 //! killed.
 
-use processes::cluster::{Cluster, Options, Program};
-use processes::machines::{Kind, Machines};
+use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig};
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
 use processes::seed;
-use processes::volume::Volume;
+use processes::volume::TestVolume;
 use processes::wait::eventually;
 use raftlog_client::{Client, Options as ClientOptions, WaitFor};
 use rand::RngExt as _;
@@ -12,16 +12,16 @@ use rand::RngExt as _;
 const NODES: u32 = 3;
 
 /// Three nodes, replicators and stores.
-struct Stores {
-    cluster: Cluster,
-    machines: Machines,
+struct KeyValueClusterFixture {
+    cluster: TestCluster,
+    machines: StateMachineProcesses,
 }
 
-impl Stores {
+impl KeyValueClusterFixture {
     async fn start(node_flags: &[&str]) -> Self {
-        let mut options = Options::quick().of(NODES).with_node_flags(node_flags);
-        let mut machines = Machines::beside(&mut options, Kind::KeyValue);
-        let cluster = Cluster::start(options).await;
+        let mut options = TestClusterConfig::quick().of(NODES).with_node_flags(node_flags);
+        let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
+        let cluster = TestCluster::start(options).await;
         machines.start_all();
         Self { cluster, machines }
     }
@@ -30,20 +30,20 @@ impl Stores {
         self.cluster.client(ClientOptions::default())
     }
 
-    fn store(&mut self, node: u32) -> &mut Program {
+    fn store(&mut self, node: u32) -> &mut RestartableProcess {
         self.machines.of(node)
     }
 
     /// Queries the store of a node, without waiting for the latest operations.
-    async fn ask(&self, node: u32, query: &str) -> Result<String, String> {
-        let answer = processes::machines::own_answer(&self.cluster, node, query).await?;
-        Ok(String::from_utf8_lossy(&answer.result).into_owned())
+    async fn stale_query(&self, node: u32, query: &str) -> Result<String, String> {
+        let response = processes::machines::query_locally(&self.cluster, node, query).await?;
+        Ok(String::from_utf8_lossy(&response.result).into_owned())
     }
 
-    async fn wait_until_all_answer(&self, query: &str, expected: &str) {
+    async fn wait_until_all_return(&self, query: &str, expected: &str) {
         for node in 1..=NODES {
             eventually(&format!("store {node} to answer {expected}"), async || {
-                let found = self.ask(node, query).await?;
+                let found = self.stale_query(node, query).await?;
                 (found == expected).then_some(()).ok_or(found)
             })
             .await;
@@ -59,7 +59,7 @@ async fn a_counter_applies_each_operation_once_while_processes_are_killed() {
     const STEPS: u64 = 300;
     let (_, mut random) =
         seed::announce("state_machines::a_counter_applies_each_operation_once_while_processes_are_killed");
-    let mut stores = Stores::start(&["--snapshot-every-operations", "60"]).await;
+    let mut stores = KeyValueClusterFixture::start(&["--snapshot-every-operations", "60"]).await;
     let session = stores.client().session("counter", 1).expect("a session");
     let put = session.submit_and_wait("put n 0", WaitFor::Executed).await;
     assert_eq!(put.expect("it is committed").result.as_deref(), Some(&b"ok"[..]));
@@ -90,14 +90,14 @@ async fn a_counter_applies_each_operation_once_while_processes_are_killed() {
     let query = stores.client().query("get n", false).await.expect("an answer");
     assert_eq!(query.result, format!("value {STEPS}"));
     stores
-        .wait_until_all_answer("get n", &format!("value {STEPS}"))
+        .wait_until_all_return("get n", &format!("value {STEPS}"))
         .await;
 }
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_pod_without_data_is_restored_from_a_snapshot() {
-    let mut stores = Stores::start(&["--snapshot-every-operations", "100"]).await;
+    let mut stores = KeyValueClusterFixture::start(&["--snapshot-every-operations", "100"]).await;
     let session = stores.client().session("writer", 1).expect("a session");
     for number in 1..=350 {
         let put = session
@@ -105,7 +105,7 @@ async fn a_pod_without_data_is_restored_from_a_snapshot() {
             .await;
         put.expect("it is committed");
     }
-    stores.wait_until_all_answer("count", "350").await;
+    stores.wait_until_all_return("count", "350").await;
     stores
         .cluster
         .wait_for(1, "node 1 to drop its first operations", |status| {
@@ -122,17 +122,17 @@ async fn a_pod_without_data_is_restored_from_a_snapshot() {
             stores.cluster.replicator(1).start();
         }
         stores.store(1).start();
-        stores.wait_until_all_answer("count", "350").await;
-        stores.wait_until_all_answer("get key-7", "value 7").await;
+        stores.wait_until_all_return("count", "350").await;
+        stores.wait_until_all_return("get key-7", "value 7").await;
     }
     let put = session.submit_and_wait("put more 1", WaitFor::Executed).await;
     assert_eq!(put.expect("it is committed").result.as_deref(), Some(&b"ok"[..]));
-    stores.wait_until_all_answer("count", "351").await;
+    stores.wait_until_all_return("count", "351").await;
 }
 
 #[test_support::test]
 async fn raftctl_shows_results_and_failures_of_executors() {
-    let mut stores = Stores::start(&[]).await;
+    let mut stores = KeyValueClusterFixture::start(&[]).await;
     let raftctl = |arguments: &'static [&'static str]| {
         let cluster = &stores.cluster;
         async move { cluster.raftctl(arguments).await }
@@ -160,7 +160,7 @@ async fn raftctl_shows_results_and_failures_of_executors() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn leadership_moves_to_a_node_whose_state_machine_works() {
-    let mut stores = Stores::start(&[]).await;
+    let mut stores = KeyValueClusterFixture::start(&[]).await;
     let session = stores.client().session("writer", 1).expect("a session");
     let put = session.submit_and_wait("put a 1", WaitFor::Executed).await;
     assert_eq!(put.expect("it is committed").result.as_deref(), Some(&b"ok"[..]));
@@ -190,19 +190,19 @@ async fn leadership_moves_to_a_node_whose_state_machine_works() {
 /// again.
 #[test_support::test]
 async fn a_store_continues_once_its_full_disk_has_space() {
-    let volume = Volume::mount(64);
-    let mut options = Options::quick().of(NODES);
+    let volume = TestVolume::mount(64);
+    let mut options = TestClusterConfig::quick().of(NODES);
     options.volumes.insert(1, volume.path().to_owned());
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+    let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
     // Only the store is on the volume.
     options.volumes.clear();
     machines.start_all();
-    let cluster = Cluster::start(options).await;
-    let stores = Stores { cluster, machines };
+    let cluster = TestCluster::start(options).await;
+    let stores = KeyValueClusterFixture { cluster, machines };
     let session = stores.client().session("writer", 1).expect("a session");
     let put = session.submit_and_wait("put first 1", WaitFor::Executed).await;
     put.expect("it is committed");
-    stores.wait_until_all_answer("count", "1").await;
+    stores.wait_until_all_return("count", "1").await;
     volume.fill(0);
     let mut count = 1;
     let told = eventually("the error of the store for its full disk", async || {
@@ -223,6 +223,6 @@ async fn a_store_continues_once_its_full_disk_has_space() {
     })
     .await;
     assert!(told.index > 1, "{told:?}");
-    volume.make_room();
-    stores.wait_until_all_answer("count", &count.to_string()).await;
+    volume.free_space();
+    stores.wait_until_all_return("count", &count.to_string()).await;
 }

@@ -1,8 +1,8 @@
 //! SubmitStream and sessions: operations are appended in order and exactly once, also after a stream breaks.
 
 use bytes::Bytes;
-use processes::cluster::{Cluster, Options};
-use processes::wait::{PATIENCE, eventually};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::wait::{WAIT_TIMEOUT, eventually};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::v1::{
     IndexRun, OpenSessionRequest, SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest,
@@ -41,7 +41,7 @@ async fn stream(port: u16, client_id: &str, first: u64, pause: Duration) -> (Vec
                 operations,
                 ..Default::default()
             };
-            // The node closed the stream. Its answers say how many operations it accepted.
+            // The node closed the stream. Its responses say how many operations it accepted.
             if sender.send(request).await.is_err() {
                 return;
             }
@@ -51,12 +51,12 @@ async fn stream(port: u16, client_id: &str, first: u64, pause: Duration) -> (Vec
     let mut indexes = Vec::new();
     let outcome = async {
         let mut client = processes::api::operations(port);
-        let mut answers = client
+        let mut responses = client
             .submit_stream(ReceiverStream::new(requests))
             .await?
             .into_inner();
-        while let Some(answer) = answers.message().await? {
-            for run in answer.runs {
+        while let Some(response) = responses.message().await? {
+            for run in response.runs {
                 indexes.extend(run.first_index..run.first_index + run.count);
             }
         }
@@ -66,22 +66,22 @@ async fn stream(port: u16, client_id: &str, first: u64, pause: Duration) -> (Vec
     (indexes, outcome)
 }
 
-/// The reason why a node refuses a stream.
-async fn refusal(port: u16, requests: [SubmitStreamRequest; 2]) -> String {
+/// The reason why a node rejects a stream.
+async fn rejection(port: u16, requests: [SubmitStreamRequest; 2]) -> String {
     let mut client = processes::api::operations(port);
     let outcome = async {
-        let answers = client.submit_stream(tokio_stream::iter(requests)).await;
-        let mut answers = answers?.into_inner();
-        while answers.message().await?.is_some() {}
+        let responses = client.submit_stream(tokio_stream::iter(requests)).await;
+        let mut responses = responses?.into_inner();
+        while responses.message().await?.is_some() {}
         Ok::<(), Status>(())
     };
-    let refused = outcome.await.expect_err("the stream is invalid");
-    reason_of(&refused).unwrap_or_else(|| panic!("{refused:?}"))
+    let rejected = outcome.await.expect_err("the stream is invalid");
+    reason_of(&rejected).unwrap_or_else(|| panic!("{rejected:?}"))
 }
 
 #[test_support::test]
 async fn a_stream_is_appended_in_order() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
     let (indexes, outcome) = stream(cluster.port(follower), "", 1, Duration::ZERO).await;
@@ -93,8 +93,8 @@ async fn a_stream_is_appended_in_order() {
         ..Default::default()
     };
     let requests = [with_header(OPERATIONS + 1), with_header(OPERATIONS + 2)];
-    let refused = refusal(cluster.port(follower), requests).await;
-    assert_eq!(refused, reason::INVALID_REQUEST, "a stream has one header");
+    let rejected = rejection(cluster.port(follower), requests).await;
+    assert_eq!(rejected, reason::INVALID_REQUEST, "a stream has one header");
     let log = cluster.check_history(&[]).await;
     assert_eq!(log.len() as u64, OPERATIONS + 1);
     assert!(
@@ -103,11 +103,11 @@ async fn a_stream_is_appended_in_order() {
     );
 }
 
-/// Leaders are killed repeatedly. The client starts each new stream after the last answer.
+/// Leaders are killed repeatedly. The client starts each new stream after the last response.
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let ports = cluster.ports(&cluster.numbers());
     let client = tokio::spawn(async move {
         let mut answered = Vec::new();
@@ -120,11 +120,11 @@ async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
             let Err(status) = outcome else { break };
             breaks += 1;
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < WAIT_TIMEOUT,
                 "{} answers after {breaks} streams: {status:?}",
                 answered.len()
             );
-            // Without a leader, a stream is refused immediately.
+            // Without a leader, a stream is rejected immediately.
             tokio::time::sleep(pause).await;
         }
         (answered, breaks)
@@ -151,12 +151,12 @@ async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
     );
 }
 
-/// Operations after a refused operation are not appended.
+/// Operations after a rejected operation are not appended.
 #[test_support::test]
 async fn a_refused_operation_ends_its_stream() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
-    let refused = Bytes::from(vec![b'x'; OPERATION_BYTES_MAX + 1]);
-    let operations = vec![operation(1), operation(2), refused, operation(4)];
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
+    let rejected = Bytes::from(vec![b'x'; OPERATION_BYTES_MAX + 1]);
+    let operations = vec![operation(1), operation(2), rejected, operation(4)];
     let first = SubmitStreamRequest {
         header: Some(SubmitStreamHeader::default()),
         operations,
@@ -166,8 +166,8 @@ async fn a_refused_operation_ends_its_stream() {
         operations: vec![operation(5)],
         ..Default::default()
     };
-    let refused = refusal(cluster.port(1), [first, second]).await;
-    assert_eq!(refused, reason::INVALID_OPERATION);
+    let rejected = rejection(cluster.port(1), [first, second]).await;
+    assert_eq!(rejected, reason::INVALID_OPERATION);
     cluster.submit(1, "after it").await.expect("the cluster works");
     let log = cluster.check_history(&[]).await;
     let held: Vec<&[u8]> = log.iter().map(|logged| logged.data.as_ref()).collect();
@@ -178,10 +178,10 @@ async fn a_refused_operation_ends_its_stream() {
     );
 }
 
-/// A message that is too long to be read changes nothing for the operations before it: they are answered first.
+/// A message that is too long to be read changes nothing for the operations before it: they get their responses first.
 #[test_support::test]
 async fn operations_before_an_unreadable_message_are_answered() {
-    let cluster = Cluster::start(Options::quick().of(3)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let leader = cluster.leader().await;
     for node in [leader, cluster.others(&[leader])[0]] {
         let first = SubmitStreamRequest {
@@ -195,13 +195,13 @@ async fn operations_before_an_unreadable_message_are_answered() {
         };
         let mut client = processes::api::operations(cluster.port(node));
         let requests = tokio_stream::iter([first, too_long]);
-        let answers = client.submit_stream(requests).await.expect("the stream begins");
-        let mut answers = answers.into_inner();
+        let responses = client.submit_stream(requests).await.expect("the stream begins");
+        let mut responses = responses.into_inner();
         let mut answered = 0;
         let mut end = None;
         while end.is_none() {
-            match answers.message().await {
-                Ok(Some(answer)) => answered += answer.runs.iter().map(|run| run.count).sum::<u64>(),
+            match responses.message().await {
+                Ok(Some(response)) => answered += response.runs.iter().map(|run| run.count).sum::<u64>(),
                 Ok(None) => end = Some(String::new()),
                 Err(status) => end = reason_of(&status).or(Some(status.to_string())),
             }
@@ -214,12 +214,12 @@ async fn operations_before_an_unreadable_message_are_answered() {
     }
 }
 
-/// A client that gives up waiting for execution knows which of its operations are committed.
+/// A client that stops waiting for execution knows which of its operations are committed.
 #[test_support::test]
 async fn committed_operations_are_reported_while_they_are_not_executed() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let nodes = cluster.numbers();
-    // All of them, as the leader would otherwise hand over to a node whose replicator works.
+    // All replicators, as the leader would otherwise transfer leadership to a node whose replicator works.
     for &node in &nodes {
         cluster.replicator(node).kill().await;
     }
@@ -238,11 +238,11 @@ async fn committed_operations_are_reported_while_they_are_not_executed() {
             ..Default::default()
         };
         let mut request = tonic::Request::new(tokio_stream::iter([first]));
-        request.set_timeout(PATIENCE);
+        request.set_timeout(WAIT_TIMEOUT);
         let mut client = processes::api::operations(cluster.port(node));
-        let answers = client.submit_stream(request).await.expect("the stream begins");
-        let mut answers = answers.into_inner();
-        let report = answers.message().await.expect("a report").expect("a report");
+        let responses = client.submit_stream(request).await.expect("the stream begins");
+        let mut responses = responses.into_inner();
+        let report = responses.message().await.expect("a report").expect("a report");
         assert!(report.runs.is_empty(), "nothing is executed: {report:?}");
         let committed = IndexRun {
             first_index: next,
@@ -255,8 +255,8 @@ async fn committed_operations_are_reported_while_they_are_not_executed() {
         if node != leader {
             cluster.start_all();
             let mut runs = Vec::new();
-            while let Some(answer) = answers.message().await.expect("the operations are executed") {
-                runs.extend(answer.runs);
+            while let Some(response) = responses.message().await.expect("the operations are executed") {
+                runs.extend(response.runs);
             }
             assert_eq!(runs, [committed]);
         }
@@ -278,10 +278,10 @@ async fn committed_operations_are_reported_while_they_are_not_executed() {
     let mut request = tonic::Request::new(tokio_stream::iter([first]));
     request.set_timeout(std::time::Duration::from_secs(3));
     let mut client = processes::api::operations(cluster.port(cluster.leader().await));
-    let answers = client.submit_stream(request).await.expect("the stream begins");
-    let mut answers = answers.into_inner();
+    let responses = client.submit_stream(request).await.expect("the stream begins");
+    let mut responses = responses.into_inner();
     let ended = loop {
-        if let Err(status) = answers.message().await {
+        if let Err(status) = responses.message().await {
             break status;
         }
     };
@@ -308,15 +308,15 @@ async fn submit_concurrently(ports: &[u16], sequences: &[u64]) -> BTreeMap<u64, 
                     ..Default::default()
                 };
                 let began = Instant::now();
-                let answer = loop {
+                let response = loop {
                     match client.submit_client_request(request.clone()).await {
-                        Ok(answer) => break answer.into_inner(),
-                        Err(status) => assert!(began.elapsed() < PATIENCE, "{sequence}: {status:?}"),
+                        Ok(response) => break response.into_inner(),
+                        Err(status) => assert!(began.elapsed() < WAIT_TIMEOUT, "{sequence}: {status:?}"),
                     }
                     // There may be no leader at the moment.
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 };
-                indexes.push((sequence, answer.index));
+                indexes.push((sequence, response.index));
             }
             indexes
         });
@@ -328,7 +328,7 @@ async fn submit_concurrently(ports: &[u16], sequences: &[u64]) -> BTreeMap<u64, 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn late_operations_of_a_session_are_appended_once() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let ports = cluster.ports(&cluster.numbers());
     let (late, early): (Vec<u64>, Vec<u64>) = (1..=2_000).partition(|sequence| sequence % 5 == 0);
     let mut indexes = submit_concurrently(&ports, &early).await;
@@ -345,7 +345,7 @@ async fn late_operations_of_a_session_are_appended_once() {
 
 #[test_support::test]
 async fn a_session_survives_a_restart_of_all_processes() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let mut client = processes::api::operations(cluster.port(2));
     let one = client
         .open_session(OpenSessionRequest {})
@@ -376,8 +376,8 @@ async fn a_session_survives_a_restart_of_all_processes() {
     cluster.start_all();
     cluster.wait_until_ready().await;
     let again = eventually("the repeat to be answered", async || {
-        let answer = client.submit_client_request(request.clone()).await;
-        answer.map_err(|status| status.to_string())
+        let response = client.submit_client_request(request.clone()).await;
+        response.map_err(|status| status.to_string())
     })
     .await;
     assert_eq!(again.into_inner().index, 1);

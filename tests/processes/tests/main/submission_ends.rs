@@ -1,13 +1,13 @@
 //! Snapshots end where submissions end.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::{AppendRequest, AppendSubmission, NewOperation, TakeSnapshotRequest};
 
 #[test_support::test]
 async fn a_snapshot_is_taken_while_the_executor_is_stuck_inside_a_submission() {
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     let flags = [
         "--executor",
         "exec",
@@ -15,7 +15,7 @@ async fn a_snapshot_is_taken_while_the_executor_is_stuck_inside_a_submission() {
         r#"["grep", "-q", "good"]"#,
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let submission = |data: [&'static str; 2]| AppendSubmission {
         operations: Vec::from(data.map(|data| NewOperation {
             data: data.into(),

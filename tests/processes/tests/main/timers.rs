@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use processes::cluster::{Cluster, Options, Program};
-use processes::python::Python;
+use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig};
+use processes::python::PythonInterpreter;
 use processes::wait::{eventually, holds_for};
 use processes::{binaries, events, go};
 use raftlog_client::{Client, Options as ClientOptions, Session, WaitFor};
@@ -22,24 +22,24 @@ use crate::outputs;
 const NODES: [u32; 3] = [1, 2, 3];
 
 /// Three members whose replicators expect state machines.
-struct Members {
-    cluster: Cluster,
+struct TimerClusterFixture {
+    cluster: TestCluster,
     client: Client,
     session: Session,
     sockets: TempDir,
 }
 
-impl Members {
+impl TimerClusterFixture {
     /// `prepare` may change the processes before they start.
-    async fn start(prepare: impl FnOnce(&mut Cluster)) -> Self {
+    async fn start(prepare: impl FnOnce(&mut TestCluster)) -> Self {
         let sockets = tempfile::tempdir().unwrap();
         let url = format!("unix://{}/{{node}}", sockets.path().display());
-        let mut options = Options::quick()
+        let mut options = TestClusterConfig::quick()
             .of(3)
             .with_node_flags(&["--snapshot-every-operations", "10"]);
         let flags = ["--executor", "state-machine", "--state-machine", &url];
         options.replicator_flags.extend(flags.map(str::to_owned));
-        let mut cluster = Cluster::prepare(options).await;
+        let mut cluster = TestCluster::prepare(options).await;
         prepare(&mut cluster);
         cluster.start_all();
         cluster.wait_until_ready().await;
@@ -63,7 +63,7 @@ impl Members {
     }
 
     /// Starts a command as the state machine of a node.
-    fn run(&self, node: u32, command: &[String]) -> Program {
+    fn run(&self, node: u32, command: &[String]) -> RestartableProcess {
         let (binary, before) = command.split_last().unwrap();
         let mut launcher = vec![
             "env".to_owned(),
@@ -71,7 +71,7 @@ impl Members {
         ];
         launcher.extend_from_slice(before);
         let mut program =
-            Program::launched(format!("machine{node}"), launcher, binary.into(), PathBuf::new());
+            RestartableProcess::launched(format!("machine{node}"), launcher, binary.into(), PathBuf::new());
         program.start();
         program
     }
@@ -85,15 +85,15 @@ impl Members {
         String::from_utf8(done.unwrap().result.unwrap_or_default().into()).unwrap()
     }
 
-    /// Waits until the own state machine of a node gives an answer that `is_expected`. This appends nothing.
-    async fn answer(&self, node: u32, query: &str, is_expected: impl Fn(&str) -> bool) -> String {
+    /// Waits until the own state machine of a node gives a response that `is_expected`. This appends nothing.
+    async fn wait_for_response(&self, node: u32, query: &str, is_expected: impl Fn(&str) -> bool) -> String {
         eventually(&format!("state machine {node} to answer '{query}'"), async || {
-            let answer = processes::machines::own_answer(&self.cluster, node, query).await?;
-            let answer = String::from_utf8(answer.result.into()).unwrap();
-            if is_expected(&answer) {
-                Ok(answer)
+            let response = processes::machines::query_locally(&self.cluster, node, query).await?;
+            let response = String::from_utf8(response.result.into()).unwrap();
+            if is_expected(&response) {
+                Ok(response)
             } else {
-                Err(answer)
+                Err(response)
             }
         })
         .await
@@ -161,23 +161,23 @@ fn seats_in_rust() -> Vec<String> {
     vec![binaries::path("seats").display().to_string()]
 }
 
-/// The operation `KEY MILLISECONDS` sets a timer. The query returns [`Alarms::fired`].
+/// The operation `KEY MILLISECONDS` sets a timer. The query returns [`AlarmStateMachine::fired`].
 #[derive(Default, Serialize, Deserialize)]
-struct Alarms {
+struct AlarmStateMachine {
     operations: u64,
     deadlines: BTreeMap<String, u64>,
-    fired: Vec<Fired>,
+    fired: Vec<FiredTimer>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Fired {
+struct FiredTimer {
     key: String,
     deadline: u64,
     /// The time of the operation before which it fired, and the number of earlier operations of clients.
     position: (u64, u64),
 }
 
-impl State for Alarms {
+impl State for AlarmStateMachine {
     fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
         self.operations += 1;
         let Some((key, after)) = str::from_utf8(&operation.data).unwrap().split_once(' ') else {
@@ -190,7 +190,7 @@ impl State for Alarms {
     }
 
     fn fire(&mut self, key: &str, timers: &mut Timers) {
-        self.fired.push(Fired {
+        self.fired.push(FiredTimer {
             key: key.to_owned(),
             deadline: self.deadlines[key],
             position: (timers.now_micros(), self.operations),
@@ -202,42 +202,47 @@ impl State for Alarms {
     }
 }
 
-/// [`Alarms`] on their own runtime. When this is dropped, their connections break as if their process had been killed.
-struct Served(Option<Runtime>);
+/// An [`AlarmStateMachine`] on its own runtime. When this is dropped, its connections break as if its process had been killed.
+struct AlarmServerHandle(Option<Runtime>);
 
-impl Served {
+impl AlarmServerHandle {
     fn start(listen: Listen) -> Self {
         let runtime = Runtime::new().unwrap();
         runtime.spawn(async move {
-            serve_until(&listen, InMemory::<Alarms>::default(), std::future::pending()).await
+            serve_until(
+                &listen,
+                InMemory::<AlarmStateMachine>::default(),
+                std::future::pending(),
+            )
+            .await
         });
         Self(Some(runtime))
     }
 }
 
-impl Drop for Served {
+impl Drop for AlarmServerHandle {
     fn drop(&mut self) {
         self.0.take().unwrap().shutdown_background();
     }
 }
 
-impl Members {
-    fn serve_alarms(&self) -> [Served; 3] {
-        NODES.map(|node| Served::start(self.listen(node)))
+impl TimerClusterFixture {
+    fn serve_alarms(&self) -> [AlarmServerHandle; 3] {
+        NODES.map(|node| AlarmServerHandle::start(self.listen(node)))
     }
 
     /// Waits until exactly these timers have fired, at the same position on every member, and returns the last.
-    async fn fired(&self, keys: &[&str]) -> Fired {
-        let parse = |answer: &str| serde_json::from_str::<Vec<Fired>>(answer).unwrap();
-        let mut answers = Vec::new();
+    async fn fired(&self, keys: &[&str]) -> FiredTimer {
+        let parse = |response: &str| serde_json::from_str::<Vec<FiredTimer>>(response).unwrap();
+        let mut responses = Vec::new();
         for node in NODES {
-            answers.push(
-                self.answer(node, "fired", |it| parse(it).len() >= keys.len())
+            responses.push(
+                self.wait_for_response(node, "fired", |it| parse(it).len() >= keys.len())
                     .await,
             );
         }
-        assert!(answers.iter().all(|it| *it == answers[0]), "{answers:#?}");
-        let mut fired = parse(&answers[0]);
+        assert!(responses.iter().all(|it| *it == responses[0]), "{responses:#?}");
+        let mut fired = parse(&responses[0]);
         assert_eq!(fired.iter().map(|it| &it.key).collect::<Vec<_>>(), keys);
         assert!(fired.iter().all(|it| it.position.0 >= it.deadline), "{fired:?}");
         fired.pop().unwrap()
@@ -247,7 +252,7 @@ impl Members {
 /// No operation follows a fault, so only a deadline that is reported again can fire its timer.
 #[test_support::test]
 async fn timers_fire_once_and_at_the_same_position_through_failovers_restarts_and_restores() {
-    let mut members = Members::start(|_| {}).await;
+    let mut members = TimerClusterFixture::start(|_| {}).await;
     let machines = members.serve_alarms();
     members.execute("idle 50").await;
     members.fired(&["idle"]).await;
@@ -302,7 +307,7 @@ async fn timers_fire_once_and_at_the_same_position_through_failovers_restarts_an
 #[test_support::test]
 async fn timers_fire_on_time_under_a_leader_whose_clock_is_wrong() {
     let library = requirements::faketime();
-    let members = Members::start(|cluster| {
+    let members = TimerClusterFixture::start(|cluster| {
         for (node, offset) in [(1, "+400d"), (2, "-400d")] {
             cluster.node(node).launch_with(vec![
                 "env".to_owned(),
@@ -329,7 +334,7 @@ async fn timers_fire_on_time_under_a_leader_whose_clock_is_wrong() {
     }
 }
 
-impl Members {
+impl TimerClusterFixture {
     /// Waits until `health` and `explain` report that problem, and the leader's metric has that offset.
     async fn log_time_is_off(&self, problem: &str, days: f64) {
         eventually(problem, async || {
@@ -379,7 +384,7 @@ async fn timers_and_keys_outlast_clocks_that_are_all_ahead_for_a_while() {
         std::fs::rename(aside, &clock).unwrap();
     };
     set_clocks("+0");
-    let mut members = Members::start(|cluster| {
+    let mut members = TimerClusterFixture::start(|cluster| {
         for node in NODES {
             cluster.node(node).launch_with(vec![
                 "env".to_owned(),
@@ -419,7 +424,7 @@ async fn timers_and_keys_outlast_clocks_that_are_all_ahead_for_a_while() {
 
 #[test_support::test]
 async fn stuck_state_machines_cause_a_single_tick() {
-    let members = Members::start(|_| {}).await;
+    let members = TimerClusterFixture::start(|_| {}).await;
     let mut machines = NODES.map(|node| members.run(node, &seats_in_rust()));
     assert_eq!(members.execute("hold A1 ada 1").await, "held");
     for machine in &mut machines {
@@ -433,7 +438,9 @@ async fn stuck_state_machines_cause_a_single_tick() {
     holds_for(Duration::from_secs(1), "no further tick", has_one_tick).await;
     for (node, machine) in (1..).zip(&mut machines) {
         machine.process().signal(Signal::CONT);
-        members.answer(node, "A1", |answer| answer == "free").await;
+        members
+            .wait_for_response(node, "A1", |response| response == "free")
+            .await;
     }
     outputs::expect(&members.cluster, 1, 1, &["expired/A1 ada"]).await;
     assert_eq!(members.last_index().await, 3, "the hold, the tick and the output");
@@ -445,10 +452,10 @@ async fn members_that_run_the_example_in_three_languages_stay_equal_and_read_eac
     let mut languages = [
         seats_in_rust(),
         vec![go::seats().display().to_string()],
-        Python::find().command("sdk/examples/seats/python/seats.py"),
+        PythonInterpreter::find().command("sdk/examples/seats/python/seats.py"),
     ];
 
-    let mut members = Members::start(|_| {}).await;
+    let mut members = TimerClusterFixture::start(|_| {}).await;
     let mut machines = NODES.map(|node| members.run(node, &languages[node as usize - 1]));
     let operations = std::fs::read_to_string(example.join("operations.txt")).unwrap();
     let mut results = Vec::new();
@@ -486,13 +493,13 @@ async fn members_that_run_the_example_in_three_languages_stay_equal_and_read_eac
         }
         for node in NODES {
             members
-                .answer(node, "long-1", |it| it == "held by zoë\u{2028}")
+                .wait_for_response(node, "long-1", |it| it == "held by zoë\u{2028}")
                 .await;
             members
-                .answer(node, "B2", |it| it == r#"confirmed by <cy>&"co""#)
+                .wait_for_response(node, "B2", |it| it == r#"confirmed by <cy>&"co""#)
                 .await;
             members
-                .answer(node, &format!("short-{round}"), |it| it == "free")
+                .wait_for_response(node, &format!("short-{round}"), |it| it == "free")
                 .await;
         }
         for operation in operations.lines() {

@@ -1,8 +1,8 @@
 //! Traces from a client through the nodes to the executors, and through the log to `raftctl deliver`.
 
-use processes::cluster::{Cluster, Options};
-use processes::collector::{Collector, Span};
-use processes::process::{self, Finished, Process};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::collector::{CollectedSpan, MockOtlpCollector};
+use processes::process::{self, FinishedProcess, TestProcess};
 use processes::wait::eventually;
 use processes::{api, binaries, http};
 use raftlog_client::trace::{TraceContext, scope};
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::Stdio;
 use tokio::task::JoinSet;
 
-use crate::http_api::client::Http;
+use crate::http_api::client::TestHttpClient;
 use crate::raftctl_deliver::stop;
 
 /// The span of the caller.
@@ -29,8 +29,8 @@ fn traceparent(number: u32, flags: &str) -> String {
 }
 
 /// Nodes export by gRPC, and replicators by HTTP.
-fn traced(nodes: u32, url: &str, executor: &[&str]) -> Options {
-    let mut options = Options::quick()
+fn traced(nodes: u32, url: &str, executor: &[&str]) -> TestClusterConfig {
+    let mut options = TestClusterConfig::quick()
         .of(nodes)
         .with_node_flags(&["--otlp-endpoint", url]);
     options.replicator_flags = vec![format!("--otlp-endpoint={url}/v1/traces")];
@@ -41,7 +41,7 @@ fn traced(nodes: u32, url: &str, executor: &[&str]) -> Options {
 }
 
 /// Runs `raftctl submit` at a node. Variables and arguments are separated by spaces.
-async fn submit(cluster: &Cluster, node: u32, variables: &str, arguments: &str) -> Finished {
+async fn submit(cluster: &TestCluster, node: u32, variables: &str, arguments: &str) -> FinishedProcess {
     let raftctl = binaries::path("raftctl").to_str().expect("a path in UTF-8");
     let address = cluster.address(node).to_string();
     let mut words: Vec<&str> = variables.split_whitespace().collect();
@@ -52,11 +52,11 @@ async fn submit(cluster: &Cluster, node: u32, variables: &str, arguments: &str) 
     finished
 }
 
-fn names(path: &[Span]) -> Vec<&str> {
+fn names(path: &[CollectedSpan]) -> Vec<&str> {
     path.iter().map(|span| span.name.as_str()).collect()
 }
 
-async fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
+async fn metric(cluster: &TestCluster, name: &str) -> Option<f64> {
     let metrics = http::get(cluster.http_port(1), "/metrics")
         .await
         .expect("metrics")
@@ -68,10 +68,10 @@ async fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
 
 #[test_support::test]
 async fn trace_leads_from_raftctl_through_a_follower_to_every_endpoint() {
-    let collector = Collector::start().await;
+    let collector = MockOtlpCollector::start().await;
     let url = &collector.url;
     let executor = ["--executor=http", &format!("--http-url={url}/execute")];
-    let cluster = Cluster::start(traced(3, url, &executor)).await;
+    let cluster = TestCluster::start(traced(3, url, &executor)).await;
     let follower = cluster.others(&[cluster.leader().await])[0];
     let variables = format!(
         "OTEL_EXPORTER_OTLP_ENDPOINT={url} OTEL_SERVICE_NAME=shop TRACEPARENT={} TRACESTATE=a=b",
@@ -79,8 +79,8 @@ async fn trace_leads_from_raftctl_through_a_follower_to_every_endpoint() {
     );
     let submitted = submit(&cluster, follower, &variables, "-o json hello").await;
     assert!(submitted.stderr.is_empty(), "{:?}", submitted.stderr);
-    let answer: Value = serde_json::from_str(&submitted.text()).unwrap();
-    assert_eq!(answer["trace_id"], trace(1));
+    let response: Value = serde_json::from_str(&submitted.text()).unwrap();
+    assert_eq!(response["trace_id"], trace(1));
 
     // The endpoint fails once.
     let paths = collector.paths((&trace(1), ROOT), "execute", 4).await;
@@ -121,8 +121,8 @@ async fn trace_leads_from_raftctl_through_a_follower_to_every_endpoint() {
 
 #[test_support::test]
 async fn concurrent_submissions_and_streams_keep_their_traces() {
-    let collector = Collector::start().await;
-    let cluster = Cluster::start(traced(3, &collector.url, &[])).await;
+    let collector = MockOtlpCollector::start().await;
+    let cluster = TestCluster::start(traced(3, &collector.url, &[])).await;
     let client = cluster.client(raftlog_client::Options::default());
     let session = std::sync::Arc::new(client.open_session().await.unwrap());
     let mut submissions = JoinSet::new();
@@ -162,12 +162,12 @@ async fn concurrent_submissions_and_streams_keep_their_traces() {
 
 #[test_support::test]
 async fn commands_get_the_context_even_if_it_is_not_sampled() {
-    let collector = Collector::start().await;
+    let collector = MockOtlpCollector::start().await;
     let executor = [
         "--executor=exec",
         r#"--exec-command=["sh","-c","printf %s $TRACEPARENT"]"#,
     ];
-    let mut cluster = Cluster::start(traced(1, &collector.url, &executor)).await;
+    let mut cluster = TestCluster::start(traced(1, &collector.url, &executor)).await;
     let client = cluster.client(raftlog_client::Options::default());
     let seen = async |traceparent: &str| {
         let submission = Submission {
@@ -198,9 +198,9 @@ async fn commands_get_the_context_even_if_it_is_not_sampled() {
 
 #[test_support::test]
 async fn export_needs_no_system_cas_and_ignores_proxies() {
-    let collector = Collector::start().await;
-    let proxy = Collector::start().await;
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let collector = MockOtlpCollector::start().await;
+    let proxy = MockOtlpCollector::start().await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     for (number, protocol) in [(1, "grpc"), (2, "http/protobuf")] {
         let variables = format!(
             "OTEL_EXPORTER_OTLP_ENDPOINT={} OTEL_EXPORTER_OTLP_PROTOCOL={protocol} TRACEPARENT={} HTTP_PROXY={url} ALL_PROXY={url} \
@@ -223,7 +223,7 @@ async fn operations_succeed_without_a_collector() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let url = format!("http://{}", socket.local_addr().unwrap());
-    let mut cluster = Cluster::start(traced(1, &url, &[])).await;
+    let mut cluster = TestCluster::start(traced(1, &url, &[])).await;
     for (variables, warning) in [
         ("", "Connection refused"),
         ("OTEL_TRACES_SAMPLER=x", "using parentbased_always_on"),
@@ -257,13 +257,13 @@ async fn operations_succeed_without_a_collector() {
 
 #[test_support::test]
 async fn by_default_commits_are_timed_and_not_traced() {
-    let collector = Collector::start().await;
-    let mut options = Options::quick().of(1);
+    let collector = MockOtlpCollector::start().await;
+    let mut options = TestClusterConfig::quick().of(1);
     options.replicator_flags = vec![
         "--executor=http".into(),
         format!("--http-url={}/execute", collector.url),
     ];
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     submit(
         &cluster,
         1,
@@ -281,9 +281,9 @@ async fn by_default_commits_are_timed_and_not_traced() {
 }
 
 /// Starts `raftctl dev` with these variables, and returns it with its address.
-async fn dev(variables: &[(&str, &str)]) -> (Process, SocketAddr) {
+async fn dev(variables: &[(&str, &str)]) -> (TestProcess, SocketAddr) {
     let arguments = ["dev", "--listen=127.0.0.1:0"];
-    let mut dev = Process::spawn_with(
+    let mut dev = TestProcess::spawn_with(
         "dev",
         binaries::path("raftctl"),
         &arguments,
@@ -297,11 +297,11 @@ async fn dev(variables: &[(&str, &str)]) -> (Process, SocketAddr) {
 
 #[test_support::test]
 async fn dev_exports_spans() {
-    let collector = Collector::start().await;
+    let collector = MockOtlpCollector::start().await;
     let (mut dev, address) = dev(&[("OTEL_EXPORTER_OTLP_ENDPOINT", collector.url.as_str())]).await;
     let parent = traceparent(1, "01");
-    let http = Http::at(address.port().into());
-    http.ask(
+    let http = TestHttpClient::at(address.port().into());
+    http.request(
         "POST /v1/operations",
         &[("traceparent", parent.as_str())],
         "placed",
@@ -318,7 +318,7 @@ async fn dev_exports_spans() {
 async fn context_is_stored_on_request_and_a_retry_keeps_the_first() {
     const KEEP: &str = "?keep_trace_context=true";
     let (mut dev, address) = dev(&[]).await;
-    let http = Http::at(address.port().into());
+    let http = TestHttpClient::at(address.port().into());
     for (route, header, body) in [
         ("operations", "traceparent", "placed"),
         (
@@ -341,7 +341,7 @@ async fn context_is_stored_on_request_and_a_retry_keeps_the_first() {
                     ("ce-specversion", "1.0"),
                     ("ce-type", "placed"),
                 ];
-                http.ask(&format!("POST /v1/{route}{query}"), &headers, body)
+                http.request(&format!("POST /v1/{route}{query}"), &headers, body)
                     .await
             };
             let first = post(first_query, 1, body.to_owned()).await.json(200);
@@ -375,8 +375,8 @@ async fn deliver_passes_only_valid_contexts_to_webhooks_and_commands() {
         {"data": "x", "subject": "s", "headers": {"traceparent": parents[1]}},
         {"data": "x", "subject": "s", "headers": {"traceparent": parents[2], "tracestate": "a=b"}},
     ]});
-    let http = Http::at(address.port().into());
-    http.ask("POST /v1/submissions", &[], submission.to_string())
+    let http = TestHttpClient::at(address.port().into());
+    http.request("POST /v1/submissions", &[], submission.to_string())
         .await
         .json(200);
     let endpoints = format!("--endpoints={address}");
@@ -384,7 +384,7 @@ async fn deliver_passes_only_valid_contexts_to_webhooks_and_commands() {
         let mut arguments = vec![endpoints.as_str(), "deliver", "--subject=s", "--start=first"];
         arguments.extend_from_slice(words);
         let variables = [("TRACEPARENT", "own"), ("TRACESTATE", "own")];
-        Process::spawn_with(
+        TestProcess::spawn_with(
             "deliver",
             binaries::path("raftctl"),
             &arguments,
@@ -392,7 +392,7 @@ async fn deliver_passes_only_valid_contexts_to_webhooks_and_commands() {
             Stdio::null(),
         )
     };
-    let endpoint = Collector::start().await;
+    let endpoint = MockOtlpCollector::start().await;
     let mut webhook = deliver(&["webhook", &format!("--http-url={}/execute", endpoint.url)]);
     let directory = tempfile::tempdir().unwrap();
     let script = r#"printf '%s|%s' "$TRACEPARENT" "$TRACESTATE" > "$0/$RAFTLOG_INDEX""#;

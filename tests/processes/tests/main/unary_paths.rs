@@ -1,14 +1,14 @@
-//! A node answers short unary submissions without its gRPC router, unless they name an encoding. Clients must not notice the difference.
+//! A node serves short unary submissions without its gRPC router, unless they name an encoding. Clients must not notice the difference.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_proto::v1::{SubmitClientRequestRequest, WaitFor};
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
 #[test_support::test]
 async fn shortcut_and_router_give_the_same_answers() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let leader = cluster.leader().await;
     let mut node = api::operations(cluster.address(leader));
     let message =
@@ -26,15 +26,15 @@ async fn shortcut_and_router_give_the_same_answers() {
         (message("", "till", 3, WaitFor::Committed), false),
         (message("third", &"x".repeat(257), 1, WaitFor::Committed), false),
     ] {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for encoding in [None, Some("identity")] {
             let mut request = Request::new(message.clone());
             if let Some(encoding) = encoding.map(MetadataValue::from_static) {
                 request.metadata_mut().insert("grpc-encoding", encoding);
             }
-            let answer = api::call(node.submit_client_request(request)).await;
-            assert_eq!(answer.is_ok(), is_accepted, "{message:?}: {answer:?}");
-            answers.push(answer.map_err(|status| {
+            let response = api::call(node.submit_client_request(request)).await;
+            assert_eq!(response.is_ok(), is_accepted, "{message:?}: {response:?}");
+            responses.push(response.map_err(|status| {
                 (
                     status.code(),
                     status.message().to_owned(),
@@ -42,6 +42,6 @@ async fn shortcut_and_router_give_the_same_answers() {
                 )
             }));
         }
-        assert_eq!(answers[0], answers[1], "{message:?}");
+        assert_eq!(responses[0], responses[1], "{message:?}");
     }
 }

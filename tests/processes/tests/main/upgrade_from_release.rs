@@ -4,14 +4,14 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::events::{self, append, request, submission};
-use processes::history::Logged;
-use processes::key_value::{self, Submitted, Writes};
-use processes::load::{Load, Outcomes};
-use processes::machines::{Kind, Machines};
-use processes::process::{self, Process};
-use processes::released::{Released, Version, upgrade_at_once};
+use processes::history::OperationInLog;
+use processes::key_value::{self, KeyValueWriteGenerator, KeyValueWrites};
+use processes::load::{WorkloadOutcomes, WriteWorkload};
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
+use processes::process::{self, TestProcess};
+use processes::released::{ReleasedBinaries, ReleasedVersion, upgrade_at_once};
 use processes::wait::eventually;
 use processes::{api, binaries, history};
 use raftlog_proto::error::reason_of;
@@ -21,19 +21,22 @@ use raftlog_proto::v1::{RaiseFeatureLevelRequest, RaiseFeatureLevelResponse, Tak
 use serde_json::json;
 use tonic::Status;
 
-use crate::consumers::{Consumer, append_all};
+use crate::consumers::{ConsumerHttpClient, append_all};
 
 /// Starts three members of a release, with its key-value store.
-async fn start(release: &Released) -> (Cluster, Machines) {
+async fn start(release: &ReleasedBinaries) -> (TestCluster, StateMachineProcesses) {
     start_with(release, |_| {}).await
 }
 
-async fn start_with(release: &Released, configure: fn(&mut Options)) -> (Cluster, Machines) {
+async fn start_with(
+    release: &ReleasedBinaries,
+    configure: fn(&mut TestClusterConfig),
+) -> (TestCluster, StateMachineProcesses) {
     // The leader has to stay unless it is stopped.
-    let mut options = Options::with_timings("2s..3s", "100ms").of(3);
+    let mut options = TestClusterConfig::with_timings("2s..3s", "100ms").of(3);
     configure(&mut options);
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
-    let mut cluster = Cluster::prepare(options).await;
+    let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
+    let mut cluster = TestCluster::prepare(options).await;
     for node in cluster.numbers() {
         cluster.node(node).install_from(&release.path("raft-node"));
         cluster
@@ -47,27 +50,39 @@ async fn start_with(release: &Released, configure: fn(&mut Options)) -> (Cluster
     (cluster, machines)
 }
 
-async fn start_load(cluster: &Cluster) -> Load {
+async fn start_load(cluster: &TestCluster) -> WriteWorkload {
     let pause = Duration::from_millis(100);
-    let load = Load::start_with_commands("upgrade", &cluster.addresses(), 2, 1, pause, Writes::default);
+    let load = WriteWorkload::start_with_commands(
+        "upgrade",
+        &cluster.addresses(),
+        2,
+        1,
+        pause,
+        KeyValueWriteGenerator::default,
+    );
     load.wait_for_acknowledgements(20).await;
     load
 }
 
-/// Checks that all members have what the load was told, and returns their log.
-async fn check(cluster: &Cluster, told: Outcomes) -> Vec<Logged> {
+/// Checks the outcomes of the workload against all members, and returns their log.
+async fn check(cluster: &TestCluster, told: WorkloadOutcomes) -> Vec<OperationInLog> {
     let mut logs = cluster.settled_logs(&[1, 2, 3]).await;
     assert_eq!(history::check(&told.acknowledged, &logs), Ok(()));
-    let submitted = Submitted {
+    let submitted = KeyValueWrites {
         acknowledged: told.acknowledged,
-        unanswered: told.unanswered,
+        indeterminate: told.indeterminate,
     };
     assert_eq!(key_value::check(&logs[&1], &submitted, &[]), Ok(()));
     logs.remove(&1).unwrap()
 }
 
 /// Restarts a member with these binaries of node and replicator.
-async fn install(cluster: &mut Cluster, load: &Load, member: u32, [node, replicator]: [&Path; 2]) {
+async fn install(
+    cluster: &mut TestCluster,
+    load: &WriteWorkload,
+    member: u32,
+    [node, replicator]: [&Path; 2],
+) {
     cluster.node(member).terminate().await;
     cluster.replicator(member).terminate().await;
     cluster.node(member).install_from(node);
@@ -77,7 +92,7 @@ async fn install(cluster: &mut Cluster, load: &Load, member: u32, [node, replica
     load.wait_for_acknowledgements(20).await;
 }
 
-async fn raise(cluster: &Cluster, node: u32) -> Result<RaiseFeatureLevelResponse, Status> {
+async fn raise(cluster: &TestCluster, node: u32) -> Result<RaiseFeatureLevelResponse, Status> {
     let mut client = ClusterClient::new(api::channel(cluster.address(node)));
     Ok(client
         .raise_feature_level(RaiseFeatureLevelRequest {})
@@ -85,8 +100,8 @@ async fn raise(cluster: &Cluster, node: u32) -> Result<RaiseFeatureLevelResponse
         .into_inner())
 }
 
-/// Waits until `Append` is refused at these nodes with these words. It must never succeed or be unimplemented.
-async fn is_unavailable(cluster: &Cluster, nodes: &[u32], words: &str) {
+/// Waits until `Append` is rejected at these nodes with these words. It must never succeed or be unimplemented.
+async fn is_unavailable(cluster: &TestCluster, nodes: &[u32], words: &str) {
     for &node in nodes {
         eventually(words, async || {
             let status = append(
@@ -105,7 +120,7 @@ async fn is_unavailable(cluster: &Cluster, nodes: &[u32], words: &str) {
     }
 }
 
-async fn cannot_be_raised(cluster: &Cluster, node: u32, words: &str) {
+async fn cannot_be_raised(cluster: &TestCluster, node: u32, words: &str) {
     let status = raise(cluster, node).await.unwrap_err();
     assert_eq!(
         reason_of(&status).as_deref(),
@@ -117,7 +132,7 @@ async fn cannot_be_raised(cluster: &Cluster, node: u32, words: &str) {
 
 #[test_support::test]
 async fn upgrade_from_0_2_and_rollback_lose_nothing() {
-    let release = Released::unpack(Version::V0_2);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
     let (mut cluster, _machines) = start(&release).await;
     upgrade_and_roll_back(&mut cluster, &release).await;
 }
@@ -126,17 +141,17 @@ async fn upgrade_from_0_2_and_rollback_lose_nothing() {
 #[ignore = "long test of a rare fault"]
 async fn event_store_of_0_3_can_go_back_until_a_command_raises_its_level() {
     let changes = ["history moves", "back up both", "no rollback"];
-    goes_back_until_the_raise(Version::V0_3, 4, &changes).await;
+    goes_back_until_the_raise(ReleasedVersion::V0_3, 4, &changes).await;
 }
 
 #[test_support::test]
 async fn event_store_of_0_4_can_go_back_until_a_command_raises_its_level() {
-    goes_back_until_the_raise(Version::V0_4, 5, &[]).await;
+    goes_back_until_the_raise(ReleasedVersion::V0_4, 5, &[]).await;
 }
 
-/// The delay is over at once, so only the missing command keeps the way back open.
-async fn goes_back_until_the_raise(version: Version, level: u32, changes: &[&str]) {
-    let release = Released::unpack(version);
+/// The delay is over at once, so a rollback stays possible only because no command has raised the feature level.
+async fn goes_back_until_the_raise(version: ReleasedVersion, level: u32, changes: &[&str]) {
+    let release = ReleasedBinaries::unpack(version);
     let (mut cluster, _machines) = start_with(&release, |options| {
         options
             .node_flags
@@ -182,9 +197,9 @@ async fn goes_back_until_the_raise(version: Version, level: u32, changes: &[&str
 
 #[test_support::test]
 async fn raise_is_refused_while_the_leader_has_version_0_3() {
-    let release = Released::unpack(Version::V0_3);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
     // The leader has to stay unless it is stopped.
-    let options = Options::with_timings("2s..3s", "100ms").of(3);
+    let options = TestClusterConfig::with_timings("2s..3s", "100ms").of(3);
     let mut cluster = release.start_upgraded(options).await;
     cluster.node(1).terminate().await;
     cluster.node(1).install_from(&release.path("raft-node"));
@@ -192,15 +207,15 @@ async fn raise_is_refused_while_the_leader_has_version_0_3() {
     cluster.wait_until_ready().await;
     cluster.make_leader(1).await;
 
-    let refused = cluster.raftctl(&["feature-level", "raise"]).await;
-    refused.expect(3, &["the leader supports only level 4"]);
+    let rejected = cluster.raftctl(&["feature-level", "raise"]).await;
+    rejected.expect(3, &["the leader supports only level 4"]);
 }
 
 /// The only snapshot in the archive is from before the raise, and no operation needs level 5.
 #[test_support::test]
 async fn restored_cluster_has_the_level_that_its_source_had_at_the_target() {
-    let release = Released::unpack(Version::V0_3);
-    let mut cluster = release.start_upgraded(Options::quick().of(1)).await;
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+    let mut cluster = release.start_upgraded(TestClusterConfig::quick().of(1)).await;
     let directory = tempfile::tempdir().unwrap();
     let url = format!("file://{}", directory.path().display());
     let archive = ["archive", "--to", &url, "--once"];
@@ -245,7 +260,7 @@ async fn restored_cluster_has_the_level_that_its_source_had_at_the_target() {
 }
 
 /// The cluster stays at its feature level, so each version has to read everything that the other writes, snapshots included.
-async fn upgrade_and_roll_back(cluster: &mut Cluster, release: &Released) {
+async fn upgrade_and_roll_back(cluster: &mut TestCluster, release: &ReleasedBinaries) {
     let names = ["raft-node", "raft-replicator"];
     let old = names.map(|name| release.path(name));
     let load = start_load(cluster).await;
@@ -275,7 +290,7 @@ async fn upgrade_and_roll_back(cluster: &mut Cluster, release: &Released) {
 
 #[test_support::test]
 async fn consumers_work_once_the_level_is_raised_from_3_under_load() {
-    let release = Released::unpack(Version::V0_2);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
     let names = ["raft-node", "raft-replicator"];
     let old = names.map(|name| release.path(name));
     let new = names.map(binaries::path);
@@ -293,7 +308,7 @@ async fn consumers_work_once_the_level_is_raised_from_3_under_load() {
     for node in [first, second] {
         has_no_consumers(&cluster, node, "raises the level in").await;
     }
-    // The refused calls have left nothing that keeps their leader from going back.
+    // The rejected calls have left nothing that prevents a rollback of their leader.
     install(&mut cluster, &load, first, [&old[0], &old[1]]).await;
     has_no_consumers(&cluster, second, &format!("Node {first} runs a version")).await;
     install(&mut cluster, &load, first, new).await;
@@ -301,7 +316,7 @@ async fn consumers_work_once_the_level_is_raised_from_3_under_load() {
     has_no_consumers(&cluster, second, "raises the level in").await;
     let raised = raise(&cluster, second).await.unwrap();
     assert_eq!((raised.previous_level, raised.level), (3, 6));
-    let consumer = Consumer::at(&cluster, first, "all")
+    let consumer = ConsumerHttpClient::at(&cluster, first, "all")
         .create(json!({"start": "first"}))
         .await;
     let mut delivered = consumer.consume(100).await;
@@ -315,9 +330,9 @@ async fn consumers_work_once_the_level_is_raised_from_3_under_load() {
 #[test_support::test]
 async fn worker_of_0_3_repeats_nothing_when_a_new_leader_hands_over() {
     const SCRIPT: &str = r#"cd "$0"; echo "$RAFTLOG_SUBJECT" >> began; until [ -e go ]; do sleep 0.05; done"#;
-    let release = Released::unpack(Version::V0_3);
-    let cluster = Cluster::start(Options::with_timings("3s..4s", "100ms").of(3)).await;
-    let consumer = Consumer::at(&cluster, 1, "old")
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+    let cluster = TestCluster::start(TestClusterConfig::with_timings("3s..4s", "100ms").of(3)).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "old")
         .create(json!({"start": "first", "lease_timeout": "1h"}))
         .await;
     append_all(&consumer.http, ["a", "a"]).await;
@@ -332,7 +347,7 @@ async fn worker_of_0_3_repeats_nothing_when_a_new_leader_hands_over() {
         SCRIPT,
         directory,
     ]);
-    let _worker = Process::spawn("deliver", &release.path("raftctl"), &deliver);
+    let _worker = TestProcess::spawn("deliver", &release.path("raftctl"), &deliver);
     let began = || fs::read_to_string(cluster.directory().join("began")).map_err(|error| error.to_string());
     eventually("the first attempt", async || began()).await;
 
@@ -344,11 +359,11 @@ async fn worker_of_0_3_repeats_nothing_when_a_new_leader_hands_over() {
     assert_eq!(began().unwrap(), "a\na\n");
 }
 
-/// Waits until a declaration is refused at this node with these words. It must never succeed.
-async fn has_no_consumers(cluster: &Cluster, node: u32, words: &str) {
-    let consumer = Consumer::at(cluster, node, "early");
+/// Waits until a declaration is rejected at this node with these words. It must never succeed.
+async fn has_no_consumers(cluster: &TestCluster, node: u32, words: &str) {
+    let consumer = ConsumerHttpClient::at(cluster, node, "early");
     eventually(words, async || {
-        let problem = consumer.ask("PUT", json!({"start": "new"})).await.json(503);
+        let problem = consumer.request("PUT", json!({"start": "new"})).await.json(503);
         let detail = problem["detail"].as_str().unwrap();
         let is_it = problem["reason"] == reason::FEATURE_UNAVAILABLE
             && detail.contains("feature level 4")
@@ -361,14 +376,14 @@ async fn has_no_consumers(cluster: &Cluster, node: u32, words: &str) {
 /// State machines, a watcher and raftctl remain those of the release.
 #[test_support::test]
 async fn upgrade_rollback_and_raise_lose_nothing() {
-    let release = Released::unpack(Version::V0_1);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_1);
     let released = |name: &str| release.path(name);
     let old_node = released("raft-node");
     let old_replicator = released("raft-replicator");
     let old = [&*old_node, &*old_replicator];
     let new = ["raft-node", "raft-replicator"].map(binaries::path);
     let (mut cluster, _machines) = start(&release).await;
-    let mut watcher = Process::spawn(
+    let mut watcher = TestProcess::spawn(
         "watch",
         &released("raftctl"),
         &cluster.with_addresses(&["watch", "--follow", "--from", "1", "-o", "raw"]),
@@ -456,7 +471,7 @@ async fn upgrade_rollback_and_raise_lose_nothing() {
 }
 
 /// At level 5, a released replicator gets no operations, and its node says so.
-async fn is_not_fed(cluster: &mut Cluster, node: u32, released: &Path) {
+async fn is_not_fed(cluster: &mut TestCluster, node: u32, released: &Path) {
     cluster.replicator(node).kill().await;
     cluster.replicator(node).delete_directory();
     cluster.replicator(node).install_from(released);

@@ -1,16 +1,16 @@
 //! Two versions in one cluster: `raft-node`, and `raft-node-later`, which supports one feature level more.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 
 const EARLIER: &str = "raft-node";
 const LATER: &str = "raft-node-later";
 
 /// A cluster is upgraded node by node under load, with a downgrade in between. The feature level is raised after the
-/// last upgrade, and no acknowledged operation is lost. From then on, the earlier version is refused.
+/// last upgrade, and no acknowledged operation is lost. From then on, the earlier version is rejected.
 #[test_support::test]
 async fn a_cluster_is_upgraded_node_by_node_under_load() {
-    let mut cluster = Cluster::start(
-        Options::quick()
+    let mut cluster = TestCluster::start(
+        TestClusterConfig::quick()
             .of(3)
             .with_node_flags(&["--feature-level-delay", "0"]),
     )
@@ -54,8 +54,8 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
         "{listed}"
     );
 
-    refuses_to_go_back(&mut cluster, first).await;
-    refuses_to_be_added(&mut cluster).await;
+    rejects_to_go_back(&mut cluster, first).await;
+    rejects_to_be_added(&mut cluster).await;
     let history = load.stop().await;
     cluster.kill_all().await;
     cluster.start_all();
@@ -68,7 +68,7 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
 }
 
 /// The earlier version exits at once with an error, and leaves the directory as it is.
-async fn refuses_to_go_back(cluster: &mut Cluster, node: u32) {
+async fn rejects_to_go_back(cluster: &mut TestCluster, node: u32) {
     cluster.node(node).terminate().await;
     cluster.node(node).install(EARLIER);
     cluster.node(node).start();
@@ -88,14 +88,14 @@ async fn refuses_to_go_back(cluster: &mut Cluster, node: u32) {
     cluster.wait_until_nodes_are_ready(&[node]).await;
 }
 
-async fn refuses_to_be_added(cluster: &mut Cluster) {
+async fn rejects_to_be_added(cluster: &mut TestCluster) {
     let fourth = cluster.start_new_node().await;
     cluster
         .wait_until_unready(fourth, &["waits to be bootstrapped or added"])
         .await;
     let address = format!("127.0.0.1:{}", cluster.port(fourth));
-    let refused = cluster.raftctl(&["member", "add", &address]).await;
-    refused.expect(3, &["node 4 at", "and the cluster is at 7"]);
+    let rejected = cluster.raftctl(&["member", "add", &address]).await;
+    rejected.expect(3, &["node 4 at", "and the cluster is at 7"]);
     cluster.node(fourth).kill().await;
     cluster.replicator(fourth).kill().await;
     cluster.node(fourth).install(LATER);
@@ -109,7 +109,7 @@ async fn refuses_to_be_added(cluster: &mut Cluster) {
 }
 
 /// Stops a node as an operator does, and starts it as another version.
-async fn install(cluster: &mut Cluster, node: u32, version: &'static str) {
+async fn install(cluster: &mut TestCluster, node: u32, version: &'static str) {
     cluster.node(node).terminate().await;
     cluster.node(node).install(version);
     cluster.node(node).start();
@@ -117,7 +117,7 @@ async fn install(cluster: &mut Cluster, node: u32, version: &'static str) {
 }
 
 /// The feature level that each of the first three nodes reports.
-async fn levels(cluster: &Cluster) -> Vec<u32> {
+async fn levels(cluster: &TestCluster) -> Vec<u32> {
     let mut levels = Vec::new();
     for node in 1..=3 {
         levels.push(

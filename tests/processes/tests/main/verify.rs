@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::{Buf, Bytes};
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use raftlog_application::attributes::OperationEnvelope;
 use raftlog_application::entry::running_hash;
@@ -64,7 +64,7 @@ fn with_hashes_of(operations: &[OperationRecord], state: &Bytes) -> Bytes {
 
 #[test_support::test]
 async fn verify_reports_the_first_different_operation() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let lines: Vec<String> = (1..=OPERATIONS)
         .map(|number| format!("number {number}"))
         .collect();

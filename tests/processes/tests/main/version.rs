@@ -1,6 +1,6 @@
 //! Every binary and every status says which version and commit it is, and a debug build says that it is slow.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::{binaries, http, process};
 use serde_json::Value;
 
@@ -32,7 +32,7 @@ async fn binaries_know_the_commit_of_the_checkout() {
 #[test_support::test]
 async fn the_status_has_version_and_commit() {
     let commit = commit_of("raft-node").await;
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     assert_eq!(cluster.status(1).await.unwrap().git_commit, commit);
     for port in [cluster.http_port(1), cluster.replicator_http_port(1)] {
         let status: Value = serde_json::from_str(&http::get(port, "/status").await.unwrap().body).unwrap();
@@ -46,7 +46,7 @@ async fn the_status_has_version_and_commit() {
 #[test_support::test]
 async fn only_debug_builds_warn_when_they_serve_or_measure() {
     let is_debug = binaries::path("raft-node").ends_with("debug/raft-node");
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let bench = cluster
         .raftctl(&["bench", "--duration=1ns", "--warm-up=10ms"])
         .await;

@@ -1,10 +1,10 @@
 //! Ranges of `raftctl watch` that turn out to be empty.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 
 #[test_support::test]
 async fn last_operations_after_the_end_of_the_range_are_an_error() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let empty = cluster.raftctl(&["watch", "--last", "2", "-o", "raw"]).await;
     assert_eq!(empty.expect(0, &[]).text(), "");
     cluster

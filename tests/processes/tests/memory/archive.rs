@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use processes::cluster::{Cluster, Options};
-use processes::process::Process;
-use processes::s3::S3;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::TestProcess;
+use processes::s3::TestS3Server;
 use processes::wait::eventually_within;
 use raftlog_client::{Options as ClientOptions, WaitFor};
 use state_machine::{Batch, Failed, Listen, Position, QueryError, Snapshot, StateMachine, serve_until};
@@ -22,17 +22,17 @@ const MEBIBYTE: usize = 1 << 20;
 /// Memory limit of archiver and restore in MiB, whatever the size of the archive.
 const MEMORY_MAX: u64 = 256;
 /// Time limit of a step, on a slow disk and without optimization.
-const PATIENCE: Duration = Duration::from_mins(30);
+const STEP_TIMEOUT: Duration = Duration::from_mins(30);
 /// The archiver runs after this many operations, before the replicator drops any.
 const ARCHIVE_EVERY: u32 = 512;
 
 /// A state machine whose snapshot after the first operation is large. Later snapshots are not archived, and are empty.
-struct Ballast {
+struct LargeSnapshotStateMachine {
     position: Position,
     mebibytes: u32,
 }
 
-impl StateMachine for Ballast {
+impl StateMachine for LargeSnapshotStateMachine {
     fn position(&mut self) -> Result<Position, Failed> {
         Ok(self.position)
     }
@@ -73,7 +73,7 @@ async fn a_large_archive_is_written_and_restored_in_little_memory() {
     let half = GIBIBYTES * 512;
     let sockets = tempfile::tempdir().expect("a directory");
     let mut cluster = start(&sockets.path().join("machine"), half).await;
-    let s3 = S3::start(&cluster, &cluster.directory().join("s3"), &[]).await;
+    let s3 = TestS3Server::start(&cluster, &cluster.directory().join("s3"), &[]).await;
     let memory = fill(&cluster, &s3, half).await;
     assert!(memory <= MEMORY_MAX, "the archiver took {memory} MiB");
     cluster.kill_all().await;
@@ -94,25 +94,25 @@ async fn a_large_archive_is_written_and_restored_in_little_memory() {
     }
 }
 
-async fn start(socket: &Path, mebibytes: u32) -> Cluster {
+async fn start(socket: &Path, mebibytes: u32) -> TestCluster {
     let url = format!("unix://{}", socket.display());
     let listen = Listen::Unix(socket.to_owned());
-    let machine = Ballast {
+    let machine = LargeSnapshotStateMachine {
         position: Position::default(),
         mebibytes,
     };
     tokio::spawn(async move { serve_until(&listen, machine, std::future::pending()).await });
-    let mut options = Options::with_default_timings().of(1);
+    let mut options = TestClusterConfig::with_default_timings().of(1);
     options
         .replicator_flags
         .extend(["--executor", "state-machine", "--state-machine", &url].map(str::to_owned));
-    Cluster::start(options).await
+    TestCluster::start(options).await
 }
 
 /// Archives a first operation with its snapshot, and then this many more. Returns the most memory of the archiver.
-async fn fill(cluster: &Cluster, s3: &S3, operations: u32) -> u64 {
+async fn fill(cluster: &TestCluster, s3: &TestS3Server, operations: u32) -> u64 {
     let client = cluster.client(ClientOptions {
-        timeout: PATIENCE,
+        timeout: STEP_TIMEOUT,
         ..ClientOptions::default()
     });
     let session = client.session("writer", 1).expect("a session");
@@ -133,10 +133,10 @@ async fn fill(cluster: &Cluster, s3: &S3, operations: u32) -> u64 {
 }
 
 /// Waits for the success of a process, and returns its most resident memory in MiB.
-async fn finish(mut process: Process) -> u64 {
+async fn finish(mut process: TestProcess) -> u64 {
     let file = format!("/proc/{}/status", process.id());
     let mut kibibytes = 0;
-    let status = eventually_within(PATIENCE, "the process to end", async || {
+    let status = eventually_within(STEP_TIMEOUT, "the process to end", async || {
         let status = fs::read_to_string(&file).unwrap_or_default();
         let peak = status.lines().find_map(|line| {
             line.strip_prefix("VmHWM:")?

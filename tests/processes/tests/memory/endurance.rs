@@ -1,7 +1,7 @@
 //! A cluster stays small under continuous writes.
 
-use processes::cluster::{Cluster, Options};
-use processes::streams::Streams;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::streams::StreamingWorkload;
 use processes::volume;
 use processes::wait::eventually_within;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const STREAMS: u64 = 8;
 /// Memory and disks are measured after each of these parts of the operations.
 const STEPS: u64 = 20;
 /// Time limit of a step, on a slow disk and without optimization.
-const PATIENCE: Duration = Duration::from_mins(30);
+const STEP_TIMEOUT: Duration = Duration::from_mins(30);
 /// A snapshot is taken after this much log, or after 100,000 entries.
 const SNAPSHOT_MEBIBYTES: u64 = 16;
 /// A log has at most three times the size between two snapshots. Up to five segments of 64 MiB are not full, and the
@@ -25,16 +25,17 @@ const MEMORY_SPARE: u64 = 16 * MEBIBYTE;
 #[test_support::test]
 async fn memory_and_disks_stay_small_during_ten_million_operations() {
     let snapshots = format!("{SNAPSHOT_MEBIBYTES}MiB");
-    let options = Options::with_default_timings()
+    let options = TestClusterConfig::with_default_timings()
         .of(3)
         .with_node_flags(&["--snapshot-every-bytes", &snapshots]);
-    let mut cluster = Cluster::prepare(options).await;
+    let mut cluster = TestCluster::prepare(options).await;
     cluster.start_all_without_stdout();
     cluster.wait_until_ready().await;
-    let mut streams = Streams::start(&cluster.addresses(), STREAMS, OPERATIONS, OPERATION_BYTES).await;
+    let mut streams =
+        StreamingWorkload::start(&cluster.addresses(), STREAMS, OPERATIONS, OPERATION_BYTES).await;
     let mut memory = Vec::new();
     for step in 1..=STEPS {
-        eventually_within(PATIENCE, "the operations of a step", async || {
+        eventually_within(STEP_TIMEOUT, "the operations of a step", async || {
             let acknowledged = streams.acknowledged();
             let is_complete = acknowledged >= OPERATIONS / STEPS * step;
             is_complete
@@ -59,7 +60,7 @@ async fn memory_and_disks_stay_small_during_ten_million_operations() {
 }
 
 /// Returns the most memory of any node, and of any replicator.
-fn check_disks_and_measure_memory(cluster: &mut Cluster) -> [u64; 2] {
+fn check_disks_and_measure_memory(cluster: &mut TestCluster) -> [u64; 2] {
     let [mut nodes, mut replicators] = [0, 0];
     for number in cluster.numbers() {
         nodes = nodes.max(cluster.node(number).process().resident_bytes());

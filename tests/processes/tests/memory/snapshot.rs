@@ -2,8 +2,8 @@
 //! and store, is replaced, and gets a snapshot, while a client commits operations.
 
 use bytes::Bytes;
-use processes::cluster::{Cluster, Options, Program};
-use processes::machines::{Kind, Machines};
+use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig};
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
 use processes::wait::eventually_within;
 use raftlog_client::{Client, Options as ClientOptions, WaitFor};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,40 +20,40 @@ const LOST: u32 = 3;
 /// Clients that fill the stores.
 const WRITERS: u64 = 8;
 /// Time limit of a step, on a slow disk and without optimization.
-const PATIENCE: Duration = Duration::from_mins(30);
+const STEP_TIMEOUT: Duration = Duration::from_mins(30);
 /// Memory limit of a process, for data in transit, the cache of a store, and the allocator.
 const MEMORY_MAX: u64 = 320 * MEBIBYTE;
 /// The size of the values in each store.
 const STORE_KIBIBYTES: u64 = 1 << 20;
 /// A power of two would need twice the space, because each value is stored with additional data.
 const VALUE_KIBIBYTES: u64 = 250;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The most memory of each process, in bytes.
-type Memory = BTreeMap<String, u64>;
+/// The peak memory of each process, in bytes.
+type PeakMemoryByProcess = BTreeMap<String, u64>;
 
 /// The measurements during the restore.
 #[derive(Debug, Default)]
-struct Seen {
-    memory: Memory,
+struct RestoreMeasurements {
+    memory: PeakMemoryByProcess,
     /// Reported progress in percent.
     progress: BTreeSet<String>,
 }
 
-struct Pods {
-    cluster: Cluster,
-    machines: Machines,
+struct LargeSnapshotFixture {
+    cluster: TestCluster,
+    machines: StateMachineProcesses,
 }
 
 #[test_support::test]
 async fn a_large_state_is_restored_in_little_memory_and_with_progress() {
-    let mut options = Options::quick()
+    let mut options = TestClusterConfig::quick()
         .of(NODES)
         .with_node_flags(&["--snapshot-every-bytes", "256MiB"]);
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+    let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
     machines.start_all();
-    let mut pods = Pods {
-        cluster: Cluster::start(options).await,
+    let mut pods = LargeSnapshotFixture {
+        cluster: TestCluster::start(options).await,
         machines,
     };
     let values = fill(&pods.cluster).await;
@@ -75,15 +75,15 @@ async fn a_large_state_is_restored_in_little_memory_and_with_progress() {
     );
 }
 
-fn client(cluster: &Cluster) -> Client {
+fn client(cluster: &TestCluster) -> Client {
     cluster.client(ClientOptions {
-        timeout: PATIENCE,
+        timeout: STEP_TIMEOUT,
         ..ClientOptions::default()
     })
 }
 
 /// Writes all values, and returns their number.
-async fn fill(cluster: &Cluster) -> u64 {
+async fn fill(cluster: &TestCluster) -> u64 {
     let values = STORE_KIBIBYTES / VALUE_KIBIBYTES;
     let value = vec![b'.'; usize::try_from(VALUE_KIBIBYTES * 1024).expect("it fits an operation")];
     let mut writers = JoinSet::new();
@@ -109,8 +109,8 @@ async fn fill(cluster: &Cluster) -> u64 {
 }
 
 /// Takes a snapshot on all nodes, and waits until their logs are compacted.
-async fn take_snapshot(cluster: &Cluster) {
-    eventually_within(PATIENCE, "a snapshot of all nodes", async || {
+async fn take_snapshot(cluster: &TestCluster) {
+    eventually_within(STEP_TIMEOUT, "a snapshot of all nodes", async || {
         for node in 1..=NODES {
             let status = cluster.status(node).await.map_err(|error| error.to_string())?;
             let endpoint = cluster.address(node).endpoint();
@@ -126,9 +126,9 @@ async fn take_snapshot(cluster: &Cluster) {
 }
 
 /// Repeats `raftctl member replace` until it succeeds, as a user would.
-async fn replace(cluster: &Cluster) {
+async fn replace(cluster: &TestCluster) {
     let number = LOST.to_string();
-    eventually_within(PATIENCE, "the member to be replaced", async || {
+    eventually_within(STEP_TIMEOUT, "the member to be replaced", async || {
         let replaced = cluster
             .raftctl(&["member", "replace", &number, "--timeout", "60s"])
             .await;
@@ -139,14 +139,14 @@ async fn replace(cluster: &Cluster) {
     .await;
 }
 
-async fn wait_until_it_holds(cluster: &Cluster, node: u32, values: u64) {
+async fn wait_until_it_holds(cluster: &TestCluster, node: u32, values: u64) {
     eventually_within(
-        PATIENCE,
+        STEP_TIMEOUT,
         &format!("store {node} to hold {values} values"),
         async || {
-            let answer = processes::machines::own_answer(cluster, node, "count").await?;
-            let found = String::from_utf8_lossy(&answer.result).into_owned();
-            // The store also contains the key of [`Submitting`].
+            let response = processes::machines::query_locally(cluster, node, "count").await?;
+            let found = String::from_utf8_lossy(&response.result).into_owned();
+            // The store also contains the key of [`BackgroundSubmitter`].
             let count: u64 = found.parse().map_err(|_| found.clone())?;
             (count >= values).then_some(()).ok_or(found)
         },
@@ -154,7 +154,7 @@ async fn wait_until_it_holds(cluster: &Cluster, node: u32, values: u64) {
     .await;
 }
 
-impl Pods {
+impl LargeSnapshotFixture {
     async fn wait_until_all_hold(&self, values: u64) {
         for node in 1..=NODES {
             wait_until_it_holds(&self.cluster, node, values).await;
@@ -168,17 +168,17 @@ impl Pods {
     }
 
     /// Measures memory and progress during `meanwhile`.
-    async fn watch(&mut self, meanwhile: impl AsyncFnOnce(&Cluster)) -> Seen {
+    async fn watch(&mut self, meanwhile: impl AsyncFnOnce(&TestCluster)) -> RestoreMeasurements {
         let processes = self.processes();
-        let submitting = Submitting::start(client(&self.cluster));
-        let mut seen = Seen::default();
+        let submitting = BackgroundSubmitter::start(client(&self.cluster));
+        let mut seen = RestoreMeasurements::default();
         {
             let cluster = &self.cluster;
             let mut ending = std::pin::pin!(meanwhile(cluster));
             loop {
                 tokio::select! {
                     () = &mut ending => break,
-                    () = sleep(LOOK_EVERY) => {}
+                    () = sleep(SAMPLE_INTERVAL) => {}
                 }
                 for (name, id) in &processes {
                     let most = seen.memory.entry(name.clone()).or_default();
@@ -197,7 +197,8 @@ impl Pods {
     }
 
     fn processes(&mut self) -> Vec<(String, u32)> {
-        let of = |program: &mut Program| (program.process().name().to_owned(), program.process().id());
+        let of =
+            |program: &mut RestartableProcess| (program.process().name().to_owned(), program.process().id());
         let mut all = Vec::new();
         for node in 1..=NODES {
             all.push(of(self.cluster.node(node)));
@@ -208,7 +209,7 @@ impl Pods {
     }
 }
 
-async fn lose(program: &mut Program) {
+async fn lose(program: &mut RestartableProcess) {
     program.kill().await;
     program.delete_directory();
     program.start();
@@ -223,12 +224,12 @@ fn anonymous_bytes(process: u32) -> u64 {
 }
 
 /// A client that submits small operations in sequence.
-struct Submitting {
+struct BackgroundSubmitter {
     stop: Arc<AtomicBool>,
     task: JoinHandle<()>,
 }
 
-impl Submitting {
+impl BackgroundSubmitter {
     fn start(client: Client) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);

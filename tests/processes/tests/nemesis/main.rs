@@ -1,5 +1,5 @@
-//! Many kinds of faults under load. Clients may only see delays and refusals. The real binaries run in separate network
-//! namespaces, packets are lost on a real network, and all answers to clients are checked for linearizability.
+//! Many kinds of faults under load. Clients may only see delays and rejections. The real binaries run in separate network namespaces,
+//! packets are lost on a real network, and all responses to clients are checked for linearizability.
 //!
 //! This is a separate test binary, because its threads are in another network namespace.
 
@@ -11,10 +11,10 @@ mod read_latency;
 mod replacement;
 mod run;
 
-use processes::drivers::Sdk;
-use processes::network::{self, Network};
+use processes::drivers::SdkLanguage;
+use processes::network::{self, NamespaceNetwork};
 use processes::{binaries, seed};
-use run::{Executor, Run};
+use run::{NemesisExecutorKind, NemesisRun};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -31,7 +31,10 @@ const SECONDS_DEFAULT: u64 = 15;
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 fn the_cluster_is_linearizable_under_faults() {
-    run("the_cluster_is_linearizable_under_faults", Executor::Log);
+    run(
+        "the_cluster_is_linearizable_under_faults",
+        NemesisExecutorKind::Log,
+    );
 }
 
 /// Each replicator has a key-value store. Clients wait for results, and query any node.
@@ -40,41 +43,43 @@ fn the_cluster_is_linearizable_under_faults() {
 fn a_key_value_store_is_linearizable_under_faults() {
     run(
         "a_key_value_store_is_linearizable_under_faults",
-        Executor::KeyValue,
+        NemesisExecutorKind::KeyValue,
     );
 }
 
-/// Each operation reaches each consumer, in order within each subject, and no consumer makes the cluster refuse a writer.
+/// Each operation reaches each consumer, in order within each subject, and no consumer makes the cluster reject a writer.
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 fn consumers_get_every_operation_in_order_under_faults() {
-    let _turn = take_turn();
+    let _turn = run_exclusively();
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
-    let network = Network::make(consumers::NODES, 64);
+    let network = NamespaceNetwork::make(consumers::NODES, 64);
     network::runtime().block_on(consumers::run(network));
 }
 
-fn run(test: &str, executor: Executor) {
-    let _turn = take_turn();
+fn run(test: &str, executor: NemesisExecutorKind) {
+    let _turn = run_exclusively();
     let (seed, random) = seed::announce_in("nemesis", test);
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
-    let sdks = Sdk::ALL.into_iter().filter(|_| executor == Executor::Log);
+    let sdks = SdkLanguage::ALL
+        .into_iter()
+        .filter(|_| executor == NemesisExecutorKind::Log);
     let sdks = sdks.map(|sdk| (sdk, sdk.build())).collect();
     let length = length();
-    let network = Network::make(NODES, disk_mebibytes(length.max(run::PROLONGED_MAX)));
+    let network = NamespaceNetwork::make(NODES, disk_mebibytes(length.max(run::PROLONGED_MAX)));
     let all: BTreeSet<u32> = (1..=NODES).collect();
     network::runtime().block_on(async {
-        let run = Run::start(network, all, executor, sdks, seed, pause_max(length)).await;
+        let run = NemesisRun::start(network, all, executor, sdks, seed, pause_max(length)).await;
         run.finish(random, length).await;
     });
 }
 
-/// Lets one test run at a time, because the tests check how soon the cluster answers.
-fn take_turn() -> MutexGuard<'static, ()> {
-    static TURNS: Mutex<()> = Mutex::new(());
-    TURNS.lock().unwrap_or_else(PoisonError::into_inner)
+/// Lets one test run at a time, because the tests check how soon the cluster responds.
+fn run_exclusively() -> MutexGuard<'static, ()> {
+    static EXCLUSIVE_RUN: Mutex<()> = Mutex::new(());
+    EXCLUSIVE_RUN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn length() -> Duration {

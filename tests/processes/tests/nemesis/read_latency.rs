@@ -3,9 +3,9 @@
 
 use processes::api;
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::links::between;
-use processes::network::{self, Network};
+use processes::network::{self, NamespaceNetwork};
 use raftlog_proto::v1::operations_client::OperationsClient;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,21 +17,21 @@ const DISK_MEBIBYTES: u32 = 200;
 const DELAY: Duration = Duration::from_millis(5);
 const QUERIES: usize = 300;
 
-async fn prepare(network: &Network, lease_reads: &str) -> Cluster {
+async fn prepare(network: &NamespaceNetwork, lease_reads: &str) -> TestCluster {
     let flags = ["--lease-reads", lease_reads];
-    let mut options = Options {
+    let mut options = TestClusterConfig {
         hosts: network.hosts(),
         volumes: network.disks(),
-        ..Options::quick().of(NODES).with_node_flags(&flags)
+        ..TestClusterConfig::quick().of(NODES).with_node_flags(&flags)
     };
     for location in options.volumes.values_mut() {
         location.push(format!("lease-reads-{lease_reads}"));
     }
-    Cluster::prepare(options).await
+    TestCluster::prepare(options).await
 }
 
 /// Starts the cluster, and connects to its leader and to a follower.
-async fn begin(cluster: &mut Cluster) -> [OperationsClient<Channel>; 2] {
+async fn begin(cluster: &mut TestCluster) -> [OperationsClient<Channel>; 2] {
     cluster.start_all();
     cluster.wait_until_ready().await;
     let leader = cluster.leader().await;
@@ -49,14 +49,14 @@ async fn begin(cluster: &mut Cluster) -> [OperationsClient<Channel>; 2] {
 
 /// Latencies of queries.
 #[derive(Default)]
-struct Times(Vec<Duration>);
+struct QueryLatencies(Vec<Duration>);
 
-impl Times {
+impl QueryLatencies {
     async fn take(&mut self, node: &mut OperationsClient<Channel>) {
         let since = Instant::now();
-        let answer = api::query(node, "last", false).await.expect("the cluster works");
+        let response = api::query(node, "last", false).await.expect("the cluster works");
         self.0.push(since.elapsed());
-        assert_eq!(answer.result, "to be read");
+        assert_eq!(response.result, "to be read");
     }
 
     fn percentile(&mut self, percent: usize) -> Duration {
@@ -67,14 +67,14 @@ impl Times {
 
 #[test_support::test]
 fn a_lease_saves_a_round_trip() {
-    let _turn = crate::take_turn();
+    let _turn = crate::run_exclusively();
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
-    let network = Network::make(NODES, DISK_MEBIBYTES);
+    let network = NamespaceNetwork::make(NODES, DISK_MEBIBYTES);
     network::runtime().block_on(measure(network));
 }
 
-async fn measure(mut network: Network) {
+async fn measure(mut network: NamespaceNetwork) {
     let mut lease = prepare(&network, "true").await;
     let mut round = prepare(&network, "false").await;
     let mut ports = Vec::new();
@@ -90,8 +90,8 @@ async fn measure(mut network: Network) {
     let round_nodes = begin(&mut round).await;
     let nodes = lease_nodes.into_iter().zip(round_nodes);
     for (at, (mut lease, mut round)) in ["leader", "follower"].into_iter().zip(nodes) {
-        let mut by_lease = Times::default();
-        let mut by_round = Times::default();
+        let mut by_lease = QueryLatencies::default();
+        let mut by_round = QueryLatencies::default();
         for _ in 0..QUERIES {
             by_lease.take(&mut lease).await;
             by_round.take(&mut round).await;

@@ -1,24 +1,24 @@
 //! Replaces a pod that lost its directories, while other faults occur. It repeats `raftctl member replace` until it
 //! succeeds, as a user would.
 
-use processes::cluster::Cluster;
-use processes::process::Process;
+use processes::cluster::TestCluster;
+use processes::process::TestProcess;
 
 /// The replacement of a pod, with the running raftctl.
 #[derive(Debug)]
-pub(crate) struct Replacement {
+pub(crate) struct LostPodReplacement {
     node: u32,
-    raftctl: Option<Process>,
+    raftctl: Option<TestProcess>,
 }
 
-impl Replacement {
+impl LostPodReplacement {
     /// Prepares a replacement.
     pub(crate) fn of(node: u32) -> Self {
         Self { node, raftctl: None }
     }
 
     /// Continues the replacement, and returns whether it is complete.
-    pub(crate) async fn is_complete(&mut self, cluster: &mut Cluster) -> bool {
+    pub(crate) async fn is_complete(&mut self, cluster: &mut TestCluster) -> bool {
         if let Some(raftctl) = &mut self.raftctl {
             let Some(status) = raftctl.try_status() else {
                 return false;
@@ -31,7 +31,7 @@ impl Replacement {
                 self.node,
                 raftctl.stderr().join(" ")
             );
-            // The answer to an earlier attempt may have been lost.
+            // The response to an earlier attempt may have been lost.
             if is_member(cluster, self.node).await {
                 return true;
             }
@@ -45,7 +45,7 @@ impl Replacement {
 }
 
 /// Whether the running node is the only member with its number in the committed configuration, and a voter.
-async fn is_member(cluster: &Cluster, node: u32) -> bool {
+async fn is_member(cluster: &TestCluster, node: u32) -> bool {
     let Ok(status) = cluster.status(node).await else {
         return false;
     };

@@ -1,22 +1,22 @@
 //! A cluster with its clients, and the faults that it is exposed to.
 
-use crate::fault::{Drawing, Fault, Group, Round};
-use crate::replacement::Replacement;
-use processes::accounts::{self, Accounts, Answer, Attempt};
+use crate::fault::{FaultGenerator, FaultRound, NemesisFault, NodeGroup};
+use crate::replacement::LostPodReplacement;
+use processes::accounts::{self, AccountWorkload, RecordedAppend, RecordedAppendOutcome};
 use processes::api;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options, Program, kill_together};
-use processes::curl::Curls;
-use processes::drivers::{Built, Sdk};
+use processes::certificates::TestCertificates;
+use processes::cluster::{RestartableProcess, TestCluster, TestClusterConfig, kill_together};
+use processes::curl::CurlWorkload;
+use processes::drivers::{BuiltSdkDriver, SdkLanguage};
 use processes::events;
-use processes::history::{Logged, Unanswered};
-use processes::key_value::{self, QueryClients, Submitted, Writes};
-use processes::linearizability::{self, History};
-use processes::links::Losses;
-use processes::load::Load;
-use processes::machines::{Kind, Machines};
-use processes::network::Network;
-use processes::readers::Readers;
+use processes::history::{IndeterminateOperation, OperationInLog};
+use processes::key_value::{self, KeyValueWriteGenerator, KeyValueWrites, QueryClients};
+use processes::linearizability::{self, ClientHistory};
+use processes::links::LinkPacketLosses;
+use processes::load::WriteWorkload;
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
+use processes::network::NamespaceNetwork;
+use processes::readers::ReadWorkload;
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub(crate) const PROLONGED_MAX: Duration = Duration::from_secs(45);
 
 /// The executor of the replicators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Executor {
+pub(crate) enum NemesisExecutorKind {
     /// Prints operations.
     Log,
     /// Applies operations to a key-value store next to each replicator.
@@ -47,50 +47,50 @@ pub(crate) enum Executor {
 
 /// Field order is drop order: processes end before their network does.
 #[derive(Debug)]
-pub(crate) struct Run {
-    cluster: Cluster,
-    stores: Option<Stores>,
-    load: Load,
-    readers: Readers,
+pub(crate) struct NemesisRun {
+    cluster: TestCluster,
+    stores: Option<KeyValueWorkload>,
+    load: WriteWorkload,
+    readers: ReadWorkload,
     /// Only without stores, which would not understand their operations.
-    accounts: Option<Accounts>,
+    accounts: Option<AccountWorkload>,
     /// Also only without stores.
-    curls: Option<Curls>,
-    network: Network,
-    all: Group,
+    curls: Option<CurlWorkload>,
+    network: NamespaceNetwork,
+    all: NodeGroup,
     /// The replacement of a lost pod.
-    replacement: Option<Replacement>,
-    coverage: Coverage,
+    replacement: Option<LostPodReplacement>,
+    coverage: FaultCoverage,
     // The processes read it until they end.
     _certificates: TempDir,
 }
 
 /// The key-value stores, and the clients that query them.
 #[derive(Debug)]
-struct Stores {
-    machines: Machines,
+struct KeyValueWorkload {
+    machines: StateMachineProcesses,
     query_clients: QueryClients,
 }
 
-impl Stores {
-    /// Checks the answers of stores, and their final contents. Returns the log.
-    async fn check(self, cluster: &mut Cluster, history: &History) -> Vec<Logged> {
+impl KeyValueWorkload {
+    /// Checks the responses of stores, and their final contents. Returns the log.
+    async fn check(self, cluster: &mut TestCluster, history: &ClientHistory) -> Vec<OperationInLog> {
         let queries = self.query_clients.finish().await;
         let logs = cluster.settled_logs(&cluster.numbers()).await;
         if let Err(violation) = linearizability::check(history, &logs) {
             panic!("{violation:#?}");
         }
         let log = logs.into_values().next().expect("a cluster has a replicator");
-        let written = Submitted {
+        let written = KeyValueWrites {
             acknowledged: history.acknowledged.clone(),
-            unanswered: history.unanswered.clone(),
+            indeterminate: history.indeterminate.clone(),
         };
         if let Err(violation) = key_value::check(&log, &written, &queries) {
             panic!("{violation:#?}");
         }
         for node in cluster.numbers() {
             let mut client = api::operations(cluster.address(node));
-            // Otherwise another member would answer.
+            // Otherwise another member would serve the query.
             let status = api::status_from(&mut client).await.expect("the node answers");
             let store = status
                 .replicator
@@ -101,10 +101,10 @@ impl Stores {
                 "store {node}: {store:?}"
             );
             for (key, expected) in key_value::values(&log) {
-                let answer = api::query(&mut client, &format!("get {key}"), true).await;
-                let answer = answer.unwrap_or_else(|status| panic!("store {node}: {status}"));
+                let response = api::query(&mut client, &format!("get {key}"), true).await;
+                let response = response.unwrap_or_else(|status| panic!("store {node}: {status}"));
                 let expected = expected.map_or("none".to_owned(), |value| format!("value {value}"));
-                assert_eq!(answer.result, expected, "{key} in store {node}");
+                assert_eq!(response.result, expected, "{key} in store {node}");
             }
         }
         let results = written.acknowledged.iter().filter(|told| told.result.is_some());
@@ -119,45 +119,45 @@ impl Stores {
 
 /// Counts faults and their effects, so that a fault without effect is noticed.
 #[derive(Debug, Default)]
-struct Coverage {
+struct FaultCoverage {
     faults: BTreeMap<&'static str, u64>,
     packets_lost: u64,
     disks_full: u64,
     members_replaced: u64,
 }
 
-impl Run {
+impl NemesisRun {
     /// Starts everything and waits until it is ready.
     pub(crate) async fn start(
-        mut network: Network,
-        all: Group,
-        executor: Executor,
-        sdks: Vec<(Sdk, Built)>,
+        mut network: NamespaceNetwork,
+        all: NodeGroup,
+        executor: NemesisExecutorKind,
+        sdks: Vec<(SdkLanguage, BuiltSdkDriver)>,
         seed: u64,
         pause_max: Duration,
     ) -> Self {
         // The complete logs are checked at the end, so no log is compacted.
         let flags = ["--snapshot-every-bytes", "64MiB"];
-        let mut options = Options {
+        let mut options = TestClusterConfig {
             hosts: network.hosts(),
             volumes: network.disks(),
-            ..Options::quick().with_node_flags(&flags)
+            ..TestClusterConfig::quick().with_node_flags(&flags)
         };
         // Members of the other cluster connect without TLS.
         let certificates = tempfile::tempdir().expect("a temporary directory");
-        if executor == Executor::Log {
+        if executor == NemesisExecutorKind::Log {
             let hosts = options.hosts.values();
             let names = hosts.flat_map(|host| [host.address, host.peer_address]);
             let names = names.map(|address| address.to_string()).collect();
-            let flags = Certificates::for_members(certificates.path(), names).flags();
+            let flags = TestCertificates::for_members(certificates.path(), names).flags();
             options.node_flags.extend(flags);
             options
                 .node_flags
                 .extend(["--tls-peers", "require"].map(str::to_owned));
         }
-        let mut machines =
-            (executor == Executor::KeyValue).then(|| Machines::beside(&mut options, Kind::KeyValue));
-        let mut cluster = Cluster::prepare(options).await;
+        let mut machines = (executor == NemesisExecutorKind::KeyValue)
+            .then(|| StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue));
+        let mut cluster = TestCluster::prepare(options).await;
         let ports: Vec<(u32, u16)> = all.iter().map(|&node| (node, cluster.port(node))).collect();
         network.relay(&ports).await;
         if let Some(machines) = &mut machines {
@@ -167,8 +167,9 @@ impl Run {
         cluster.wait_until_ready().await;
         let nodes = cluster.addresses();
         let load = match executor {
-            Executor::Log => {
-                let mut load = Load::start_with_pauses("nemesis", &nodes, SUBMITTERS, seed, pause_max);
+            NemesisExecutorKind::Log => {
+                let mut load =
+                    WriteWorkload::start_with_pauses("nemesis", &nodes, SUBMITTERS, seed, pause_max);
                 // Shorter than many faults, so that calls time out.
                 let timeout = Duration::from_secs(2);
                 let client = cluster.client(raftlog_client::Options {
@@ -178,21 +179,26 @@ impl Run {
                 load.add_callers(&client, 2, seed);
                 load
             }
-            Executor::KeyValue => {
-                Load::start_with_commands("nemesis", &nodes, SUBMITTERS, seed, pause_max, Writes::default)
-            }
+            NemesisExecutorKind::KeyValue => WriteWorkload::start_with_commands(
+                "nemesis",
+                &nodes,
+                SUBMITTERS,
+                seed,
+                pause_max,
+                KeyValueWriteGenerator::default,
+            ),
         };
         let pods: Vec<_> = all
             .iter()
             .map(|&node| (node, cluster.address(node), cluster.replicator_address(node)))
             .collect();
-        let readers = Readers::start(&pods, READERS, load.began(), seed);
-        let curls =
-            (executor == Executor::Log).then(|| Curls::start(&nodes, load.began(), seed, 10 * pause_max));
-        let accounts = (executor == Executor::Log)
-            .then(|| Accounts::start(&pods, sdks, load.began(), seed, 10 * pause_max));
+        let readers = ReadWorkload::start(&pods, READERS, load.began(), seed);
+        let curls = (executor == NemesisExecutorKind::Log)
+            .then(|| CurlWorkload::start(&nodes, load.began(), seed, 10 * pause_max));
+        let accounts = (executor == NemesisExecutorKind::Log)
+            .then(|| AccountWorkload::start(&pods, sdks, load.began(), seed, 10 * pause_max));
         let nodes: Vec<_> = pods.iter().map(|&(node, at, _)| (node, at)).collect();
-        let stores = machines.map(|machines| Stores {
+        let stores = machines.map(|machines| KeyValueWorkload {
             machines,
             query_clients: QueryClients::start(&nodes, READERS, load.began(), seed),
         });
@@ -206,16 +212,16 @@ impl Run {
             network,
             all,
             replacement: None,
-            coverage: Coverage::default(),
+            coverage: FaultCoverage::default(),
             _certificates: certificates,
         }
     }
 
-    /// Causes faults for `length`, checks that the cluster recovers in time, and checks all answers to clients.
+    /// Causes faults for `length`, checks that the cluster recovers in time, and checks all responses to clients.
     pub(crate) async fn finish(mut self, random: ChaCha8Rng, length: Duration) {
-        // The other clients get answers meanwhile, even if the faults of a short run let few through.
+        // The other clients get responses meanwhile, even if the faults of a short run let few through.
         self.load.wait_for_acknowledgements(500).await;
-        let mut drawing = Drawing::new(&self.cluster.numbers(), random);
+        let mut drawing = FaultGenerator::new(&self.cluster.numbers(), random);
         if self.stores.is_some() {
             drawing = drawing.with_machines();
         }
@@ -233,26 +239,26 @@ impl Run {
             Some(accounts) => Some(accounts.finish().await),
             None => None,
         };
-        told.unanswered
+        told.indeterminate
             .extend(attempts.iter().flatten().flat_map(possibly_appended));
         if let Some(curls) = self.curls.take() {
             let of_curl = curls.finish().await;
             let acknowledged = of_curl.acknowledged.len();
-            let unknown = of_curl.unanswered.len();
+            let unknown = of_curl.indeterminate.len();
             println!(
                 "curl: {acknowledged} acknowledged, {} refused, {unknown} unknown",
-                of_curl.refused
+                of_curl.rejected
             );
             told.acknowledged.extend(of_curl.acknowledged);
-            told.unanswered.extend(of_curl.unanswered);
+            told.indeterminate.extend(of_curl.indeterminate);
         }
         let seen = self.readers.finish().await;
         let queries = seen.queries.len();
-        let history = History {
+        let history = ClientHistory {
             acknowledged: told.acknowledged,
-            unanswered: told.unanswered,
+            indeterminate: told.indeterminate,
             reads: [seen.reads, seen.queries].concat(),
-            views: seen.views,
+            statuses: seen.statuses,
         };
         let log = match self.stores.take() {
             Some(stores) => stores.check(&mut self.cluster, &history).await,
@@ -267,12 +273,12 @@ impl Run {
             log.len(),
             history.acknowledged.len(),
             history.reads.len(),
-            history.views.len(),
+            history.statuses.len(),
         );
     }
 
-    async fn apply(&mut self, round: &Round) {
-        let mut losses = Losses::default();
+    async fn apply(&mut self, round: &FaultRound) {
+        let mut losses = LinkPacketLosses::default();
         for fault in &round.faults {
             for (link, percent) in fault.losses(&self.all) {
                 losses.lose(link, percent);
@@ -285,22 +291,22 @@ impl Run {
         for fault in &round.faults {
             self.start_fault(fault).await;
         }
-        tokio::time::sleep(round.lasts).await;
+        tokio::time::sleep(round.duration).await;
         self.count(round).await;
         self.network.delays().clear();
-        self.network.set_losses(&Losses::default());
+        self.network.set_losses(&LinkPacketLosses::default());
         for fault in &round.faults {
             self.end_fault(fault);
         }
         self.start_killed_programs(round);
-        tokio::time::sleep(round.peace).await;
+        tokio::time::sleep(round.recovery_time).await;
     }
 
-    async fn count(&mut self, round: &Round) {
+    async fn count(&mut self, round: &FaultRound) {
         self.coverage.packets_lost += self.network.dropped();
         for fault in &round.faults {
             *self.coverage.faults.entry(fault.name()).or_default() += 1;
-            if let Fault::FullDisks(group) = fault {
+            if let NemesisFault::FullDisks(group) = fault {
                 for &node in group {
                     let status = self.cluster.status(node).await;
                     self.coverage.disks_full += u64::from(status.is_ok_and(|status| status.disk_full));
@@ -321,7 +327,7 @@ impl Run {
 
     /// Prints the coverage, and checks that faults had an effect.
     fn show_coverage(&self) {
-        let Coverage {
+        let FaultCoverage {
             faults,
             packets_lost,
             disks_full,
@@ -342,28 +348,32 @@ impl Run {
         assert_eq!(*members_replaced, lost, "every lost pod is replaced");
     }
 
-    async fn start_fault(&mut self, fault: &Fault) {
+    async fn start_fault(&mut self, fault: &NemesisFault) {
         match fault {
-            Fault::KillNodes(group) => kill_together(self.nodes(group)).await,
-            Fault::KillReplicators(group) => kill_together(self.replicators(group)).await,
-            Fault::KillMachines(group) => kill_together(self.machines(group)).await,
-            Fault::KillPods(group) => {
+            NemesisFault::KillNodes(group) => kill_together(self.nodes(group)).await,
+            NemesisFault::KillReplicators(group) => kill_together(self.replicators(group)).await,
+            NemesisFault::KillMachines(group) => kill_together(self.machines(group)).await,
+            NemesisFault::KillPods(group) => {
                 kill_together(self.nodes(group)).await;
                 kill_together(self.replicators(group)).await;
                 kill_together(self.machines(group)).await;
             }
-            Fault::LosePod(node) => self.lose_pod(*node).await,
-            Fault::FreezeNodes(group) => signal(self.nodes(group), Signal::STOP),
-            Fault::FreezeReplicators(group) => signal(self.replicators(group), Signal::STOP),
-            Fault::FreezeMachines(group) => signal(self.machines(group), Signal::STOP),
-            Fault::FullDisks(group) => group.iter().for_each(|&node| self.network.fill_disk(node)),
-            Fault::Partition(_) | Fault::Mute(_) | Fault::Deaf(_) | Fault::Loss(..) | Fault::Delay(..) => {}
+            NemesisFault::LosePod(node) => self.lose_pod(*node).await,
+            NemesisFault::FreezeNodes(group) => signal(self.nodes(group), Signal::STOP),
+            NemesisFault::FreezeReplicators(group) => signal(self.replicators(group), Signal::STOP),
+            NemesisFault::FreezeMachines(group) => signal(self.machines(group), Signal::STOP),
+            NemesisFault::FullDisks(group) => group.iter().for_each(|&node| self.network.fill_disk(node)),
+            NemesisFault::Partition(_)
+            | NemesisFault::DropOutbound(_)
+            | NemesisFault::DropInbound(_)
+            | NemesisFault::Loss(..)
+            | NemesisFault::Delay(..) => {}
         }
     }
 
     /// Kills a pod and deletes its data. It is started again with the other killed processes.
     async fn lose_pod(&mut self, node: u32) {
-        let group = Group::from([node]);
+        let group = NodeGroup::from([node]);
         kill_together(self.nodes(&group)).await;
         kill_together(self.replicators(&group)).await;
         wipe(&self.network, node, self.cluster.node(node));
@@ -372,7 +382,7 @@ impl Run {
         if let Some(stores) = &mut self.stores {
             wipe(&self.network, node, stores.machines.of(node));
         }
-        self.replacement = Some(Replacement::of(node));
+        self.replacement = Some(LostPodReplacement::of(node));
     }
 
     /// Continues the replacement of a lost pod, if any.
@@ -386,21 +396,21 @@ impl Run {
     }
 
     /// Starts the killed processes again. No other process may have ended.
-    fn start_killed_programs(&mut self, round: &Round) {
-        let mut nodes = Group::new();
-        let mut replicators = Group::new();
-        let mut machines = Group::new();
+    fn start_killed_programs(&mut self, round: &FaultRound) {
+        let mut nodes = NodeGroup::new();
+        let mut replicators = NodeGroup::new();
+        let mut machines = NodeGroup::new();
         for fault in &round.faults {
-            if let Fault::KillMachines(group) | Fault::KillPods(group) = fault {
+            if let NemesisFault::KillMachines(group) | NemesisFault::KillPods(group) = fault {
                 machines.extend(group);
             }
-            if let Fault::KillNodes(group) | Fault::KillPods(group) = fault {
+            if let NemesisFault::KillNodes(group) | NemesisFault::KillPods(group) = fault {
                 nodes.extend(group);
             }
-            if let Fault::KillReplicators(group) | Fault::KillPods(group) = fault {
+            if let NemesisFault::KillReplicators(group) | NemesisFault::KillPods(group) = fault {
                 replicators.extend(group);
             }
-            if let Fault::LosePod(node) = fault {
+            if let NemesisFault::LosePod(node) = fault {
                 nodes.insert(*node);
                 replicators.insert(*node);
                 machines.insert(*node);
@@ -427,12 +437,14 @@ impl Run {
     }
 
     /// Ends a fault. Killed processes are started after all other faults have ended.
-    fn end_fault(&mut self, fault: &Fault) {
+    fn end_fault(&mut self, fault: &NemesisFault) {
         match fault {
-            Fault::FreezeNodes(group) => signal(self.nodes(group), Signal::CONT),
-            Fault::FreezeReplicators(group) => signal(self.replicators(group), Signal::CONT),
-            Fault::FreezeMachines(group) => signal(self.machines(group), Signal::CONT),
-            Fault::FullDisks(group) => group.iter().for_each(|&node| self.network.make_room(node)),
+            NemesisFault::FreezeNodes(group) => signal(self.nodes(group), Signal::CONT),
+            NemesisFault::FreezeReplicators(group) => signal(self.replicators(group), Signal::CONT),
+            NemesisFault::FreezeMachines(group) => signal(self.machines(group), Signal::CONT),
+            NemesisFault::FullDisks(group) => {
+                group.iter().for_each(|&node| self.network.free_disk_space(node))
+            }
             _ => {}
         }
     }
@@ -466,30 +478,34 @@ impl Run {
         assert!(took < READY_WITHIN, "not all were ready before {took:?}");
     }
 
-    fn nodes(&mut self, group: &Group) -> Vec<&mut Program> {
+    fn nodes(&mut self, group: &NodeGroup) -> Vec<&mut RestartableProcess> {
         self.cluster.nodes_of(group)
     }
 
-    fn replicators(&mut self, group: &Group) -> Vec<&mut Program> {
+    fn replicators(&mut self, group: &NodeGroup) -> Vec<&mut RestartableProcess> {
         self.cluster.replicators_of(group)
     }
 
-    fn machines(&mut self, group: &Group) -> Vec<&mut Program> {
+    fn machines(&mut self, group: &NodeGroup) -> Vec<&mut RestartableProcess> {
         let stores = self.stores.as_mut();
         stores.map_or_else(Vec::new, |stores| stores.machines.of_all(group))
     }
 }
 
-/// The operations of a submission, for the check of linearizability. Its answer has a checker of its own.
-fn possibly_appended(attempt: &Attempt) -> impl Iterator<Item = Unanswered> {
-    attempt.submission.operations.iter().map(|operation| Unanswered {
-        data: operation.data.clone(),
-        submitted_micros: attempt.submitted_micros,
-    })
+/// The operations of a submission, for the check of linearizability. Its response has a checker of its own.
+fn possibly_appended(attempt: &RecordedAppend) -> impl Iterator<Item = IndeterminateOperation> {
+    attempt
+        .submission
+        .operations
+        .iter()
+        .map(|operation| IndeterminateOperation {
+            data: operation.data.clone(),
+            submitted_micros: attempt.submitted_micros,
+        })
 }
 
 /// Checks counters and transfers against the log of each replicator.
-async fn check_accounts(cluster: &Cluster, attempts: &[Attempt]) {
+async fn check_accounts(cluster: &TestCluster, attempts: &[RecordedAppend]) {
     for node in cluster.numbers() {
         let log = events::log(cluster.replicator_address(node)).await;
         assert_eq!(accounts::check(attempts, &log), Ok(()), "replicator {node}");
@@ -499,44 +515,44 @@ async fn check_accounts(cluster: &Cluster, attempts: &[Attempt]) {
             .iter()
             .filter(|it| it.submission.operations.len() == operations);
         of_this_kind
-            .filter(|it| matches!(it.answer, Answer::Committed(_)))
+            .filter(|it| matches!(it.outcome, RecordedAppendOutcome::Committed(_)))
             .count()
     };
     let increments = committed(1);
     let transfers = committed(2);
     let conflicts = attempts
         .iter()
-        .filter(|it| matches!(it.answer, Answer::Conflict(..)))
+        .filter(|it| matches!(it.outcome, RecordedAppendOutcome::Conflict(..)))
         .count();
     println!("{increments} increments, {transfers} transfers, {conflicts} conflicts");
     assert!(
         increments.min(transfers).min(conflicts) > 0,
         "the run has shown nothing"
     );
-    for sdk in Sdk::ALL {
-        let answers = attempts
+    for sdk in SdkLanguage::ALL {
+        let responses = attempts
             .iter()
             .filter(|it| it.sdk == Some(sdk))
-            .map(|it| &it.answer);
-        let committed = answers
+            .map(|it| &it.outcome);
+        let committed = responses
             .clone()
-            .filter(|it| matches!(it, Answer::Committed(_)))
+            .filter(|it| matches!(it, RecordedAppendOutcome::Committed(_)))
             .count();
         println!(
             "{sdk:?} SDK: {committed} of {} submissions are committed",
-            answers.count()
+            responses.count()
         );
         assert!(committed > 0, "the run has shown nothing about the {sdk:?} SDK");
     }
 }
 
 /// Deletes the data directory of a process in a pod.
-pub(crate) fn wipe(network: &Network, node: u32, program: &mut Program) {
+pub(crate) fn wipe(network: &NamespaceNetwork, node: u32, program: &mut RestartableProcess) {
     let directory = network.from_outside(node, program.directory());
     program.delete_directory_at(&directory);
 }
 
-fn signal(programs: Vec<&mut Program>, signal: Signal) {
+fn signal(programs: Vec<&mut RestartableProcess>, signal: Signal) {
     for program in programs {
         program.process().signal(signal);
     }

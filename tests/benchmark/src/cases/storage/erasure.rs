@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
-use processes::orders::Event;
+use processes::orders::SampleOrderEvent;
 use raftlog_client::{Append, Client, NewOperation};
 use raftlog_proto::v1::{EraseRequest, GetErasureRequest};
 use tokio::time::sleep;
@@ -205,7 +205,7 @@ impl ErasureBenchFixture {
             let order_bytes = Cell::new(0);
             let new = |offset: u64| {
                 let number = day * self.day_events + offset;
-                let event = Event::new(number);
+                let event = SampleOrderEvent::new(number);
                 if let Some(subject) = self.other_subject(number) {
                     return NewOperation::new(event.data).subject(subject);
                 }
@@ -299,7 +299,7 @@ fn of_subject(subject: String) -> EraseRequest {
 
 /// Selects the order of an event in the second half of a group.
 fn of_order(group: u64, offset: u64) -> EraseRequest {
-    of_subject(Event::new(group * GROUP_EVENTS + GROUP_EVENTS / 2 + offset).subject())
+    of_subject(SampleOrderEvent::new(group * GROUP_EVENTS + GROUP_EVENTS / 2 + offset).subject())
 }
 
 fn of_prefix(prefix: String, before_micros: Option<u64>) -> EraseRequest {
@@ -348,7 +348,7 @@ async fn append_until(stop: Arc<AtomicBool>, client: Client, mut number: u64) ->
     let mut committed = 0;
     let mut failed = 0;
     while !stop.load(Ordering::Relaxed) {
-        let append = Append::new([Event::new(number).into_operation()]);
+        let append = Append::new([SampleOrderEvent::new(number).into_operation()]);
         match client.append(append).await {
             Ok(_) => committed += 1,
             Err(_) => failed += 1,

@@ -16,7 +16,7 @@ use clap::{Args, ValueEnum, value_parser};
 use futures::future::try_join_all;
 use processes::{
     api,
-    orders::{EVENT_TYPES, Event, ROUND_EVENTS},
+    orders::{EVENT_TYPES, ROUND_EVENTS, SampleOrderEvent},
 };
 use raftlog_client::{Append, Client};
 use tokio::process::Command;
@@ -173,7 +173,7 @@ impl StorageBenchFixture {
     async fn fill(mut cluster: BenchCluster, events: u64) -> Result<Self> {
         let payload_bytes = Cell::new(0);
         let new = |number| {
-            let event = Event::new(number);
+            let event = SampleOrderEvent::new(number);
             payload_bytes.update(|bytes| bytes + event.data.len() as u64);
             event.into_operation()
         };
@@ -192,11 +192,15 @@ impl StorageBenchFixture {
         let all = files::bytes(directory, "");
         let history = files::bytes(directory, "chunk-") + files::bytes(directory, "subjects-");
         files::evict(directory)?;
-        let subjects = (0..PROBES).map(|probe| Event::new(self.events / PROBES * probe).subject());
+        let subjects = (0..PROBES).map(|probe| SampleOrderEvent::new(self.events / PROBES * probe).subject());
         let read = read_milliseconds(&self.cluster, subjects, SUBJECT_EVENTS).await?;
         let usage = self.cluster.servers.usage("")?;
-        let restart =
-            restart_milliseconds(&mut self.cluster, &Event::new(0).subject(), SUBJECT_EVENTS).await?;
+        let restart = restart_milliseconds(
+            &mut self.cluster,
+            &SampleOrderEvent::new(0).subject(),
+            SUBJECT_EVENTS,
+        )
+        .await?;
         Ok(vec![
             (DISK, to_f64(all) / to_f64(self.payload_bytes)),
             (
@@ -295,7 +299,7 @@ async fn commits(mut cluster: BenchCluster, duration: Duration, programs: &Path)
 async fn append_until(end: Instant, client: Client, mut number: u64) -> Result<Vec<f64>> {
     let mut milliseconds = Vec::new();
     while Instant::now() < end {
-        let append = Append::new([Event::new(number).into_operation()]);
+        let append = Append::new([SampleOrderEvent::new(number).into_operation()]);
         let began = Instant::now();
         client.append(append).await?;
         milliseconds.push(began.elapsed().as_secs_f64() * 1e3);
@@ -330,7 +334,7 @@ async fn jetstream(mut servers: BenchServers, events: u64) -> Result<BenchSample
     let path = servers.directory().join("orders");
     let mut file = BufWriter::new(File::create(&path)?);
     let mut payload_bytes = 0;
-    for event in (0..events).map(Event::new) {
+    for event in (0..events).map(SampleOrderEvent::new) {
         payload_bytes += event.data.len() as u64;
         writeln!(file, "orders.{} {}", event.order, event.data)?;
     }

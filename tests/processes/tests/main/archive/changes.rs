@@ -2,14 +2,14 @@
 
 use std::{fs, path::Path};
 
-use processes::{binaries, process::Process};
+use processes::{binaries, process::TestProcess};
 
-use super::{Cluster, Options, archive, eventually, json, submit, url};
+use super::{TestCluster, TestClusterConfig, archive, eventually, json, submit, url};
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn archiver_finds_the_replicators_of_new_members() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     let endpoints = format!("--endpoints={},{}", cluster.address(1), cluster.address(2));
     let flags = [
@@ -19,7 +19,7 @@ async fn archiver_finds_the_replicators_of_new_members() {
         &url(&cluster),
         "--flush-interval=20ms",
     ];
-    let mut archiver = Process::spawn("archiver", binaries::path("raftctl"), &flags);
+    let mut archiver = TestProcess::spawn("archiver", binaries::path("raftctl"), &flags);
     archiver.wait_for_line("archived the operations up to 5").await;
 
     let new = cluster.start_new_node().await;
@@ -43,7 +43,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[test_support::test]
 async fn running_archiver_ends_when_its_cluster_is_set_back() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     cluster.kill_all().await;
     let directories = [
@@ -77,7 +77,7 @@ async fn running_archiver_ends_when_its_cluster_is_set_back() {
 /// The replicator of the restored cluster has no operation before the first new operation.
 #[test_support::test]
 async fn gap_needs_all_replicators_and_ends_before_the_operations_that_they_hold() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     submit(&cluster, 1..=5).await;
     cluster.wait_until_executed(5).await;
     archive(&cluster, &["--once"]).await.expect(0, &[]);
@@ -103,8 +103,8 @@ async fn gap_needs_all_replicators_and_ends_before_the_operations_that_they_hold
     cluster.submit(1, "the next").await.expect("a majority of one");
     let line = "Node 1 executes op=the next at index=6";
     cluster.replicator(1).process().wait_for_line(line).await;
-    let refused = archive(&cluster, &["--once"]).await;
-    refused.expect(1, &["does not answer", "--replicators"]);
+    let rejected = archive(&cluster, &["--once"]).await;
+    rejected.expect(1, &["does not answer", "--replicators"]);
 
     cluster.replicator(2).start();
     cluster.replicator(3).start();

@@ -2,20 +2,20 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use processes::cluster::{Cluster, Options};
-use processes::released::{Released, Version};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::{api, binaries, process};
 use raftlog_proto::v1::{ExportConsumersRequest, cluster_client::ClusterClient};
 use serde_json::{Value, json};
 
 use super::{archive, lose_all_data, restore_with, url};
-use crate::consumers::{Consumer, append_all, indexes, workers};
+use crate::consumers::{ConsumerHttpClient, append_all, indexes, workers};
 
 #[test_support::test]
 async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let [behind, parked, new, idle] =
-        ["behind", "parked", "new", "idle"].map(|name| Consumer::at(&cluster, 1, name));
+        ["behind", "parked", "new", "idle"].map(|name| ConsumerHttpClient::at(&cluster, 1, name));
     let http = behind.http.clone();
     let behind = behind.create(json!({"start": "first", "order": "log"})).await;
     let parked = parked.create(json!({"start": "first"})).await;
@@ -39,8 +39,8 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
     let first = behind.lease("max=2").await;
     assert_eq!(indexes(&first), [1, 2]);
     assert!(behind.end(&first, json!({})).await);
-    parked.settle(9).await;
-    behind.settle(9).await;
+    parked.flush_acks(9).await;
+    behind.flush_acks(9).await;
     archive(&cluster, &["--once"]).await.expect(0, &[]);
 
     // The next table is after the target. Only that table has the new consumer.
@@ -50,7 +50,7 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
     let done = behind.lease("max=1").await;
     assert!(behind.end(&done, json!({})).await);
     assert_eq!(behind.consume(7).await, [4, 5, 6, 7, 8, 9, 10]);
-    behind.settle(8).await;
+    behind.flush_acks(8).await;
     archive(&cluster, &["--once"]).await.expect(0, &[]);
 
     restore_with(&mut cluster, &["--at=8", "--without-history"]).await;
@@ -67,19 +67,22 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
         let mut delivered = consumer.consume(3).await;
         delivered.sort_unstable();
         assert_eq!(delivered, [7, 8, 9]);
-        consumer.settle(7).await;
+        consumer.flush_acks(7).await;
     }
-    behind.settle(7).await;
+    behind.flush_acks(7).await;
     expect_parked(&parked).await;
 
     cluster.node(1).kill().await;
     recover(&mut cluster).await;
     expect_parked(&parked).await;
-    parked.ask("POST /retry", json!({"all": true})).await.json(200);
+    parked
+        .request("POST /retry", json!({"all": true}))
+        .await
+        .json(200);
     assert_eq!(parked.consume(2).await, [3, 5]);
     assert_eq!(http.append("c", "x").await, 10);
     assert_eq!(behind.consume(1).await, [10]);
-    behind.settle(6).await;
+    behind.flush_acks(6).await;
 
     // A backup has the table, but no operations.
     cluster.wait_until_executed(10).await;
@@ -88,7 +91,7 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
     restore_backup(&mut cluster, &file).await;
     idle.wait_for(json!({"position": 0, "stalled": "OUT_OF_RANGE"}))
         .await;
-    idle.ask("POST /pull?wait=0s", Value::Null)
+    idle.request("POST /pull?wait=0s", Value::Null)
         .await
         .problem(410, "OUT_OF_RANGE");
     assert_eq!(http.append("c", "x").await, 11);
@@ -97,22 +100,22 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
 
 #[test_support::test]
 async fn a_restore_takes_no_progress_and_no_reset_from_after_its_target() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let consumer = Consumer::at(&cluster, 1, "c")
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "c")
         .create(json!({"start": "first"}))
         .await;
     consumer.http.append("a", "x").await;
     consumer.http.append("a", "x").await;
     assert_eq!(consumer.consume(2).await, [1, 2]);
-    consumer.settle(9).await;
+    consumer.flush_acks(9).await;
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     let pending = consumer
         .http
-        .ask("POST /v1/operations?subject=a", &[], "x")
+        .request("POST /v1/operations?subject=a", &[], "x")
         .await
         .json(200);
     consumer
-        .ask("POST /reset", json!({"start": "new"}))
+        .request("POST /reset", json!({"start": "new"}))
         .await
         .json(200);
     archive(&cluster, &["--once"]).await.expect(0, &[]);
@@ -168,19 +171,19 @@ async fn a_delay_and_a_pause_survive_a_restore() {
     cluster.wait_until_executed(1).await;
     let worker = consumer.as_worker("pod-1");
     worker
-        .ask("PUT ?update=true", json!({"delay": "1s"}))
+        .request("PUT ?update=true", json!({"delay": "1s"}))
         .await
         .json(200);
-    consumer.ask("POST /pause", Value::Null).await.json(200);
+    consumer.request("POST /pause", Value::Null).await.json(200);
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     restore_with(&mut cluster, &[]).await;
     cluster.wait_until_ready().await;
     let expected = json!({"delay": "1h", "requested_delay": null, "paused": true, "scheduled": 1});
     consumer.wait_for(expected).await;
-    consumer.ask("POST /resume", Value::Null).await.json(200);
+    consumer.request("POST /resume", Value::Null).await.json(200);
     assert!(consumer.pull("wait=0s").await.is_empty());
     consumer
-        .ask("PUT ?update=true", json!({"delay": "1ms"}))
+        .request("PUT ?update=true", json!({"delay": "1ms"}))
         .await
         .json(200);
     assert_eq!(consumer.consume(1).await, [1]);
@@ -188,54 +191,54 @@ async fn a_delay_and_a_pause_survive_a_restore() {
 
 #[test_support::test]
 async fn the_archiver_of_version_0_3_refuses_a_delay_and_a_pause_instead_of_dropping_them() {
-    let release = Released::unpack(Version::V0_3);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
     let (cluster, consumer) = workers::start(json!({"delay": "1h"})).await;
     consumer.http.append("a", "x").await;
     cluster.wait_until_executed(1).await;
     let url = url(&cluster);
     let arguments = cluster.with_addresses(&["archive", "--to", &url]);
-    let expect_refusal = async || {
-        let mut archiver = process::Process::spawn("archiver", &release.path("raftctl"), &arguments);
-        let is_refusal = |line: &str| line.contains("invalid table of consumers");
-        archiver.wait_for_line_after(0, "its refusal", is_refusal).await;
+    let expect_rejection = async || {
+        let mut archiver = process::TestProcess::spawn("archiver", &release.path("raftctl"), &arguments);
+        let is_rejection = |line: &str| line.contains("invalid table of consumers");
+        archiver.wait_for_line_after(0, "its refusal", is_rejection).await;
         archiver.kill().await;
     };
-    expect_refusal().await;
+    expect_rejection().await;
     consumer
-        .ask("PUT ?update=true", json!({"delay": "0s"}))
+        .request("PUT ?update=true", json!({"delay": "0s"}))
         .await
         .json(200);
-    consumer.ask("POST /pause", Value::Null).await.json(200);
-    expect_refusal().await;
+    consumer.request("POST /pause", Value::Null).await.json(200);
+    expect_rejection().await;
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     archive(&cluster, &["verify"]).await.expect(0, &["intact"]);
 }
 
 /// Leaves an update without the prefix `b/`, a queue that waits for an hour, and a running lease, which it returns.
-async fn occupy(worker: &Consumer, max_attempts: u32) -> Value {
+async fn occupy(worker: &ConsumerHttpClient, max_attempts: u32) -> Value {
     // Without update, a narrower filter is accepted only as that of the latest update.
     for line in ["PUT ?update=true", "PUT"] {
-        worker.ask(line, json!({"prefixes": ["a/"]})).await.json(200);
+        worker.request(line, json!({"prefixes": ["a/"]})).await.json(200);
     }
     let failed = worker.lease("").await;
     let nack = json!({"action": "nack", "delay": "1h", "error": "pod-1 has failed"});
     assert!(worker.end(&failed, nack).await);
     let running = worker.lease("").await;
-    worker.settle(max_attempts).await;
+    worker.flush_acks(max_attempts).await;
     running
 }
 
-async fn expect_no_workers(worker: &Consumer, lease: &Value) {
+async fn expect_no_workers(worker: &ConsumerHttpClient, lease: &Value) {
     let expected = json!({"prefixes": ["a/", "b/"], "attempt_timeout": "1h", "leased": 0, "failing": 0});
     worker.wait_for(expected).await;
     assert_eq!(worker.queues("").await.as_array().unwrap().len(), 2);
     assert!(!worker.end(lease, json!({})).await);
-    let narrower = worker.ask("PUT", json!({"prefixes": ["a/"]})).await;
+    let narrower = worker.request("PUT", json!({"prefixes": ["a/"]})).await;
     narrower.problem(409, "CONSUMER_DIFFERS");
 }
 
 /// Makes node 1, which has ended, a new cluster.
-async fn recover(cluster: &mut Cluster) {
+async fn recover(cluster: &mut TestCluster) {
     let directory = format!("--data-dir={}", cluster.node(1).directory().display());
     let flags = ["recover", &directory, "--as-single-voter", "--yes"];
     process::run(binaries::path("raft-node"), &flags, &[])
@@ -246,7 +249,7 @@ async fn recover(cluster: &mut Cluster) {
 }
 
 /// Replaces all data by a backup. Returns the output of the restore.
-async fn restore_backup(cluster: &mut Cluster, file: &str) -> process::Finished {
+async fn restore_backup(cluster: &mut TestCluster, file: &str) -> process::FinishedProcess {
     let directory = lose_all_data(cluster).await;
     let restored = cluster
         .raftctl(&[
@@ -267,13 +270,17 @@ async fn restore_backup(cluster: &mut Cluster, file: &str) -> process::Finished 
 
 #[test_support::test]
 async fn a_consumer_that_is_caught_up_continues_after_a_backup_under_load() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let settings = json!({"start": "first", "subjects": ["mail"]});
-    let quiet = Consumer::at(&cluster, 1, "quiet").create(settings.clone()).await;
-    let behind = Consumer::at(&cluster, 1, "behind").create(settings).await;
+    let quiet = ConsumerHttpClient::at(&cluster, 1, "quiet")
+        .create(settings.clone())
+        .await;
+    let behind = ConsumerHttpClient::at(&cluster, 1, "behind")
+        .create(settings)
+        .await;
     quiet.http.append("mail", "x").await;
     assert_eq!(quiet.consume(1).await, [1]);
-    quiet.settle(9).await;
+    quiet.flush_acks(9).await;
     cluster
         .wait_until_executed(quiet.http.append("other", "x").await)
         .await;
@@ -301,25 +308,26 @@ async fn a_consumer_that_is_caught_up_continues_after_a_backup_under_load() {
     restored.expect(0, &[&advice]);
     let explained = cluster.raftctl(&["explain"]).await.text();
     assert!(explained.contains(&advice), "{explained}");
-    let refusal = behind
-        .ask("POST /pull?wait=0s", Value::Null)
+    let rejection = behind
+        .request("POST /pull?wait=0s", Value::Null)
         .await
         .problem(410, "OUT_OF_RANGE");
     assert!(
-        refusal.to_string().contains(&format!("--start {next}")),
-        "{refusal}"
+        rejection.to_string().contains(&format!("--start {next}")),
+        "{rejection}"
     );
 }
 
 /// The start `New` of a RaftConsumer is the time of its creation.
 #[test_support::test]
 async fn a_start_time_is_refused_only_if_operations_since_then_are_gone() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let [future, kept, gone] = ["future", "kept", "gone"].map(|name| Consumer::at(&cluster, 1, name));
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let [future, kept, gone] =
+        ["future", "kept", "gone"].map(|name| ConsumerHttpClient::at(&cluster, 1, name));
     let http = kept.http.clone();
     let start_at_next_operation = async || {
         let appended = http
-            .ask("POST /v1/operations?subject=a", &[], "x")
+            .request("POST /v1/operations?subject=a", &[], "x")
             .await
             .json(200);
         json!({"start": {"time": appended["time"]}})
@@ -336,10 +344,12 @@ async fn a_start_time_is_refused_only_if_operations_since_then_are_gone() {
     let kept = kept.create(start_at_next_operation().await).await;
     assert_eq!(future.consume(1).await, [2]);
     assert_eq!(kept.consume(1).await, [2]);
-    gone.ask("PUT", before_backup).await.problem(410, "OUT_OF_RANGE");
+    gone.request("PUT", before_backup)
+        .await
+        .problem(410, "OUT_OF_RANGE");
 }
 
-async fn expect_parked(consumer: &Consumer) {
+async fn expect_parked(consumer: &ConsumerHttpClient) {
     consumer.wait_for(json!({"parked": 1, "pending": 2})).await;
     let queue = &consumer.queues("state=parked").await[0];
     assert_eq!((&queue["subject"], &queue["index"]), (&json!("a"), &json!(3)));

@@ -2,21 +2,21 @@
 
 use std::fs;
 
-use processes::cluster::Cluster;
+use processes::cluster::TestCluster;
 use processes::process;
 use serde_json::{Value, json as value};
 
 use super::{archive, json, restore_with};
-use crate::consumers::Consumer;
-use crate::http_api::client::Http;
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::TestHttpClient;
 use crate::parked;
 
 #[test_support::test]
 async fn a_restore_says_from_which_index_operations_may_not_have_been_delivered() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(parked::options(1, directory.path(), "leader")).await;
-    let http = Http::at(cluster.address(1));
-    let plan = async |cluster: &Cluster, format| {
+    let mut cluster = TestCluster::start(parked::options(1, directory.path(), "leader")).await;
+    let http = TestHttpClient::at(cluster.address(1));
+    let plan = async |cluster: &TestCluster, format| {
         archive(cluster, &["--once"]).await.expect(0, &[]);
         dry_run(cluster, format).await
     };
@@ -67,12 +67,12 @@ async fn a_restore_says_from_which_index_operations_may_not_have_been_delivered(
         undelivered(4)
     );
     cluster.wait_until_ready().await;
-    let consumer = Consumer::at(&cluster, 1, "undelivered-4-4");
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "undelivered-4-4");
     let consumer = consumer.create(value!({"start": {"index": 4}})).await;
     assert_eq!(consumer.consume(1).await, [4]);
 }
 
-async fn dry_run(cluster: &Cluster, format: &str) -> process::Finished {
+async fn dry_run(cluster: &TestCluster, format: &str) -> process::FinishedProcess {
     let directory = format!("--data-dir={}/unused", cluster.directory().display());
     archive(
         cluster,

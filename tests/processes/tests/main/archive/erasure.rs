@@ -3,16 +3,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished};
-use processes::python::Python;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess};
+use processes::python::PythonInterpreter;
 use processes::{events, manual};
 use serde_json::{Value, json as value};
 use test_support::requirements;
 
 use super::{archive, json, lose_all_data, url};
-use crate::consumers::Consumer;
-use crate::http_api::client::Http;
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::TestHttpClient;
 use crate::parked;
 
 const PAGE: &str = "docs/operating/erasure.md";
@@ -22,7 +22,7 @@ const SUBJECT: &str = "customers/42";
 const INDEX: u64 = 7;
 
 /// Runs the command of the page that has these words, with the directories of this test.
-async fn follow(cluster: &Cluster, words: &str, data_directory: &str) -> Finished {
+async fn run_documented_command(cluster: &TestCluster, words: &str, data_directory: &str) -> FinishedProcess {
     let blocks = manual::blocks(PAGE, "shell").concat().replace("\\\n", "");
     let line = blocks.lines().find(|line| line.contains(words)).expect(words);
     let line = line
@@ -36,7 +36,7 @@ async fn follow(cluster: &Cluster, words: &str, data_directory: &str) -> Finishe
 }
 
 /// The program of the page that has this database, with the address and the directory of this test.
-fn program(cluster: &Cluster, database: &str) -> String {
+fn program(cluster: &TestCluster, database: &str) -> String {
     let blocks = manual::blocks(PAGE, "python");
     let block = blocks
         .iter()
@@ -51,11 +51,11 @@ fn program(cluster: &Cluster, database: &str) -> String {
 }
 
 /// The files below a path that have one of these byte strings.
-fn having(path: &Path, needles: &[Vec<u8>]) -> Vec<PathBuf> {
+fn files_containing(path: &Path, needles: &[Vec<u8>]) -> Vec<PathBuf> {
     if path.is_dir() {
         let entries = fs::read_dir(path).unwrap();
         return entries
-            .flat_map(|entry| having(&entry.unwrap().path(), needles))
+            .flat_map(|entry| files_containing(&entry.unwrap().path(), needles))
             .collect();
     }
     // Most of a log is zeros that were written ahead. No needle has a block of them.
@@ -71,7 +71,7 @@ fn having(path: &Path, needles: &[Vec<u8>]) -> Vec<PathBuf> {
     Vec::from_iter(needles.iter().any(has).then(|| path.to_owned()))
 }
 
-fn data_directories(cluster: &mut Cluster) -> Vec<PathBuf> {
+fn data_directories(cluster: &mut TestCluster) -> Vec<PathBuf> {
     let of = |node| {
         [
             cluster.node(node).directory().to_owned(),
@@ -81,7 +81,7 @@ fn data_directories(cluster: &mut Cluster) -> Vec<PathBuf> {
     [1, 2].map(of).concat()
 }
 
-async fn watched(cluster: &Cluster) -> Vec<Value> {
+async fn watched(cluster: &TestCluster) -> Vec<Value> {
     let text = cluster
         .raftctl(&["watch", "--from=1", "-o", "json"])
         .await
@@ -94,9 +94,9 @@ async fn watched(cluster: &Cluster) -> Vec<Value> {
 
 /// Appends 8 operations. The secret is in the data of the operations 2, 4 and 7, which the executor and a consumer park, and in a header,
 /// an idempotency key and the error of a worker. Returns that consumer, and the `id` of operation 2.
-async fn leak(cluster: &Cluster) -> (Consumer, String) {
-    let http = Http::at(cluster.address(1));
-    let consumer = Consumer::new(&http, "mailer")
+async fn leak(cluster: &TestCluster) -> (ConsumerHttpClient, String) {
+    let http = TestHttpClient::at(cluster.address(1));
+    let consumer = ConsumerHttpClient::new(&http, "mailer")
         .create(value!({"start": "first"}))
         .await;
     let rejected = format!("bad\n{SECRET}");
@@ -121,7 +121,7 @@ async fn leak(cluster: &Cluster) -> (Consumer, String) {
             .end(&lease, value!({"action": "park", "error": SECRET}))
             .await
     );
-    consumer.settle(9).await;
+    consumer.flush_acks(9).await;
     let atomic = [
         ("orders/1", "paid"),
         (SUBJECT, SECRET),
@@ -149,15 +149,15 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     let scratch = tempfile::tempdir().unwrap();
     let mut options = parked::options(1, scratch.path(), "leader").with_node_flags(&["--retain-all"]);
     options.replicator_flags.push("--retain-all".to_owned());
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let (consumer, id) = leak(&cluster).await;
     let original = watched(&cluster).await;
     let logged = events::log(cluster.replicator_address(1)).await;
     let old = cluster.status(1).await.unwrap();
-    follow(&cluster, "--to s3://backups/old", "")
+    run_documented_command(&cluster, "--to s3://backups/old", "")
         .await
         .expect(0, &["up to 8"]);
-    follow(&cluster, "verify --from s3://backups/old", "")
+    run_documented_command(&cluster, "verify --from s3://backups/old", "")
         .await
         .expect(0, &[]);
     cluster.kill_all().await;
@@ -186,7 +186,7 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
         old_archive.join("snapshots"),
     ] {
         assert!(
-            !having(&path, &secret).is_empty() && !having(&path, &hashes).is_empty(),
+            !files_containing(&path, &secret).is_empty() && !files_containing(&path, &hashes).is_empty(),
             "{}",
             path.display()
         );
@@ -194,10 +194,10 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     let traces = [secret, hashes].concat();
 
     let directory = lose_all_data(&mut cluster).await;
-    follow(&cluster, "new/node1 --id 1 --dry-run", &directory)
+    run_documented_command(&cluster, "new/node1 --id 1 --dry-run", &directory)
         .await
         .expect(0, &["Erased: the data and headers of 3 operations"]);
-    follow(&cluster, "new/node1 --id 1 --yes", &directory)
+    run_documented_command(&cluster, "new/node1 --id 1 --yes", &directory)
         .await
         .expect(0, &[]);
     cluster.start_all();
@@ -214,12 +214,15 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     let mut others = consumer.consume(5).await;
     others.sort_unstable();
     assert_eq!(others, [3, 5, 6, 7, 8]);
-    consumer.ask("POST /retry", value!({"all": true})).await.json(200);
+    consumer
+        .request("POST /retry", value!({"all": true}))
+        .await
+        .json(200);
     let lease = consumer.lease("").await;
     assert_eq!(lease["operations"][0]["id"], id);
     assert_eq!(lease["operations"][0]["data"], "erased");
 
-    follow(&cluster, "--to s3://backups/new", "")
+    run_documented_command(&cluster, "--to s3://backups/new", "")
         .await
         .expect(0, &["up to 8"]);
     let new_url = format!("{}-new", url(&cluster));
@@ -234,7 +237,7 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     paths.push(cluster.directory().join("archive-new"));
     for path in &paths {
         assert!(
-            !having(path, &[b"customers/421".to_vec()]).is_empty(),
+            !files_containing(path, &[b"customers/421".to_vec()]).is_empty(),
             "{}",
             path.display()
         );
@@ -257,12 +260,12 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     ];
     assert_eq!(json(&archive(&cluster, &flags).await)["erased"], 3);
     for path in paths {
-        assert_eq!(having(&path, &traces), [""; 0].map(PathBuf::from));
+        assert_eq!(files_containing(&path, &traces), [""; 0].map(PathBuf::from));
     }
 }
 
 /// Compares the operations with those before the erasure, and tries their tokens.
-async fn expect_only_the_erasure(cluster: &Cluster, original: &[Value]) {
+async fn expect_only_the_erasure(cluster: &TestCluster, original: &[Value]) {
     let restored = watched(cluster).await;
     assert_eq!(restored.len(), original.len());
     for (before, after) in original.iter().zip(&restored) {
@@ -297,18 +300,18 @@ async fn expect_only_the_erasure(cluster: &Cluster, original: &[Value]) {
 
 #[test_support::test]
 async fn a_projection_forgets_what_the_running_cluster_erases() {
-    let mut command = Python::find().launcher();
-    let mut options = Options::quick()
+    let mut command = PythonInterpreter::find().launcher();
+    let mut options = TestClusterConfig::quick()
         .of(1)
         .with_node_flags(&["--retain-all", "--allow-erasure"]);
     options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     command.extend(["-c".to_owned(), program(&cluster, "notes.db")]);
     let expect_notes = async |notes: &str| {
         let ran = process::run("/usr/bin/env".as_ref(), &command, b"").await;
         assert_eq!(ran.expect(0, &[]).text().trim_end(), notes);
     };
-    let http = Http::at(cluster.address(1));
+    let http = TestHttpClient::at(cluster.address(1));
     for (subject, note) in [
         ("customers/7", "Lovelace"),
         ("customers/70", "Turing"),
@@ -323,9 +326,9 @@ async fn a_projection_forgets_what_the_running_cluster_erases() {
     expect_notes("['Lovelace', 'Turing', 'Hopper', 'Liskov']").await;
     let database = cluster.directory().join("notes.db");
     let erased = ["Lovelace", "Hopper", "Liskov"].map(|note| note.as_bytes().to_vec());
-    assert!(!having(&database, &erased).is_empty());
+    assert!(!files_containing(&database, &erased).is_empty());
 
-    follow(&cluster, "--to s3://backups/old", "")
+    run_documented_command(&cluster, "--to s3://backups/old", "")
         .await
         .expect(0, &["up to 5"]);
     for (words, output) in [
@@ -334,9 +337,11 @@ async fn a_projection_forgets_what_the_running_cluster_erases() {
         ("erase status --wait", "up to 6 are done"),
         ("--before 30d", "matches nothing"),
     ] {
-        follow(&cluster, words, "").await.expect(0, &[output]);
+        run_documented_command(&cluster, words, "")
+            .await
+            .expect(0, &[output]);
     }
-    follow(&cluster, "erase status --archive", "")
+    run_documented_command(&cluster, "erase status --archive", "")
         .await
         .expect(1, &["not done in archive"]);
     cluster
@@ -347,20 +352,20 @@ async fn a_projection_forgets_what_the_running_cluster_erases() {
         .wait_until_executed(http.append("customers/7", "returned").await)
         .await;
     expect_notes("['Turing', 'returned']").await;
-    assert!(having(&database, &erased).is_empty());
+    assert!(files_containing(&database, &erased).is_empty());
 
-    // A new projection gets stubs, and comes to the same result.
+    // A new projection gets tombstones, and comes to the same result.
     fs::remove_file(&database).unwrap();
     expect_notes("['Turing', 'returned']").await;
 }
 
 #[test_support::test]
 async fn events_of_a_customer_are_unreadable_once_the_key_is_destroyed() {
-    let python = Python::find();
+    let python = PythonInterpreter::find();
     if !python.succeeds("import cryptography") {
         requirements::skip("Python cannot import cryptography: install python3-cryptography");
     }
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let keys = cluster.directory().join("keys.db");
     let script = program(&cluster, "keys.db");
     let mut command = python.launcher();
@@ -375,9 +380,11 @@ async fn events_of_a_customer_are_unreadable_once_the_key_is_destroyed() {
     cluster.kill_all().await;
     let log = cluster.node(1).directory();
     assert!(
-        !having(log, &[SUBJECT.into()]).is_empty() && having(log, &[b"Ada Lovelace".to_vec()]).is_empty()
+        !files_containing(log, &[SUBJECT.into()]).is_empty()
+            && files_containing(log, &[b"Ada Lovelace".to_vec()]).is_empty()
     );
     assert!(
-        !having(&keys, &[b"customers/43".to_vec()]).is_empty() && having(&keys, &[SUBJECT.into()]).is_empty()
+        !files_containing(&keys, &[b"customers/43".to_vec()]).is_empty()
+            && files_containing(&keys, &[SUBJECT.into()]).is_empty()
     );
 }

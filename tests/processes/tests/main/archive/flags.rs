@@ -4,14 +4,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::{binaries, process};
 
 use super::{archive, submit, url};
 
 #[test_support::test]
 async fn last_is_an_index_and_tail_is_a_count() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     for numbers in [1..=4, 5..=6] {
         submit(&cluster, numbers).await;
         archive(&cluster, &["--once"]).await.expect(0, &[]);
@@ -27,14 +27,14 @@ async fn last_is_an_index_and_tail_is_a_count() {
         assert_eq!(read.expect(0, &[]).text().lines().collect::<Vec<_>>(), expected);
     }
     for flags in [["--first", "5", "--last", "3"], ["--first", "5", "--tail", "3"]] {
-        let refused = archive(&cluster, &[&["read"], &flags[..]].concat()).await;
-        refused.expect(2, &[flags[0], flags[2]]);
+        let rejected = archive(&cluster, &[&["read"], &flags[..]].concat()).await;
+        rejected.expect(2, &[flags[0], flags[2]]);
     }
 }
 
 #[test_support::test]
 async fn period_is_spelled_out_with_a_warning_if_it_is_short() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 1..=2).await;
     let short = archive(&cluster, &["--once", "--keep", "6m"]).await;
     short.expect(0, &["read as 6 minutes", "shorter than the snapshot interval"]);
@@ -46,7 +46,7 @@ async fn period_is_spelled_out_with_a_warning_if_it_is_short() {
 
 #[test_support::test]
 async fn files_and_directories_follow_the_umask() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 1..=2).await;
     let raftctl = binaries::path("raftctl").display().to_string();
     let mut arguments = ["-c", r#"umask 027 && exec "$0" "$@""#, &raftctl]

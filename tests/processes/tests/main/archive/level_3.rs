@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use processes::cluster::{Cluster, Options};
-use processes::process::Finished;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::FinishedProcess;
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::{names, segment};
 use serde_json::{Value, json as value};
@@ -11,7 +11,7 @@ use serde_json::{Value, json as value};
 use super::{archive, json, restore, submit};
 
 /// The operations that a command has printed as JSON.
-fn operations(printed: &Finished) -> Vec<Value> {
+fn operations(printed: &FinishedProcess) -> Vec<Value> {
     let text = printed.expect(0, &[]).text();
     let parse = |line| {
         let mut operation: Value = serde_json::from_str(line).expect("it is JSON");
@@ -24,16 +24,16 @@ fn operations(printed: &Finished) -> Vec<Value> {
     text.lines().map(parse).collect()
 }
 
-async fn watched(cluster: &Cluster) -> Vec<Value> {
+async fn watched(cluster: &TestCluster) -> Vec<Value> {
     operations(&cluster.raftctl(&["watch", "--from=1", "-o", "json"]).await)
 }
 
-async fn append(cluster: &Cluster, flags: &[&str]) -> Finished {
+async fn append(cluster: &TestCluster, flags: &[&str]) -> FinishedProcess {
     cluster.raftctl(&[&["submit"], flags].concat()).await
 }
 
 /// Operation 1, the submission of the operations 2 to 4, and operation 5.
-async fn append_orders(cluster: &Cluster) {
+async fn append_orders(cluster: &TestCluster) {
     for flags in [
         &["--subject=orders/1", "--header=type=placed", "placed"][..],
         &["--subject=orders/2", "--atomic", "a", "b", "c"],
@@ -44,7 +44,7 @@ async fn append_orders(cluster: &Cluster) {
     cluster.wait_until_executed(5).await;
 }
 
-async fn dry_run(cluster: &Cluster, at: &str) -> Finished {
+async fn dry_run(cluster: &TestCluster, at: &str) -> FinishedProcess {
     let directory = format!("--data-dir={}/unused", cluster.directory().display());
     archive(
         cluster,
@@ -64,7 +64,7 @@ async fn dry_run(cluster: &Cluster, at: &str) -> Finished {
 
 #[test_support::test]
 async fn attributes_survive_archive_and_restore_which_ends_with_a_submission() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     append_orders(&cluster).await;
     let original = watched(&cluster).await;
     assert_eq!(
@@ -106,9 +106,11 @@ async fn attributes_survive_archive_and_restore_which_ends_with_a_submission() {
 
 #[test_support::test]
 async fn cluster_that_retains_all_operations_gets_them_back_despite_keep() {
-    let mut options = Options::quick().of(1).with_node_flags(&["--retain-all"]);
+    let mut options = TestClusterConfig::quick()
+        .of(1)
+        .with_node_flags(&["--retain-all"]);
     options.replicator_flags.push("--retain-all".to_owned());
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     append_orders(&cluster).await;
     let mut deleted = String::new();
     for round in 1..=3 {
@@ -142,7 +144,7 @@ async fn cluster_that_retains_all_operations_gets_them_back_despite_keep() {
 }
 
 /// Writes the object that an archiver without feature level 3 writes for the operations after the first `archived`.
-async fn archive_without_attributes(cluster: &Cluster, archived: usize) {
+async fn archive_without_attributes(cluster: &TestCluster, archived: usize) {
     let id = cluster.status(1).await.expect("it runs").cluster_id;
     let mut positions = vec![ArchivePosition::default()];
     let mut log = Vec::new();
@@ -171,7 +173,7 @@ async fn archive_without_attributes(cluster: &Cluster, archived: usize) {
 
 #[test_support::test]
 async fn operations_of_an_earlier_archiver_are_archived_again_or_restored_with_a_warning() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     append_orders(&cluster).await;
     archive_without_attributes(&cluster, 0).await;
     archive(&cluster, &["--once"]).await.expect(0, &[]);

@@ -4,33 +4,35 @@ use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::events;
-use processes::machines::{Kind, Machines};
-use processes::orders::Event;
-use processes::process::{self, Finished};
-use processes::released::{Released, Version};
-use processes::volume::{self, Volume};
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
+use processes::orders::SampleOrderEvent;
+use processes::process::{self, FinishedProcess};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use raftlog_client::{Append, Options as ClientOptions};
 use raftlog_proto::v1::LoggedOperation;
 use serde_json::{Value, json as value};
 
 use super::{archive, json, lose_all_data, url};
-use crate::consumers::Consumer;
-use crate::http_api::client::Http;
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::TestHttpClient;
 
-fn event_store() -> Options {
-    let mut options = Options::quick().of(1).with_node_flags(&["--retain-all"]);
+fn event_store() -> TestClusterConfig {
+    let mut options = TestClusterConfig::quick()
+        .of(1)
+        .with_node_flags(&["--retain-all"]);
     options.replicator_flags.push("--retain-all".to_owned());
     options
 }
 
 /// Appends these events as one submission, and returns the length of their data.
-async fn append_orders(cluster: &Cluster, numbers: Range<u64>) -> u64 {
-    let events: Vec<_> = numbers.clone().map(Event::new).collect();
+async fn append_orders(cluster: &TestCluster, numbers: Range<u64>) -> u64 {
+    let events: Vec<_> = numbers.clone().map(SampleOrderEvent::new).collect();
     let bytes = events.iter().map(|event| event.data.len() as u64).sum();
-    let append = Append::new(events.into_iter().map(Event::into_operation));
+    let append = Append::new(events.into_iter().map(SampleOrderEvent::into_operation));
     cluster
         .client(ClientOptions::default())
         .append(append)
@@ -41,13 +43,13 @@ async fn append_orders(cluster: &Cluster, numbers: Range<u64>) -> u64 {
 }
 
 /// The directory with the segments of the running cluster.
-async fn segments(cluster: &Cluster) -> PathBuf {
+async fn segments(cluster: &TestCluster) -> PathBuf {
     let id = cluster.status(1).await.unwrap().cluster_id;
     cluster.directory().join(format!("archive/{id:016x}/level3/log"))
 }
 
 /// The operations from `first` on, without their resume tokens, which name the cluster.
-async fn history(cluster: &Cluster, node: u32, first: u64) -> Vec<LoggedOperation> {
+async fn history(cluster: &TestCluster, node: u32, first: u64) -> Vec<LoggedOperation> {
     let request = raftlog_proto::v1::ReadRequest {
         from_index: first,
         ..Default::default()
@@ -65,7 +67,7 @@ async fn history(cluster: &Cluster, node: u32, first: u64) -> Vec<LoggedOperatio
     log
 }
 
-async fn restore_both(cluster: &mut Cluster, more: &[&str]) -> Finished {
+async fn restore_both(cluster: &mut TestCluster, more: &[&str]) -> FinishedProcess {
     let node = format!("--data-dir={}", cluster.node(1).directory().display());
     let replicator = format!(
         "--replicator-data-dir={}",
@@ -75,7 +77,7 @@ async fn restore_both(cluster: &mut Cluster, more: &[&str]) -> Finished {
     archive(cluster, &[&flags, more].concat()).await
 }
 
-async fn add_member(cluster: &mut Cluster) -> u32 {
+async fn add_member(cluster: &mut TestCluster) -> u32 {
     let node = cluster.start_new_node().await;
     let address = cluster.address(node).to_string();
     cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);
@@ -84,9 +86,11 @@ async fn add_member(cluster: &mut Cluster) -> u32 {
 
 #[test_support::test]
 async fn a_restored_replicator_serves_readers_consumers_and_new_members() {
-    let mut cluster = Cluster::start(event_store()).await;
-    let http = Http::at(cluster.address(1));
-    let consumer = Consumer::new(&http, "c").create(value!({"start": "first"})).await;
+    let mut cluster = TestCluster::start(event_store()).await;
+    let http = TestHttpClient::at(cluster.address(1));
+    let consumer = ConsumerHttpClient::new(&http, "c")
+        .create(value!({"start": "first"}))
+        .await;
     let payload = append_orders(&cluster, 0..500).await + append_orders(&cluster, 500..600).await;
     let original = history(&cluster, 1, 1).await;
     let watched = cluster.raftctl(&["watch", "--from=1", "--output=json"]).await;
@@ -140,7 +144,7 @@ async fn a_restored_replicator_serves_readers_consumers_and_new_members() {
 
 #[test_support::test]
 async fn a_history_that_begins_later_is_restored_with_an_erasure_and_copied() {
-    let mut cluster = Cluster::start(event_store()).await;
+    let mut cluster = TestCluster::start(event_store()).await;
     for numbers in [0..10, 10..20, 20..200] {
         append_orders(&cluster, numbers).await;
         archive(&cluster, &["--once"]).await.expect(0, &[]);
@@ -176,9 +180,9 @@ async fn a_history_that_begins_later_is_restored_with_an_erasure_and_copied() {
 #[test_support::test]
 async fn a_state_machine_starts_from_the_newest_snapshot_of_a_moved_history() {
     let mut options = event_store();
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+    let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
     machines.start_all();
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     for number in 1..=20 {
         cluster.submit(1, format!("put {number} x")).await.unwrap();
         if number % 10 == 0 {
@@ -211,13 +215,13 @@ async fn a_state_machine_starts_from_the_newest_snapshot_of_a_moved_history() {
 
 #[test_support::test]
 async fn a_restore_fits_a_volume_that_is_smaller_than_the_history() {
-    let volumes = Volume::mount_each(1, 32);
+    let volumes = TestVolume::mount_each(1, 32);
     let mut options = event_store();
     options.replicator_flags.push("--executor=none".to_owned());
-    let large = Cluster::start(options.clone()).await;
+    let large = TestCluster::start(options.clone()).await;
     for number in 1..=40 {
         large
-            .submit(1, Event::new(number).data.repeat(2_800))
+            .submit(1, SampleOrderEvent::new(number).data.repeat(2_800))
             .await
             .unwrap();
         // The only snapshot is that of the first operation.
@@ -227,7 +231,7 @@ async fn a_restore_fits_a_volume_that_is_smaller_than_the_history() {
         }
     }
     options.volumes = volume::directories(&volumes);
-    let mut small = Cluster::prepare(options).await;
+    let mut small = TestCluster::prepare(options).await;
     fs::rename(
         large.directory().join("archive"),
         small.directory().join("archive"),
@@ -240,7 +244,7 @@ async fn a_restore_fits_a_volume_that_is_smaller_than_the_history() {
     restore_both(&mut small, &[])
         .await
         .expect(1, &["are incomplete: empty both"]);
-    volumes[&1].make_room();
+    volumes[&1].free_space();
     small.node(1).delete_directory();
     small.replicator(1).delete_directory();
     restore_both(&mut small, &[]).await.expect(0, &[]);
@@ -252,7 +256,7 @@ async fn a_restore_fits_a_volume_that_is_smaller_than_the_history() {
 
 #[test_support::test]
 async fn version_0_3_reads_the_archive_until_the_raise_and_then_stops_without_damage() {
-    let release = Released::unpack(Version::V0_3);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
     let cluster = release.start_upgraded(event_store()).await;
     let url = url(&cluster);
     let released = async |more: &[&str]| {
@@ -284,10 +288,10 @@ async fn version_0_3_reads_the_archive_until_the_raise_and_then_stops_without_da
             &["verify"],
             &["restore", &node, "--id=1", "--yes"],
         ] {
-            let refused = released(command).await;
-            let said = refused.text() + &refused.stderr.concat();
+            let rejected = released(command).await;
+            let said = rejected.text() + &rejected.stderr.concat();
             assert!(
-                refused.code == 1 && said.contains("use a newer binary"),
+                rejected.code == 1 && said.contains("use a newer binary"),
                 "{command:?}: {said}"
             );
         }

@@ -1,14 +1,14 @@
 //! Operations with more than 16 headers, which need feature level 5.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::process;
-use processes::released::{Released, Version};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use serde_json::{Map, Value, json};
 
 use super::{archive, restore, url};
-use crate::consumers::Consumer;
-use crate::http_api::client::{Answer, Http};
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::{TestHttpClient, TestHttpResponse};
 
 /// Each header has a name of two bytes, and an empty value.
 fn headers(count: usize) -> impl Iterator<Item = (String, String)> {
@@ -16,24 +16,26 @@ fn headers(count: usize) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Appends a submission whose operations have 1 KiB each, with their headers.
-async fn append(http: &Http, operations: usize, header_count: usize) -> Answer {
+async fn append(http: &TestHttpClient, operations: usize, header_count: usize) -> TestHttpResponse {
     let headers: Map<_, _> = headers(header_count)
         .map(|(name, value)| (name, Value::from(value)))
         .collect();
     let operation = json!({"data": "x".repeat(1_024 - 2 * header_count), "headers": headers});
     let submission = json!({"operations": vec![operation; operations]});
-    http.ask("POST /v1/submissions", &[], submission.to_string())
+    http.request("POST /v1/submissions", &[], submission.to_string())
         .await
 }
 
 #[test_support::test]
 async fn largest_submission_is_stored_leased_archived_and_restored() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let http = Http::at(cluster.address(1));
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let http = TestHttpClient::at(cluster.address(1));
     append(&http, 1_024, 32).await.json(200);
     let original = http.get("/v1/operations").await.lines();
     assert_eq!(original[1_023]["headers"].as_object().unwrap().len(), 32);
-    let consumer = Consumer::new(&http, "c").create(json!({"start": "first"})).await;
+    let consumer = ConsumerHttpClient::new(&http, "c")
+        .create(json!({"start": "first"}))
+        .await;
     assert_eq!(
         consumer.lease("").await["operations"][0]["headers"],
         original[0]["headers"]
@@ -47,10 +49,10 @@ async fn largest_submission_is_stored_leased_archived_and_restored() {
     cluster.wait_for_level(1, 6).await;
 }
 
-/// Only the submission with many headers is refused, also if it shares its request with another.
-async fn refuse_below_level_5(cluster: &Cluster) {
-    let refusal = append(&Http::at(cluster.address(1)), 1, 17).await;
-    assert_eq!(refusal.problem(503, "FEATURE_UNAVAILABLE")["appended"], "no");
+/// Only the submission with many headers is rejected, also if it shares its request with another.
+async fn reject_below_level_5(cluster: &TestCluster) {
+    let rejection = append(&TestHttpClient::at(cluster.address(1)), 1, 17).await;
+    assert_eq!(rejection.problem(503, "FEATURE_UNAVAILABLE")["appended"], "no");
     let submissions = [17, 16].map(|count| v1::AppendSubmission {
         operations: vec![v1::NewOperation {
             data: "x".into(),
@@ -73,8 +75,8 @@ async fn refuse_below_level_5(cluster: &Cluster) {
 
 #[test_support::test]
 async fn many_headers_wait_for_level_5_and_stop_a_released_archiver_without_damage() {
-    let release = Released::unpack(Version::V0_3);
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     cluster.node(1).install_from(&release.path("raft-node"));
     cluster.start_all();
     cluster.wait_for_level(1, 4).await;
@@ -82,7 +84,7 @@ async fn many_headers_wait_for_level_5_and_stop_a_released_archiver_without_dama
     cluster.node(1).install("raft-node");
     cluster.start_all();
     cluster.wait_until_ready().await;
-    refuse_below_level_5(&cluster).await;
+    reject_below_level_5(&cluster).await;
 
     let released = async |arguments: &[&str]| {
         process::run(&release.path("raftctl"), &cluster.with_addresses(arguments), b"").await
@@ -91,7 +93,9 @@ async fn many_headers_wait_for_level_5_and_stop_a_released_archiver_without_dama
     let once = ["archive", "--to", &url, "--once"];
     released(&once).await.expect(0, &[]);
     cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
-    append(&Http::at(cluster.address(1)), 1, 32).await.json(200);
+    append(&TestHttpClient::at(cluster.address(1)), 1, 32)
+        .await
+        .json(200);
     cluster.wait_until_executed(2).await;
 
     released(&["watch", "--from=2", "-o", "json"])

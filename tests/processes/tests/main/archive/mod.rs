@@ -11,30 +11,30 @@ mod many_headers;
 mod repairs;
 mod rewinds;
 
-use processes::cluster::{Cluster, Options};
-use processes::machines::{Kind, Machines};
-use processes::process::Finished;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
+use processes::process::FinishedProcess;
 use processes::wait::eventually;
 use raftlog_client::{Options as ClientOptions, WaitFor};
 use serde_json::Value;
 
 /// The URL of the archive in the directory of a cluster.
-fn url(cluster: &Cluster) -> String {
+fn url(cluster: &TestCluster) -> String {
     format!("file://{}/archive", cluster.directory().display())
 }
 
-async fn archive(cluster: &Cluster, more: &[&str]) -> Finished {
+async fn archive(cluster: &TestCluster, more: &[&str]) -> FinishedProcess {
     let url = url(cluster);
     cluster
         .raftctl(&[&["archive", "--to", &url], more].concat())
         .await
 }
 
-fn json(of: &Finished) -> Value {
+fn json(of: &FinishedProcess) -> Value {
     serde_json::from_str(&of.expect(0, &[]).text()).expect("it is JSON")
 }
 
-async fn submit(cluster: &Cluster, numbers: std::ops::RangeInclusive<u64>) {
+async fn submit(cluster: &TestCluster, numbers: std::ops::RangeInclusive<u64>) {
     let lines: Vec<String> = numbers.map(|number| format!("operation-{number}")).collect();
     let submitted = cluster
         .raftctl_with(&["submit", "--stdin"], lines.join("\n").as_bytes())
@@ -43,11 +43,11 @@ async fn submit(cluster: &Cluster, numbers: std::ops::RangeInclusive<u64>) {
 }
 
 /// Replaces all data of a cluster by a restored node 1, and starts it with its replicator, without waiting for them.
-async fn restore(cluster: &mut Cluster, at: &str) -> Value {
+async fn restore(cluster: &mut TestCluster, at: &str) -> Value {
     restore_with(cluster, &["--at", at]).await
 }
 
-async fn restore_with(cluster: &mut Cluster, more: &[&str]) -> Value {
+async fn restore_with(cluster: &mut TestCluster, more: &[&str]) -> Value {
     let directory = lose_all_data(cluster).await;
     let flags = [
         "restore",
@@ -66,7 +66,7 @@ async fn restore_with(cluster: &mut Cluster, more: &[&str]) -> Value {
 }
 
 /// Returns the data directory of node 1.
-async fn lose_all_data(cluster: &mut Cluster) -> String {
+async fn lose_all_data(cluster: &mut TestCluster) -> String {
     cluster.kill_all().await;
     for node in cluster.numbers() {
         cluster.node(node).delete_directory();
@@ -80,7 +80,7 @@ async fn lose_all_data(cluster: &mut Cluster) -> String {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn archive_is_complete_after_kills_and_restores_a_cluster() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let url = url(&cluster);
     let load = cluster.load("load", 4, 3);
     for round in 1..=4 {
@@ -148,9 +148,9 @@ async fn archive_is_complete_after_kills_and_restores_a_cluster() {
 /// A state machine gets a snapshot and the operations after it, up to the target.
 #[test_support::test]
 async fn state_machine_is_restored_to_any_operation() {
-    let mut options = Options::quick().of(1);
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
-    let mut cluster = Cluster::start(options).await;
+    let mut options = TestClusterConfig::quick().of(1);
+    let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
+    let mut cluster = TestCluster::start(options).await;
     machines.start_all();
     let session = cluster
         .client(ClientOptions::default())
@@ -186,14 +186,14 @@ async fn state_machine_is_restored_to_any_operation() {
         cluster.wait_until_nodes_are_ready(&[1]).await;
         let client = cluster.client(ClientOptions::default());
         eventually("the state machine to answer", async || {
-            let answer = client
+            let response = client
                 .query("get n", false)
                 .await
                 .map_err(|error| error.to_string())?;
             let expected = format!("value {target}");
-            (answer.result == expected)
+            (response.result == expected)
                 .then_some(())
-                .ok_or(format!("{answer:?}"))
+                .ok_or(format!("{response:?}"))
         })
         .await;
     }
@@ -201,7 +201,7 @@ async fn state_machine_is_restored_to_any_operation() {
 
 #[test_support::test]
 async fn archive_commands_refuse_unusable_input() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     archive(&cluster, &["list"])
         .await
         .expect(1, &["no such directory"]);
@@ -249,7 +249,7 @@ async fn archive_commands_refuse_unusable_input() {
 /// The archiver runs from before the first operation until after a restore to an earlier operation.
 #[test_support::test]
 async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let nowhere = format!("file://{}", cluster.directory().display());
     cluster
         .raftctl(&["archive", "verify", &nowhere])
@@ -300,7 +300,7 @@ async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
 /// The operations up to a snapshot do not wait for the flush interval.
 #[test_support::test]
 async fn archive_is_restorable_after_a_kill_at_its_first_snapshot() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     cluster.wait_until_executed(5).await;
     let mut archiver = cluster.start_raftctl(
@@ -328,7 +328,7 @@ async fn archive_is_restorable_after_a_kill_at_its_first_snapshot() {
 /// The replicator keeps its directory, so the log of the recovered cluster continues at the same address.
 #[test_support::test]
 async fn recovered_cluster_is_archived_in_its_own_directory() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     cluster.wait_until_executed(5).await;
     let mut archiver = cluster.start_raftctl(
@@ -382,7 +382,7 @@ async fn recovered_cluster_is_archived_in_its_own_directory() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_restore_to_a_full_disk_leaves_no_identity() {
-    let volume = processes::volume::Volume::mount(16);
+    let volume = processes::volume::TestVolume::mount(16);
     let (cluster, _machines) = archive_large_state().await;
     let directory = volume.path().join("node");
     let flags = [
@@ -412,11 +412,11 @@ async fn large_state_is_restored() {
 }
 
 /// Snapshot and log each have several objects and many writes.
-async fn archive_large_state() -> (Cluster, Machines) {
-    let mut options = Options::quick().of(1);
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+async fn archive_large_state() -> (TestCluster, StateMachineProcesses) {
+    let mut options = TestClusterConfig::quick().of(1);
+    let mut machines = StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue);
     machines.start_all();
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     for number in 1..=40 {
         cluster
             .submit(1, format!("put {number} {}", "x".repeat(1_000_000)))

@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::PathBuf;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 
 use super::{archive, json, submit, url};
 
 /// Archives the operations 1 to 6 in three objects, with a snapshot after the first. Returns the file of the second.
-async fn three_objects(cluster: &Cluster) -> PathBuf {
+async fn three_objects(cluster: &TestCluster) -> PathBuf {
     for numbers in [1..=2, 3..=4, 5..=6] {
         submit(cluster, numbers).await;
         archive(cluster, &["--once"]).await.expect(0, &[]);
@@ -24,7 +24,7 @@ async fn three_objects(cluster: &Cluster) -> PathBuf {
 
 #[test_support::test]
 async fn single_run_fills_a_hole_after_the_newest_snapshot() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     fs::remove_file(three_objects(&cluster).await).expect("it exists");
     let repaired = archive(&cluster, &["--once"]).await;
     repaired.expect(0, &["operations 3 to 4 had disappeared"]);
@@ -35,7 +35,7 @@ async fn single_run_fills_a_hole_after_the_newest_snapshot() {
 /// As if the objects had been written below a mount that was away.
 #[test_support::test]
 async fn running_archiver_notices_at_its_next_write_that_objects_are_gone() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let second = three_objects(&cluster).await;
     let url = url(&cluster);
     let port = cluster.spare_port(0);

@@ -1,15 +1,15 @@
-//! A restore of a cluster that another has continued.
+//! Restores from the archive of a cluster that already has a successor.
 
 use std::fs;
 
-use processes::cluster::{Cluster, Options};
-use processes::process::Finished;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::FinishedProcess;
 use processes::{binaries, process};
 
 use super::{archive, json, restore_with, submit, url};
 
 /// Plans a restore as the first pod of a `RaftCluster` does whose `spec.archive` is the restored archive.
-async fn plan_for_operator(cluster: &Cluster, flags: &[&str]) -> Finished {
+async fn plan_for_operator(cluster: &TestCluster, flags: &[&str]) -> FinishedProcess {
     let url = url(cluster);
     let arguments = [&["archive", "--from", &url], flags].concat();
     process::run_with(
@@ -24,7 +24,7 @@ async fn plan_for_operator(cluster: &Cluster, flags: &[&str]) -> Finished {
 #[test_support::test]
 async fn a_restore_behind_a_descendant_warns_people_and_is_refused_to_the_operator() {
     const LOSS: &str = "would lose the newer operations 4 to 5";
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 1..=3).await;
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     let parent = json(&archive(&cluster, &["list", "-o", "json"]).await);

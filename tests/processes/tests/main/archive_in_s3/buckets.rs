@@ -6,19 +6,24 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use axum::http::Method;
 use axum::http::request::Parts;
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess};
 
 use super::stand_in::{self, S3, header};
 use super::{URL, json, submit};
 
-async fn start() -> Cluster {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+async fn start() -> TestCluster {
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     submit(&cluster, 3).await;
     cluster
 }
 
-async fn archive(cluster: &Cluster, endpoint: &str, flags: &[&str], more: &[(&str, &str)]) -> Finished {
+async fn archive(
+    cluster: &TestCluster,
+    endpoint: &str,
+    flags: &[&str],
+    more: &[(&str, &str)],
+) -> FinishedProcess {
     let variables = [
         ("AWS_ENDPOINT_URL", endpoint),
         ("AWS_ACCESS_KEY_ID", "id"),
@@ -41,12 +46,12 @@ async fn checksums_are_sent_only_to_a_bucket_that_needs_them() {
     for is_locked in [true, false] {
         let store = stand_in::start(S3, move |request: &Parts| {
             let has_checksum = header(request, "x-amz-checksum-sha256").is_some();
-            let refusal = if is_locked {
+            let rejection = if is_locked {
                 (400, "InvalidRequest", "")
             } else {
                 (501, "NotImplemented", "")
             };
-            (request.method == Method::PUT && has_checksum != is_locked).then_some(refusal)
+            (request.method == Method::PUT && has_checksum != is_locked).then_some(rejection)
         })
         .await;
         archive(&cluster, &store, &["--once"], &[])
@@ -57,14 +62,14 @@ async fn checksums_are_sent_only_to_a_bucket_that_needs_them() {
 
 #[test_support::test]
 async fn an_erasure_finishes_with_either_form_of_etag_or_the_first_start_warns() {
-    let mut options = Options::quick()
+    let mut options = TestClusterConfig::quick()
         .of(1)
         .with_node_flags(&["--retain-all", "--allow-erasure"]);
     options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     submit(&cluster, 3).await;
     let mut usable = Vec::new();
-    for (accepted, refusal) in [
+    for (accepted, rejection) in [
         (Some("\"1\""), (412, "PreconditionFailed", "")),
         (Some("1"), (412, "PreconditionFailed", "")),
         (Some("1"), (400, "InvalidArgument", "")),
@@ -73,7 +78,7 @@ async fn an_erasure_finishes_with_either_form_of_etag_or_the_first_start_warns()
     ] {
         let store = stand_in::start(S3, move |request: &Parts| {
             let tag = header(request, "if-match")?;
-            (Some(tag) != accepted).then_some(refusal)
+            (Some(tag) != accepted).then_some(rejection)
         })
         .await;
         let said = archive(&cluster, &store, &["--once"], &[])
@@ -126,16 +131,16 @@ async fn bucket_may_require_server_side_encryption() {
             is_denied.then_some((403, "AccessDenied", "an explicit deny"))
         })
         .await;
-        let refused = archive(&cluster, &store, &["--once"], &[]).await;
-        refused.expect(1, &["an explicit deny", "--sse", "kms:GenerateDataKey"]);
-        assert!(!refused.stderr[0].contains("s3:ListBucket"), "{refused:?}");
+        let rejected = archive(&cluster, &store, &["--once"], &[]).await;
+        rejected.expect(1, &["an explicit deny", "--sse", "kms:GenerateDataKey"]);
+        assert!(!rejected.stderr[0].contains("s3:ListBucket"), "{rejected:?}");
         archive(&cluster, &store, flags, variables)
             .await
             .expect(0, &["archived a snapshot"]);
     }
 }
 
-/// The stand-in is the proxy, so that no name is resolved.
+/// The mock bucket is the proxy, so that no name is resolved.
 #[test_support::test]
 async fn bucket_may_require_its_name_in_the_host() {
     let cluster = start().await;
@@ -162,8 +167,8 @@ async fn request_timeout_is_retried() {
     let cluster = start().await;
     let writes = Arc::new(AtomicU32::new(0));
     let store = stand_in::start(S3, move |request: &Parts| {
-        let is_refused = request.method == Method::PUT && writes.fetch_add(1, Ordering::Relaxed) < 3;
-        is_refused.then_some((400, "RequestTimeout", ""))
+        let is_rejected = request.method == Method::PUT && writes.fetch_add(1, Ordering::Relaxed) < 3;
+        is_rejected.then_some((400, "RequestTimeout", ""))
     })
     .await;
     archive(&cluster, &store, &["--once"], &[])
@@ -174,7 +179,7 @@ async fn request_timeout_is_retried() {
 #[test_support::test]
 async fn old_object_that_cannot_be_read_is_named_and_left_out() {
     const OLDEST: &str = "log/00000000000000000001";
-    for (refusal, words) in [
+    for (rejection, words) in [
         ((403, "InvalidObjectState", ""), "cold storage"),
         (
             (400, "KMS.DisabledException", "the key is disabled"),
@@ -185,7 +190,7 @@ async fn old_object_that_cannot_be_read_is_named_and_left_out() {
         let is_old = Arc::new(AtomicBool::new(false));
         let has_aged = Arc::clone(&is_old);
         let store = stand_in::start(S3, move |request: &Parts| {
-            (has_aged.load(Ordering::Relaxed) && request.uri.path().ends_with(OLDEST)).then_some(refusal)
+            (has_aged.load(Ordering::Relaxed) && request.uri.path().ends_with(OLDEST)).then_some(rejection)
         })
         .await;
         let run = async |flags: &[&str]| archive(&cluster, &store, flags, &[]).await;

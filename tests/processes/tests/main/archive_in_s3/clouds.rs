@@ -9,9 +9,9 @@ use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use processes::binaries;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished, Process};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess, TestProcess};
 use processes::wait::eventually;
 use ring::hmac;
 use test_support::requirements;
@@ -25,19 +25,19 @@ const ACCOUNT: (&str, &str) = ("AZURE_STORAGE_ACCOUNT_NAME", "shop");
 const ACCOUNT_KEY: &[u8] = b"a key of the test";
 
 /// Runs `raftctl archive` in an empty home directory.
-async fn archive(arguments: &[String], variables: &[(&str, &str)]) -> Finished {
+async fn archive(arguments: &[String], variables: &[(&str, &str)]) -> FinishedProcess {
     let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let variables = [&[("HOME", home.path().to_str().expect("UTF-8"))], variables].concat();
     process::run_with(binaries::path("raftctl"), arguments, &variables, &[]).await
 }
 
-async fn list(url: &str, flags: &[&str], variables: &[(&str, &str)]) -> Finished {
+async fn list(url: &str, flags: &[&str], variables: &[(&str, &str)]) -> FinishedProcess {
     let arguments = ["archive", "list", url].into_iter().chain(flags.iter().copied());
     archive(&arguments.map(str::to_owned).collect::<Vec<_>>(), variables).await
 }
 
 /// Archives three times, deletes old objects, checks the rest and restores its end.
-async fn use_archive(cluster: &Cluster, url: &str, variables: &[(&str, &str)]) {
+async fn use_archive(cluster: &TestCluster, url: &str, variables: &[(&str, &str)]) {
     let run = async |flags: &[&str]| {
         archive(
             &cluster.with_addresses(&[&["archive", "--to", url], flags].concat()),
@@ -92,7 +92,7 @@ async fn archive_in_google_cloud_storage_is_restored() {
         (!has_token).then_some((401, "AuthenticationRequired", ""))
     })
     .await;
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let url = "gs://backups/one";
     let text = key.to_string();
     let file = cluster.directory().join("key.json");
@@ -122,7 +122,7 @@ fn sas_token() -> String {
 #[test_support::test(ObjectStore)]
 async fn archive_in_azurite_is_restored() {
     let program = requirements::binary("azurite-blob");
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let port = cluster.spare_port(0);
     let key = BASE64_STANDARD.encode(ACCOUNT_KEY);
     let token = sas_token();
@@ -130,7 +130,7 @@ async fn archive_in_azurite_is_restored() {
         format!("--blobHost 127.0.0.1 --blobPort {port} --inMemoryPersistence --disableTelemetry --silent");
     let flags = flags.split(' ').collect::<Vec<_>>();
     let accounts = format!("{}:{key}", ACCOUNT.1);
-    let _azurite = Process::spawn_with(
+    let _azurite = TestProcess::spawn_with(
         "azurite",
         &program,
         &flags,
@@ -219,8 +219,8 @@ async fn metadata_services_are_asked_only_with_the_flag() {
     let allowed = [&addresses[..], &[("RAFTCTL_METADATA_CREDENTIALS", "true")]].concat();
     for url in ["s3://backups", "gs://backups", "az://backups"] {
         requests.store(0, Ordering::Relaxed);
-        let refused = list(url, &["--endpoint", &store], &addresses).await;
-        refused.expect(1, &["there are no credentials", "--metadata-credentials"]);
+        let rejected = list(url, &["--endpoint", &store], &addresses).await;
+        rejected.expect(1, &["there are no credentials", "--metadata-credentials"]);
         assert_eq!(requests.load(Ordering::Relaxed), 0, "{url}");
         let with_flag = list(url, &["--endpoint", &store, "--metadata-credentials"], &addresses).await;
         with_flag.expect(1, &["right credentials: true"]);
@@ -233,7 +233,7 @@ async fn metadata_services_are_asked_only_with_the_flag() {
 #[test_support::test]
 async fn workload_identity_of_azure_is_exchanged_or_its_refusal_is_shown() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let certificates = Certificates::create(&directory.path().join("tls"));
+    let certificates = TestCertificates::create(&directory.path().join("tls"));
     let ca = certificates.path("peer-ca.crt");
     let token = directory.path().join("token");
     fs::write(&token, "a-federated-token").expect("it can be written");

@@ -1,4 +1,4 @@
-//! Credentials from the service of a container platform, which a server on loopback stands for.
+//! Credentials from the service of a container platform, which a server on loopback mocks.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ async fn archiver_continues_once_expired_credentials_are_renewed() {
         if servers::header(head, "authorization") != Some(token) {
             return (403, String::new());
         }
-        // With this time, they are renewed for every request.
+        // The credentials have already expired, so they are renewed for every request.
         let issued = serde_json::json!({"AccessKeyId": key, "SecretAccessKey": SECRET, "Expiration": "2020-01-01T00:00:00Z"});
         (200, issued.to_string())
     }).await;

@@ -13,11 +13,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use processes::binaries;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished, Process};
-use processes::s3::S3;
-use processes::volume::Volume;
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess, TestProcess};
+use processes::s3::TestS3Server;
+use processes::volume::TestVolume;
 use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
 use rustix::process::Signal;
@@ -25,18 +25,18 @@ use serde_json::Value;
 
 const URL: &str = "s3://backups/clusters/one";
 
-fn json(of: &Finished) -> Value {
+fn json(of: &FinishedProcess) -> Value {
     serde_json::from_str(&of.expect(0, &[]).text()).expect("it is JSON")
 }
 
-async fn start() -> (Cluster, S3) {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+async fn start() -> (TestCluster, TestS3Server) {
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let directory = cluster.directory().join("s3");
-    let s3 = S3::start(&cluster, &directory, &[]).await;
+    let s3 = TestS3Server::start(&cluster, &directory, &[]).await;
     (cluster, s3)
 }
 
-async fn submit(cluster: &Cluster, count: u64) {
+async fn submit(cluster: &TestCluster, count: u64) {
     let lines: Vec<String> = (1..=count).map(|number| format!("operation-{number}")).collect();
     let submitted = cluster
         .raftctl_with(&["submit", "--stdin"], lines.join("\n").as_bytes())
@@ -44,7 +44,7 @@ async fn submit(cluster: &Cluster, count: u64) {
     submitted.expect(0, &[]);
 }
 
-async fn wait_for(archiver: &mut Process, mark: usize, beginning: &str) -> String {
+async fn wait_for(archiver: &mut TestProcess, mark: usize, beginning: &str) -> String {
     let is_wanted = |line: &str| line.starts_with(beginning);
     archiver.wait_for_line_after(mark, beginning, is_wanted).await
 }
@@ -68,7 +68,7 @@ fn files(directory: &Path, words: &str) -> Vec<PathBuf> {
 }
 
 /// Restores the operations up to `at` to a new directory.
-async fn restore(s3: &S3, cluster: &Cluster, at: u64) -> Finished {
+async fn restore(s3: &TestS3Server, cluster: &TestCluster, at: u64) -> FinishedProcess {
     let directory = cluster
         .directory()
         .join(format!("restored-{at}"))
@@ -94,9 +94,9 @@ async fn restore(s3: &S3, cluster: &Cluster, at: u64) -> Finished {
 /// Archivers, two at a time, and the store are killed under load. The archive has all operations once, and any of them can be restored.
 #[test_support::test(ObjectStore)]
 async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
-    let cluster = Cluster::start(Options::quick().of(3)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(3)).await;
     let directory = cluster.directory().join("s3");
-    let mut s3 = S3::start(&cluster, &directory, &[]).await;
+    let mut s3 = TestS3Server::start(&cluster, &directory, &[]).await;
     let load = cluster.load("load", 4, 5);
     let flags = ["--to", URL, "--flush-interval", "20ms"];
     for round in 1..=4 {
@@ -104,7 +104,7 @@ async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
         for archiver in &mut archivers {
             wait_for(archiver, 0, "archived the operations").await;
         }
-        let marks = archivers.each_ref().map(Process::mark);
+        let marks = archivers.each_ref().map(TestProcess::mark);
         s3.kill().await;
         load.wait_for_acknowledgements(round * 50).await;
         s3.restart().await;
@@ -143,12 +143,12 @@ async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
     }
 }
 
-/// A bucket without room, and a store that does not answer, delay the archive. Nothing is lost.
+/// A full bucket and an unresponsive store delay the archive. Nothing is lost.
 #[test_support::test(ObjectStore)]
 async fn archiver_waits_for_a_full_or_stopped_store() {
-    let volume = Volume::mount(8);
-    let cluster = Cluster::start(Options::quick().of(1)).await;
-    let mut s3 = S3::start(&cluster, &volume.path().join("s3"), &[]).await;
+    let volume = TestVolume::mount(8);
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let mut s3 = TestS3Server::start(&cluster, &volume.path().join("s3"), &[]).await;
     submit(&cluster, 10).await;
     let flags = ["--to", URL, "--flush-interval", "20ms"];
     let mut archiver = s3.start_archive("archiver", &cluster, &flags);
@@ -208,25 +208,25 @@ async fn refusals_of_s3_say_what_to_do() {
         (URL, ("AWS_CA_BUNDLE", "/no/such/file"), &["/no/such/file"]),
     ] {
         for flags in [&["--to", url, "--once"][..], &["list", url]] {
-            let refused = s3.archive_with(&cluster, flags, &[variable]).await;
-            refused.expect(1, words);
-            assert!(!refused.stderr[0].contains("a-secret"), "{refused:?}");
+            let rejected = s3.archive_with(&cluster, flags, &[variable]).await;
+            rejected.expect(1, words);
+            assert!(!rejected.stderr[0].contains("a-secret"), "{rejected:?}");
         }
     }
 }
 
 #[test_support::test(ObjectStore)]
 async fn certificate_of_s3_is_verified() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
-    let certificates = Certificates::create(&cluster.directory().join("tls"));
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let certificates = TestCertificates::create(&cluster.directory().join("tls"));
     let path = |name| certificates.path(name).display().to_string();
     let [cert, key, ca] = ["peer.crt", "peer.key", "peer-ca.crt"].map(path);
     let flags = ["--cert", &cert, "--key", &key];
     let directory = cluster.directory().join("s3");
-    let s3 = S3::start(&cluster, &directory, &flags).await;
+    let s3 = TestS3Server::start(&cluster, &directory, &flags).await;
     submit(&cluster, 3).await;
-    let refused = s3.archive(&cluster, &["--to", URL, "--once"]).await;
-    refused.expect(1, &["not trusted", "AWS_CA_BUNDLE"]);
+    let rejected = s3.archive(&cluster, &["--to", URL, "--once"]).await;
+    rejected.expect(1, &["not trusted", "AWS_CA_BUNDLE"]);
     let archived = s3
         .archive_with(&cluster, &["--to", URL, "--once"], &[("AWS_CA_BUNDLE", &ca)])
         .await;
@@ -264,8 +264,8 @@ async fn corrupt_objects_in_s3_are_named_and_not_restored() {
         let name = "log/00000000000000000006";
         let verified = s3.archive(&cluster, &["verify", URL]).await;
         verified.expect(1, &[name, "corrupt"]);
-        let refused = restore(&s3, &cluster, 8).await;
-        refused.expect(1, &[name, "corrupt"]);
+        let rejected = restore(&s3, &cluster, 8).await;
+        rejected.expect(1, &[name, "corrupt"]);
         assert!(!restored.exists(), "{case}");
     }
     fs::write(second, intact).expect("it can be written");
@@ -323,7 +323,7 @@ async fn old_objects_in_s3_are_deleted() {
     }
 }
 
-/// Both reach the point at which they need credentials, without the other on PATH.
+/// Both binaries reach the point at which they need credentials, without the other on PATH.
 #[test_support::test]
 async fn raftctl_and_its_alias_contain_the_client_for_s3() {
     for name in ["raftctl", "raftctl-archive"] {

@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 
 use processes::binaries;
-use processes::certificates::Certificates;
-use processes::process::{self, Finished};
+use processes::certificates::TestCertificates;
+use processes::process::{self, FinishedProcess};
 use tempfile::TempDir;
 
 use super::{URL, servers};
@@ -43,21 +43,21 @@ const FROM_STS: &str = "<AssumeRoleResponse><AssumeRoleResult><Credentials><Acce
     <SecretAccessKey>hush</SecretAccessKey><SessionToken>hush</SessionToken><Expiration>2200-01-01T00:00:00Z</Expiration>\
     </Credentials></AssumeRoleResult></AssumeRoleResponse>";
 
-struct Aws {
+struct MockAws {
     home: TempDir,
     variables: Vec<(&'static str, String)>,
     /// For each request, the service, and the key that signed it with its region.
     requests: Arc<Mutex<Vec<String>>>,
 }
 
-impl Aws {
+impl MockAws {
     async fn start() -> Self {
         let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         fs::create_dir_all(home.path().join(".aws/sso/cache")).expect("it can be created");
         for (file, text) in [(".aws/config", CONFIG), (SSO_CACHE, SSO_TOKEN)] {
             fs::write(home.path().join(file), text).expect("it can be written");
         }
-        let certificates = Certificates::create(&home.path().join("tls"));
+        let certificates = TestCertificates::create(&home.path().join("tls"));
         let requests = Arc::<Mutex<Vec<String>>>::default();
         let service = |name: &'static str, status, body: &'static str| {
             let requests = Arc::clone(&requests);
@@ -111,7 +111,7 @@ impl Aws {
     }
 
     /// Lists the archive, which fails at the latest at S3. Returns the requests too.
-    async fn list(&self, more: &[(&'static str, &str)]) -> (Finished, Vec<String>) {
+    async fn list(&self, more: &[(&'static str, &str)]) -> (FinishedProcess, Vec<String>) {
         let variables = self.variables.iter().map(|(name, value)| (*name, value.as_str()));
         let variables: Vec<_> = variables.chain(more.iter().copied()).collect();
         let listed = process::run_with(
@@ -134,7 +134,7 @@ impl Aws {
 
 #[test_support::test]
 async fn profiles_give_keys_regions_roles_and_sso() {
-    let aws = Aws::start().await;
+    let aws = MockAws::start().await;
     for (profile, expected) in [
         ("", &["container", "s3 container-key us-east-1"][..]),
         ("keys", &["s3 own-key us-east-1"]),
@@ -157,7 +157,7 @@ async fn profiles_give_keys_regions_roles_and_sso() {
 
 #[test_support::test]
 async fn metadata_service_is_never_asked_and_no_other_identity_is_used() {
-    let aws = Aws::start().await;
+    let aws = MockAws::start().await;
     fs::remove_file(aws.home.path().join(SSO_CACHE)).expect("it exists");
     for (variable, words) in [
         (
@@ -176,9 +176,9 @@ async fn metadata_service_is_never_asked_and_no_other_identity_is_used() {
 
 #[test_support::test]
 async fn roles_need_tls_and_explain_refusals() {
-    let aws = Aws::start().await;
+    let aws = MockAws::start().await;
     let plain = servers::http(|_| (200, FROM_STS.to_owned())).await;
-    let certificates = Certificates::create(&aws.home.path().join("other"));
+    let certificates = TestCertificates::create(&aws.home.path().join("other"));
     let denial = "<Code>AccessDenied</Code><Message>the reason</Message>";
     let denying = servers::https(&certificates, |_| (403, denial.to_owned())).await;
     let ca = certificates.path("peer-ca.crt").display().to_string();
@@ -203,8 +203,8 @@ async fn roles_need_tls_and_explain_refusals() {
 
 #[test_support::test]
 async fn refusal_of_a_web_identity_has_the_message_of_sts_without_the_token() {
-    let aws = Aws::start().await;
-    let certificates = Certificates::create(&aws.home.path().join("other"));
+    let aws = MockAws::start().await;
+    let certificates = TestCertificates::create(&aws.home.path().join("other"));
     let denial = "<Code>AccessDenied</Code><Message>Not authorized with hush-hush-token</Message>";
     let denying = servers::https(&certificates, |_| (403, denial.to_owned())).await;
     let ca = certificates.path("peer-ca.crt");
@@ -223,7 +223,7 @@ async fn refusal_of_a_web_identity_has_the_message_of_sts_without_the_token() {
 
 #[test_support::test]
 async fn broken_config_is_a_warning_unless_a_profile_is_chosen() {
-    let aws = Aws::start().await;
+    let aws = MockAws::start().await;
     fs::write(aws.home.path().join(".aws/config"), "[default\nhush").expect("it can be written");
     let keys = [
         ("AWS_ACCESS_KEY_ID", "own-key"),

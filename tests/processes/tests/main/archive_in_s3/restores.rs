@@ -5,12 +5,12 @@ use std::fs;
 use std::io::Write as _;
 use std::time::Duration;
 
-use processes::cluster::{Cluster, Options};
-use processes::history::Logged;
-use processes::machines::{Kind, Machines};
-use processes::s3::S3;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::history::OperationInLog;
+use processes::machines::{ExampleStateMachine, StateMachineProcesses};
+use processes::s3::TestS3Server;
 use processes::seed;
-use processes::wait::{PATIENCE, eventually};
+use processes::wait::{WAIT_TIMEOUT, eventually};
 use raftlog_application::entry::running_hash;
 use raftlog_client::{Options as ClientOptions, WaitFor};
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -49,34 +49,34 @@ async fn state_machine_has_its_original_state() {
 
 async fn check(test: &str, executor: &str) {
     let (_, mut random) = seed::announce(&format!("archive_in_s3::restores::{test}"));
-    let mut rig = Rig::start(executor).await;
-    let log = rig.archive_with_faults(&mut random).await;
+    let mut fixture = S3RestoreFixture::start(executor).await;
+    let log = fixture.archive_with_faults(&mut random).await;
     let mut restored = &log[..];
     for _ in 0..variables::number("RAFT_TEST_RESTORES").unwrap_or(RESTORES) {
         restored = &log[..random.random_range(1..=log.len())];
-        rig.restore(restored).await;
+        fixture.restore(restored).await;
     }
-    rig.add_member(restored.len() as u64).await;
+    fixture.add_member(restored.len() as u64).await;
 }
 
-fn patient() -> ClientOptions {
+fn long_timeout_options() -> ClientOptions {
     ClientOptions {
-        timeout: PATIENCE,
+        timeout: WAIT_TIMEOUT,
         ..ClientOptions::default()
     }
 }
 
-struct Rig {
-    s3: S3,
-    cluster: Cluster,
-    machines: Option<Machines>,
+struct S3RestoreFixture {
+    s3: TestS3Server,
+    cluster: TestCluster,
+    machines: Option<StateMachineProcesses>,
     /// A line with the index for each operation that `http` or `exec` executes. `log` has none.
     effects: Option<NamedTempFile>,
 }
 
-impl Rig {
+impl S3RestoreFixture {
     async fn start(executor: &str) -> Self {
-        let mut options = Options::quick().of(NODES);
+        let mut options = TestClusterConfig::quick().of(NODES);
         let effects = NamedTempFile::new().expect("a file");
         let path = effects.path().display().to_string();
         let flag = match executor {
@@ -101,11 +101,11 @@ impl Rig {
                 .replicator_flags
                 .extend([format!("--executor={executor}"), flag]);
         }
-        let mut machines =
-            (executor == "state-machine").then(|| Machines::beside(&mut options, Kind::KeyValue));
-        machines.iter_mut().for_each(Machines::start_all);
-        let cluster = Cluster::start(options).await;
-        let s3 = S3::start(&cluster, &cluster.directory().join("s3"), &[]).await;
+        let mut machines = (executor == "state-machine")
+            .then(|| StateMachineProcesses::beside(&mut options, ExampleStateMachine::KeyValue));
+        machines.iter_mut().for_each(StateMachineProcesses::start_all);
+        let cluster = TestCluster::start(options).await;
+        let s3 = TestS3Server::start(&cluster, &cluster.directory().join("s3"), &[]).await;
         Self {
             s3,
             cluster,
@@ -115,9 +115,12 @@ impl Rig {
     }
 
     /// Returns the log, in which operation N is `put key-N N`.
-    async fn archive_with_faults(&mut self, random: &mut ChaCha8Rng) -> Vec<Logged> {
+    async fn archive_with_faults(&mut self, random: &mut ChaCha8Rng) -> Vec<OperationInLog> {
         let Self { cluster, s3, .. } = self;
-        let session = cluster.client(patient()).session("writer", 1).expect("a session");
+        let session = cluster
+            .client(long_timeout_options())
+            .session("writer", 1)
+            .expect("a session");
         let (stop, writing) = oneshot::channel::<()>();
         // A member that is killed may miss two of the frequent snapshots, and then lacks the beginning of the log. The writer knows all of it.
         let writer = tokio::spawn(async move {
@@ -126,7 +129,7 @@ impl Rig {
                 let data = format!("put key-{number} {number}");
                 let committed = session.submit(data.clone()).await.expect("it is committed");
                 assert_eq!(committed.index, number);
-                log.push(Logged {
+                log.push(OperationInLog {
                     index: committed.index,
                     term: committed.term,
                     data: data.into(),
@@ -209,7 +212,7 @@ impl Rig {
     }
 
     /// Restores node 1 with these operations, and submits another.
-    async fn restore(&mut self, log: &[Logged]) {
+    async fn restore(&mut self, log: &[OperationInLog]) {
         self.lose_all_data().await;
         let target = log.len() as u64;
         let at = target.to_string();
@@ -240,7 +243,7 @@ impl Rig {
         // The session is forgotten: its first number is new again.
         let session = self
             .cluster
-            .client(patient())
+            .client(long_timeout_options())
             .session("writer", 1)
             .expect("a session");
         let next = session.submit_and_wait("put next 0", WaitFor::Executed).await;
@@ -270,10 +273,10 @@ impl Rig {
                 (format!("get key-{target}"), &format!("value {target}")),
             ] {
                 eventually(&query, async || {
-                    let answer = processes::machines::own_answer(&self.cluster, node, &query).await?;
-                    (answer.result == expected)
+                    let response = processes::machines::query_locally(&self.cluster, node, &query).await?;
+                    (response.result == expected)
                         .then_some(())
-                        .ok_or(format!("{answer:?}"))
+                        .ok_or(format!("{response:?}"))
                 })
                 .await;
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use processes::certificates::Certificates;
+use processes::certificates::TestCertificates;
 use rustls::ServerConfig;
 use rustls::sign::SingleCertAndKey;
 use tokio::io::{
@@ -37,14 +37,14 @@ pub(super) fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
         .map(|(_, value)| value)
 }
 
-/// Answers the head of each request with a status and a body.
+/// Responds to the head of each request with a status and a body.
 pub(super) async fn http(answer: impl Fn(&str) -> (u16, String) + Clone + Send + 'static) -> String {
     listen(move |stream| serve(stream, answer.clone())).await
 }
 
 /// Like [`http`], with the certificate of the members.
 pub(super) async fn https(
-    certificates: &Certificates,
+    certificates: &TestCertificates,
     answer: impl Fn(&str) -> (u16, String) + Clone + Send + 'static,
 ) -> String {
     let identity = raftlog_tls::key_pair(&certificates.path("peer.crt"), &certificates.path("peer.key"));

@@ -1,4 +1,4 @@
-//! A bucket in memory with the XML protocol that S3 and Google Cloud Storage share. It refuses what a test tells it to.
+//! A bucket in memory with the XML protocol that S3 and Google Cloud Storage share. It rejects what a test tells it to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -9,8 +9,8 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use tokio::net::TcpListener;
 
-/// The status, the code and the message of a refusal.
-pub(super) type Refusal = (u16, &'static str, &'static str);
+/// The status, the code and the message of a rejection.
+pub(super) type MockBucketRejection = (u16, &'static str, &'static str);
 
 /// The header, and its value, with which a write asks S3 not to overwrite.
 pub(super) const S3: (&str, &str) = ("if-none-match", "*");
@@ -24,13 +24,13 @@ pub(super) fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
 /// Serves the bucket `backups`, also as a proxy, and returns its URL.
 pub(super) async fn start(
     create_only: (&'static str, &'static str),
-    refuse: impl Fn(&Parts) -> Option<Refusal> + Clone + Send + Sync + 'static,
+    reject: impl Fn(&Parts) -> Option<MockBucketRejection> + Clone + Send + Sync + 'static,
 ) -> String {
     let objects = Arc::<Mutex<BTreeMap<String, Bytes>>>::default();
     let router =
-        axum::Router::new().fallback(async move |request: Parts, body: Bytes| match refuse(&request) {
-            Some(refusal) => refused(refusal),
-            None => answer(
+        axum::Router::new().fallback(async move |request: Parts, body: Bytes| match reject(&request) {
+            Some(rejection) => rejected(rejection),
+            None => respond(
                 &mut objects.lock().expect("no panic"),
                 create_only,
                 &request,
@@ -43,17 +43,17 @@ pub(super) async fn start(
     url
 }
 
-fn refused((status, code, message): Refusal) -> Response {
+fn rejected((status, code, message): MockBucketRejection) -> Response {
     let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
     (StatusCode::from_u16(status).expect("a status"), body).into_response()
 }
 
-/// Enough for the names in an archive.
+/// Decodes only the escapes that occur in the names of an archive.
 fn decoded(text: &str) -> String {
     text.replace("%2F", "/").replace("%2D", "-")
 }
 
-fn answer(
+fn respond(
     objects: &mut BTreeMap<String, Bytes>,
     (condition, value): (&str, &str),
     request: &Parts,
@@ -70,13 +70,13 @@ fn answer(
             list(objects, request.uri.query().unwrap_or_default()).into_response()
         }
         (&Method::PUT, Some(_)) if header(request, condition) == Some(value) => {
-            refused((412, "PreconditionFailed", ""))
+            rejected((412, "PreconditionFailed", ""))
         }
         (&Method::PUT, _) => {
             objects.insert(name.to_owned(), body);
             metadata.into_response()
         }
-        (_, None) => refused((404, "NoSuchKey", "")),
+        (_, None) => rejected((404, "NoSuchKey", "")),
         (&Method::DELETE, _) => {
             objects.remove(name);
             StatusCode::NO_CONTENT.into_response()

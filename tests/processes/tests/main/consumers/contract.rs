@@ -3,15 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::manual;
-use processes::process::Process;
+use processes::process::TestProcess;
 use processes::wait::holds_for;
 use serde_json::{Value, json};
 use test_support::requirements;
 
-use super::{Consumer, append_all, indexes, limits};
-use crate::http_api::client::Http;
+use super::{ConsumerHttpClient, append_all, indexes, limits};
+use crate::http_api::client::TestHttpClient;
 
 const NONE: Value = Value::Null;
 const PAGE: &str = "https://app.example";
@@ -19,18 +19,18 @@ const PAGE: &str = "https://app.example";
 #[test_support::test]
 async fn consumers_keep_their_contract_through_a_follower() {
     // The leader has to stay, or tokens would be lost.
-    let options = Options::with_timings("3s..4s", "100ms").of(3);
-    let cluster = Cluster::start(options.with_node_flags(&["--cors-origin", PAGE])).await;
+    let options = TestClusterConfig::with_timings("3s..4s", "100ms").of(3);
+    let cluster = TestCluster::start(options.with_node_flags(&["--cors-origin", PAGE])).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
-    let http = Http::at(cluster.address(follower));
+    let http = TestHttpClient::at(cluster.address(follower));
     let entries = async || cluster.status(leader).await.unwrap().last_log_index;
 
     let orders = declarations(&http).await;
     leases(&orders).await;
     commands(&orders).await;
-    // A command is answered after the checkpoint that has everything before it.
-    orders.ask("PUT", json!({"max_attempts": 9})).await.json(200);
+    // The response to a command follows the checkpoint that has everything before it.
+    orders.request("PUT", json!({"max_attempts": 9})).await.json(200);
     let before = (entries().await, orders.status().await);
     bad_input(&orders).await;
     assert_eq!((entries().await, orders.status().await), before);
@@ -39,7 +39,7 @@ async fn consumers_keep_their_contract_through_a_follower() {
         "an idle consumer writes nothing",
         async || {
             orders
-                .ask("PUT", json!({"max_attempts": 9, "start": "new"}))
+                .request("PUT", json!({"max_attempts": 9, "start": "new"}))
                 .await
                 .json(200);
             assert_eq!(orders.pull("wait=150ms").await, [NONE; 0]);
@@ -53,7 +53,7 @@ async fn consumers_keep_their_contract_through_a_follower() {
     other_pages(&orders).await;
     limits::check(&cluster, leader, follower).await;
     let pull = orders.waiting_pull().await;
-    assert_eq!(orders.ask("DELETE", NONE).await.status, 204);
+    assert_eq!(orders.request("DELETE", NONE).await.status, 204);
     pull.await.unwrap().problem(404, "NO_SUCH_CONSUMER");
     for line in [
         "GET",
@@ -63,17 +63,17 @@ async fn consumers_keep_their_contract_through_a_follower() {
         "POST /pause",
         "POST /resume",
     ] {
-        orders.ask(line, NONE).await.problem(404, "NO_SUCH_CONSUMER");
+        orders.request(line, NONE).await.problem(404, "NO_SUCH_CONSUMER");
     }
     shell_loop(&cluster, follower).await;
 }
 
-async fn declarations(http: &Http) -> Consumer {
+async fn declarations(http: &TestHttpClient) -> ConsumerHttpClient {
     assert_eq!(
         http.get("/v1/consumers").await.json(200),
         json!({"consumers": []})
     );
-    let orders = Consumer::new(http, "orders");
+    let orders = ConsumerHttpClient::new(http, "orders");
     let given = json!({"prefixes": ["orders/"], "start": "first"});
     let settings = json!({
         "name": "orders", "subjects": [], "prefixes": ["orders/"], "order": "subject", "start": "first", "lease_timeout": "30s",
@@ -89,23 +89,23 @@ async fn declarations(http: &Http) -> Consumer {
         .as_object_mut()
         .unwrap()
         .extend(settings.as_object().unwrap().clone());
-    assert_eq!(orders.ask("PUT", given.clone()).await.json(201), expected);
+    assert_eq!(orders.request("PUT", given.clone()).await.json(201), expected);
     for again in [given, settings, json!({}), json!({"start": {"index": 999}})] {
-        assert_eq!(orders.ask("PUT", again).await.json(200), expected);
+        assert_eq!(orders.request("PUT", again).await.json(200), expected);
     }
     for (line, other) in [
         ("PUT", json!({"prefixes": ["users/"]})),
         ("PUT", json!({"subjects": []})),
         ("PUT ?update=true", json!({"order": "log"})),
     ] {
-        orders.ask(line, other).await.problem(409, "CONSUMER_DIFFERS");
+        orders.request(line, other).await.problem(409, "CONSUMER_DIFFERS");
     }
     assert_eq!(
         http.get("/v1/consumers").await.json(200),
         json!({"consumers": [expected]})
     );
     let changed = orders
-        .ask("PUT", json!({"lease_timeout": "3600s", "backoff_min": "30m"}))
+        .request("PUT", json!({"lease_timeout": "3600s", "backoff_min": "30m"}))
         .await
         .json(200);
     assert_eq!(
@@ -120,9 +120,9 @@ async fn declarations(http: &Http) -> Consumer {
 }
 
 /// Leaves `orders/a` waiting at operation 3, and `orders/b` parked at 4.
-async fn leases(orders: &Consumer) {
+async fn leases(orders: &ConsumerHttpClient) {
     assert_eq!(
-        orders.ask("POST /pull?wait=0s", json!({})).await.json(200),
+        orders.request("POST /pull?wait=0s", json!({})).await.json(200),
         json!({"leases": []})
     );
     append_all(
@@ -183,7 +183,7 @@ async fn leases(orders: &Consumer) {
     assert!(!orders.end(&json!({"token": "unknown"}), json!({})).await);
 }
 
-async fn commands(orders: &Consumer) {
+async fn commands(orders: &ConsumerHttpClient) {
     let waiting = json!({
         "subject": "orders/a", "index": 3, "state": "waiting", "attempts": 2, "error": "down", "worker": null, "leased_since": null,
         "waits_for": null, "suspect": false,
@@ -193,11 +193,11 @@ async fn commands(orders: &Consumer) {
         "waits_for": null, "suspect": false,
     });
     assert_eq!(
-        orders.ask("GET /queues", NONE).await.json(200),
+        orders.request("GET /queues", NONE).await.json(200),
         json!({"queues": [waiting, parked]})
     );
     assert_eq!(
-        orders.ask("GET /queues?limit=1", NONE).await.json(200),
+        orders.request("GET /queues?limit=1", NONE).await.json(200),
         json!({"queues": [waiting], "more": true})
     );
     for parameters in ["state=parked", "after=3"] {
@@ -210,7 +210,7 @@ async fn commands(orders: &Consumer) {
         ("POST /retry", json!({"all": true}), 0),
     ] {
         assert_eq!(
-            orders.ask(line, body).await.json(200),
+            orders.request(line, body).await.json(200),
             json!({"queues": queues}),
             "{line}"
         );
@@ -220,7 +220,7 @@ async fn commands(orders: &Consumer) {
     assert_eq!(delivered, [4, 5]);
 
     let reset = orders
-        .ask("POST /reset", json!({"start": {"index": 5}}))
+        .request("POST /reset", json!({"start": {"index": 5}}))
         .await
         .json(200);
     assert_eq!(
@@ -233,7 +233,7 @@ async fn commands(orders: &Consumer) {
     orders.wait_for(json!({"pending": 0, "position": 5})).await;
 }
 
-async fn bad_input(orders: &Consumer) {
+async fn bad_input(orders: &ConsumerHttpClient) {
     let ack = |name: &str, value: Value| json!({"acks": [{"token": "t", name: value}]});
     for (line, body) in [
         ("PUT", NONE),
@@ -308,35 +308,35 @@ async fn bad_input(orders: &Consumer) {
         ("POST /redeliver", json!({"subject": "orders/\n", "from": 1})),
         ("POST /redeliver", json!({"subject": "other", "from": 1})),
     ] {
-        let answer = orders.ask(line, body).await;
-        assert_eq!(answer.status, 400, "{line}: {answer:?}");
-        answer.problem(400, "INVALID_REQUEST");
+        let response = orders.request(line, body).await;
+        assert_eq!(response.status, 400, "{line}: {response:?}");
+        response.problem(400, "INVALID_REQUEST");
     }
     let long = "w".repeat(65);
     for names in [&[long.as_str()][..], &["caf\u{e9}"], &["a\tb"], &["a", "b"]] {
         let headers: Vec<_> = names.iter().map(|name| ("raftlog-worker", *name)).collect();
         for line in ["PUT /v1/consumers/orders", "POST /v1/consumers/orders/pull"] {
-            let answer = orders.http.ask(line, &headers, "{}").await;
-            answer.problem(400, "INVALID_REQUEST");
+            let response = orders.http.request(line, &headers, "{}").await;
+            response.problem(400, "INVALID_REQUEST");
         }
     }
     orders
-        .ask("GET /pull", NONE)
+        .request("GET /pull", NONE)
         .await
         .problem(405, "INVALID_REQUEST");
     orders
-        .ask("PUT", json!({"owner": "a".repeat(300_000)}))
+        .request("PUT", json!({"owner": "a".repeat(300_000)}))
         .await
         .problem(413, "INVALID_REQUEST");
     let conditional = orders
         .http
-        .ask("DELETE /v1/consumers/orders", &[("if-match", "*")], "")
+        .request("DELETE /v1/consumers/orders", &[("if-match", "*")], "")
         .await;
     conditional.problem(400, "INVALID_REQUEST");
 }
 
-async fn starts_and_filters(http: &Http) {
-    let new = Consumer::new(http, "new");
+async fn starts_and_filters(http: &TestHttpClient) {
+    let new = ConsumerHttpClient::new(http, "new");
     let new = new
         .create(json!({"start": "new", "order": "log", "lease_timeout": "1s", "backoff_min": "1ms"}))
         .await;
@@ -354,7 +354,7 @@ async fn starts_and_filters(http: &Http) {
     assert!(!new.end(&lease, json!({})).await);
 
     let start = json!({"time": lease["operations"][0]["time"]});
-    let timed = Consumer::new(http, "timed");
+    let timed = ConsumerHttpClient::new(http, "timed");
     let timed = timed
         .create(json!({"start": start, "subjects": ["other", "y"], "max_attempts": 1}))
         .await;
@@ -367,7 +367,7 @@ async fn starts_and_filters(http: &Http) {
         ("PUT ?update=true", json!({"subjects": ["x"]})),
         ("PUT", json!({"subjects": ["z"], "update": true})),
     ] {
-        let updated = timed.ask(line, body.clone()).await.json(200);
+        let updated = timed.request(line, body.clone()).await.json(200);
         assert_eq!(
             (&updated["subjects"], &updated["parked"]),
             (&body["subjects"], &json!(0))
@@ -377,7 +377,7 @@ async fn starts_and_filters(http: &Http) {
     assert_eq!(timed.consume(1).await, [index]);
 }
 
-async fn other_pages(orders: &Consumer) {
+async fn other_pages(orders: &ConsumerHttpClient) {
     let http = &orders.http;
     for line in [
         "PUT /v1/consumers/orders",
@@ -389,7 +389,7 @@ async fn other_pages(orders: &Consumer) {
             ("sec-fetch-site", "cross-site"),
             ("host", "other.example"),
         ] {
-            http.ask(line, &[header], "").await.problem(403, "FORBIDDEN");
+            http.request(line, &[header], "").await.problem(403, "FORBIDDEN");
         }
     }
     let asks = [
@@ -397,7 +397,7 @@ async fn other_pages(orders: &Consumer) {
         ("access-control-request-method", "DELETE"),
         ("access-control-request-headers", "raftlog-worker"),
     ];
-    let preflight = http.ask("OPTIONS /v1/consumers/orders", &asks, "").await;
+    let preflight = http.request("OPTIONS /v1/consumers/orders", &asks, "").await;
     assert_eq!(
         preflight.headers["access-control-allow-methods"],
         "GET, HEAD, POST, PUT, DELETE"
@@ -407,7 +407,7 @@ async fn other_pages(orders: &Consumer) {
         "raftlog-worker"
     );
     let listed = http
-        .ask("PUT /v1/consumers/orders", &[("origin", PAGE)], "{}")
+        .request("PUT /v1/consumers/orders", &[("origin", PAGE)], "{}")
         .await;
     assert_eq!(
         (listed.status, &listed.headers["access-control-allow-origin"]),
@@ -416,13 +416,13 @@ async fn other_pages(orders: &Consumer) {
 }
 
 /// The worker of the manual.
-async fn shell_loop(cluster: &Cluster, node: u32) {
+async fn shell_loop(cluster: &TestCluster, node: u32) {
     let _installed = ["curl", "jq"].map(requirements::binary);
     let script = manual::blocks("docs/reference/consumers.md", "shell").remove(0);
     let script = script.replace("localhost:5001", &cluster.address(node).to_string());
-    let mailer = Consumer::at(cluster, node, "mailer");
+    let mailer = ConsumerHttpClient::at(cluster, node, "mailer");
     mailer.http.append("users/1", "joined").await;
-    let mut worker = Process::spawn("worker", Path::new("/bin/sh"), &["-c", &script]);
+    let mut worker = TestProcess::spawn("worker", Path::new("/bin/sh"), &["-c", &script]);
     worker.wait_for_line("users/1 joined").await;
     mailer.http.append("users/1", "left").await;
     worker.wait_for_line("users/1 left").await;

@@ -1,16 +1,16 @@
-//! Consumers that lag on purpose.
+//! Consumers with a delivery delay.
 
 use std::time::{Duration, SystemTime};
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 use raftlog_client::Options as ClientOptions;
 use serde_json::{Value, json};
 
-use super::{Consumer, append_all, indexes, workers};
+use super::{ConsumerHttpClient, append_all, indexes, workers};
 
-/// The time of the log and this process read the same clock, but at different moments.
+/// Log time and this process use the same clock, but read it at different moments.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(100);
 
 fn time_of(text: &Value) -> SystemTime {
@@ -47,20 +47,23 @@ async fn operations_are_scheduled_until_their_delay_has_passed() {
     let worker = consumer.as_worker("new");
     let shorter = json!({"delay": "1ms"});
     worker
-        .ask("PUT", shorter.clone())
+        .request("PUT", shorter.clone())
         .await
         .problem(409, "CONSUMER_DIFFERS");
-    let updated = worker.ask("PUT ?update=true", shorter.clone()).await.json(200);
+    let updated = worker
+        .request("PUT ?update=true", shorter.clone())
+        .await
+        .json(200);
     assert_eq!(updated["requested_delay"], "1ms");
-    let pulled = worker.ask("POST /pull?wait=0s", shorter.clone()).await;
+    let pulled = worker.request("POST /pull?wait=0s", shorter.clone()).await;
     assert_eq!(pulled.json(200), json!({"leases": []}));
     consumer
-        .ask("PUT ?update=true", json!({"delay": null}))
+        .request("PUT ?update=true", json!({"delay": null}))
         .await
         .json(200);
     consumer.wait_for(scheduled).await;
 
-    consumer.ask("PUT ?update=true", shorter).await.json(200);
+    consumer.request("PUT ?update=true", shorter).await.json(200);
     consumer
         .wait_for(json!({"scheduled": 0, "pending": 3, "requested_delay": null}))
         .await;
@@ -68,17 +71,17 @@ async fn operations_are_scheduled_until_their_delay_has_passed() {
     assert_eq!(indexes(&lease)[0], 1);
 
     // A longer delay applies at once, also to a queue that is open.
-    worker.ask("PUT", json!({"delay": "400d"})).await.json(200);
+    worker.request("PUT", json!({"delay": "400d"})).await.json(200);
     assert!(consumer.end(&lease, json!({"action": "release"})).await);
     assert!(consumer.pull("wait=0s").await.is_empty());
     consumer.wait_for(json!({"scheduled": 3, "pending": 0})).await;
-    let removed = consumer.ask("PUT ?update=true", json!({"delay": "0s"})).await;
+    let removed = consumer.request("PUT ?update=true", json!({"delay": "0s"})).await;
     assert_eq!(removed.json(200)["delay"], Value::Null);
     assert_eq!(consumer.consume(3).await.len(), 3);
 }
 
 /// Retention threatens scheduled operations too, although none is pending.
-async fn expect_gauge_and_retention(cluster: &Cluster) {
+async fn expect_gauge_and_retention(cluster: &TestCluster) {
     let client = cluster.client(ClientOptions::default());
     eventually("a share of the retention to be used", async || {
         let status = client.get_consumer("c").await.unwrap().status.unwrap();
@@ -99,15 +102,16 @@ async fn expect_gauge_and_retention(cluster: &Cluster) {
 async fn a_new_leader_keeps_delays_and_pauses_and_needs_no_further_append() {
     // Longer than an election, so that the operation usually becomes due under the new leader.
     const DELAY: Duration = Duration::from_secs(5);
-    let mut cluster = Cluster::start(Options::with_timings("2s..3s", "100ms").of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("2s..3s", "100ms").of(3)).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
-    let [soon, late, paused] = ["soon", "late", "paused"].map(|name| Consumer::at(&cluster, others[0], name));
+    let [soon, late, paused] =
+        ["soon", "late", "paused"].map(|name| ConsumerHttpClient::at(&cluster, others[0], name));
     let delay = format!("{}s", DELAY.as_secs());
     let soon = soon.create(json!({"start": "first", "delay": delay})).await;
     let late = late.create(json!({"start": "first", "delay": "1h"})).await;
     let paused = paused.create(json!({"start": "first"})).await;
-    paused.ask("POST /pause", Value::Null).await.json(200);
+    paused.request("POST /pause", Value::Null).await.json(200);
     let index = soon.http.append("orders/1", "placed").await;
 
     cluster.node(leader).kill().await;
@@ -122,6 +126,6 @@ async fn a_new_leader_keeps_delays_and_pauses_and_needs_no_further_append() {
     for consumer in [&late, &paused] {
         assert!(consumer.pull("wait=0s").await.is_empty());
     }
-    paused.ask("POST /resume", Value::Null).await.json(200);
+    paused.request("POST /resume", Value::Null).await.json(200);
     assert_eq!(paused.consume(1).await, [index]);
 }

@@ -1,21 +1,21 @@
-//! Consumers while leaders hand over, fail, or lose their replicators.
+//! Consumers while leaders transfer leadership, fail, or lose their replicators.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use raftlog_proto::v1::{TransferLeadershipRequest, cluster_client::ClusterClient};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Consumer, append_all, indexes};
+use super::{ConsumerHttpClient, append_all, indexes};
 
 #[test_support::test]
 async fn consumers_survive_handovers_and_failures() {
-    let mut cluster = Cluster::start(Options::with_timings("2s..3s", "100ms").of(3)).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::with_timings("2s..3s", "100ms").of(3)).await;
     let first = cluster.leader().await;
     let [second, third] = cluster.others(&[first]).try_into().unwrap();
     let [at_first, at_second, consumer] =
-        [first, second, third].map(|node| Consumer::at(&cluster, node, "work"));
+        [first, second, third].map(|node| ConsumerHttpClient::at(&cluster, node, "work"));
     let consumer = consumer
         .create(json!({"start": "first", "lease_timeout": "1h"}))
         .await;
@@ -33,7 +33,7 @@ async fn consumers_survive_handovers_and_failures() {
     }]);
 
     // A handover stores the acknowledgements that are not in a checkpoint yet, and the running lease.
-    let idle = Consumer::at(&cluster, third, "idle")
+    let idle = ConsumerHttpClient::at(&cluster, third, "idle")
         .create(json!({"start": "new", "subjects": ["none"]}))
         .await;
     let pull = idle.waiting_pull().await;
@@ -47,13 +47,13 @@ async fn consumers_survive_handovers_and_failures() {
 
     // The leader's replicator dies, so another member takes over.
     let pull = idle.waiting_pull().await;
-    consumer.settle(1).await;
+    consumer.flush_acks(1).await;
     cluster.replicator(second).kill().await;
     assert_eq!(pull.await.unwrap().status, 503);
     consumer.wait_for(json!({"pending": 1, "parked": 1})).await;
     let index = consumer.http.append("s/0", "meanwhile").await;
     assert_eq!(consumer.consume(1).await, [index]);
-    consumer.settle(2).await;
+    consumer.flush_acks(2).await;
     cluster.start_all();
     cluster.wait_until_ready().await;
 
@@ -66,12 +66,14 @@ async fn consumers_survive_handovers_and_failures() {
         cluster.node(node).process().signal(Signal::STOP);
     }
     let command = at_second
-        .ask("PUT ?timeout=500ms", json!({"backoff_max": "2m"}))
+        .request("PUT ?timeout=500ms", json!({"backoff_max": "2m"}))
         .await;
     assert!([503, 504].contains(&command.status), "{command:?}");
     eventually("the leader to give no status", async || {
-        let answer = at_second.ask("GET", Value::Null).await;
-        (answer.status == 503).then_some(()).ok_or(format!("{answer:?}"))
+        let response = at_second.request("GET", Value::Null).await;
+        (response.status == 503)
+            .then_some(())
+            .ok_or(format!("{response:?}"))
     })
     .await;
 
@@ -88,7 +90,9 @@ async fn consumers_survive_handovers_and_failures() {
 
     // A node that stops ends the pulls that it forwards.
     let follower = first + third - leader;
-    let pull = Consumer::at(&cluster, follower, "idle").waiting_pull().await;
+    let pull = ConsumerHttpClient::at(&cluster, follower, "idle")
+        .waiting_pull()
+        .await;
     assert!(cluster.node(follower).terminate().await.success());
     let problem = pull.await.unwrap().problem(503, "NO_LEADER");
     assert!(
@@ -99,14 +103,14 @@ async fn consumers_survive_handovers_and_failures() {
 
 #[test_support::test]
 async fn consumers_of_a_single_member_wait_for_its_replicator() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let consumer = Consumer::at(&cluster, 1, "work")
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "work")
         .create(json!({"start": "first"}))
         .await;
     cluster.replicator(1).kill().await;
     let index = consumer.http.append("s", "meanwhile").await;
     eventually("the node to miss its replicator", async || {
-        let problem = consumer.ask("GET", Value::Null).await.json(503);
+        let problem = consumer.request("GET", Value::Null).await.json(503);
         (problem["reason"] == "NO_REPLICATOR")
             .then_some(())
             .ok_or(problem.to_string())
@@ -117,8 +121,8 @@ async fn consumers_of_a_single_member_wait_for_its_replicator() {
     assert_eq!(consumer.consume(1).await, [index]);
 }
 
-/// Asks the leader itself, which is quicker than the next checkpoint.
-async fn transfer(cluster: &Cluster, from: u32, node: u32) {
+/// Requests the transfer directly at the leader, which is quicker than the next checkpoint.
+async fn transfer(cluster: &TestCluster, from: u32, node: u32) {
     let mut client = ClusterClient::new(api::channel(cluster.address(from)));
     client
         .transfer_leadership(TransferLeadershipRequest { node })

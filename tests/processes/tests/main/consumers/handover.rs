@@ -1,44 +1,48 @@
-//! Running leases while leaders hand over and members stop, and consumers whose replicator is away.
+//! Running leases during leadership transfers and while members stop, and consumers whose replicator is unreachable.
 
 use std::net::SocketAddr;
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::released::{Released, Version};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
 use raftlog_client::testing::DevServer;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Consumer, append_all, indexes};
-use crate::http_api::client::Http;
+use super::{ConsumerHttpClient, append_all, indexes};
+use crate::http_api::client::TestHttpClient;
 
 const NAME: &str = "work";
 
 /// The order in which the processes of a member get SIGTERM.
 #[derive(Debug, Clone, Copy)]
-enum Order {
+enum ShutdownOrder {
     NodeFirst,
     ReplicatorFirst,
     Together,
 }
 
-const ORDERS: [Order; 3] = [Order::NodeFirst, Order::ReplicatorFirst, Order::Together];
+const ORDERS: [ShutdownOrder; 3] = [
+    ShutdownOrder::NodeFirst,
+    ShutdownOrder::ReplicatorFirst,
+    ShutdownOrder::Together,
+];
 
 /// No leader is lost because the host is busy.
-fn three_members() -> Options {
-    Options::with_timings("3s..4s", "100ms").of(3)
+fn three_members() -> TestClusterConfig {
+    TestClusterConfig::with_timings("3s..4s", "100ms").of(3)
 }
 
 fn settings() -> Value {
     json!({"start": "first", "lease_timeout": "1h"})
 }
 
-async fn stop(cluster: &mut Cluster, member: u32, order: Order) {
+async fn stop(cluster: &mut TestCluster, member: u32, order: ShutdownOrder) {
     match order {
-        Order::NodeFirst => assert!(cluster.node(member).terminate().await.success()),
-        Order::ReplicatorFirst => assert!(cluster.replicator(member).terminate().await.success()),
-        Order::Together => {}
+        ShutdownOrder::NodeFirst => assert!(cluster.node(member).terminate().await.success()),
+        ShutdownOrder::ReplicatorFirst => assert!(cluster.replicator(member).terminate().await.success()),
+        ShutdownOrder::Together => {}
     }
     cluster.node(member).process().signal(Signal::TERM);
     cluster.replicator(member).process().signal(Signal::TERM);
@@ -47,7 +51,7 @@ async fn stop(cluster: &mut Cluster, member: u32, order: Order) {
 }
 
 /// Leaves one operation just acknowledged, and returns the lease of another, behind which a third waits.
-async fn begin_work(consumer: &Consumer) -> Value {
+async fn begin_work(consumer: &ConsumerHttpClient) -> Value {
     consumer.wait_for(json!({"pending": 0})).await;
     append_all(&consumer.http, ["slow", "quick", "slow"]).await;
     let slow = consumer.lease("").await;
@@ -58,7 +62,7 @@ async fn begin_work(consumer: &Consumer) -> Value {
 }
 
 /// Checks that the lease of [`begin_work`] still runs, and that nothing comes twice.
-async fn finish_work(consumer: &Consumer, slow: &Value) {
+async fn finish_work(consumer: &ConsumerHttpClient, slow: &Value) {
     consumer.wait_for(json!({"pending": 2, "leased": 1})).await;
     assert!(consumer.pull("wait=0s").await.is_empty());
     assert!(consumer.end(slow, json!({"action": "extend"})).await);
@@ -68,10 +72,12 @@ async fn finish_work(consumer: &Consumer, slow: &Value) {
 
 #[test_support::test]
 async fn leases_survive_a_transfer_and_the_removal_of_the_leader() {
-    let cluster = Cluster::start(three_members()).await;
+    let cluster = TestCluster::start(three_members()).await;
     let first = cluster.leader().await;
     let [second, third] = cluster.others(&[first]).try_into().unwrap();
-    let consumer = Consumer::at(&cluster, third, NAME).create(settings()).await;
+    let consumer = ConsumerHttpClient::at(&cluster, third, NAME)
+        .create(settings())
+        .await;
 
     let slow = begin_work(&consumer).await;
     cluster.make_leader(second).await;
@@ -86,12 +92,12 @@ async fn leases_survive_a_transfer_and_the_removal_of_the_leader() {
 
 #[test_support::test]
 async fn leases_survive_a_stop_of_the_leader_in_any_order() {
-    let mut cluster = Cluster::start(three_members()).await;
-    Consumer::at(&cluster, 1, NAME).create(settings()).await;
+    let mut cluster = TestCluster::start(three_members()).await;
+    ConsumerHttpClient::at(&cluster, 1, NAME).create(settings()).await;
     for order in ORDERS {
         let leader = cluster.leader().await;
         let others = cluster.others(&[leader]);
-        let consumer = Consumer::at(&cluster, others[0], NAME);
+        let consumer = ConsumerHttpClient::at(&cluster, others[0], NAME);
         let slow = begin_work(&consumer).await;
         stop(&mut cluster, leader, order).await;
         cluster.leader_among(&others).await;
@@ -103,8 +109,8 @@ async fn leases_survive_a_stop_of_the_leader_in_any_order() {
 
 #[test_support::test]
 async fn leases_survive_a_stop_of_a_single_member_in_any_order() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let consumer = Consumer::at(&cluster, 1, NAME).create(settings()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, NAME).create(settings()).await;
     for order in ORDERS {
         let slow = begin_work(&consumer).await;
         stop(&mut cluster, 1, order).await;
@@ -121,7 +127,10 @@ async fn leases_survive_a_restart_of_dev() {
     let start = || {
         let server = DevServer::start_binary(binaries::path("raftctl"), &flags).unwrap();
         let address: SocketAddr = server.address().parse().unwrap();
-        (server, Consumer::new(&Http::at(address.port().into()), NAME))
+        (
+            server,
+            ConsumerHttpClient::new(&TestHttpClient::at(address.port().into()), NAME),
+        )
     };
     let (server, consumer) = start();
     // The setting shows that the first call already has feature level 5.
@@ -135,16 +144,16 @@ async fn leases_survive_a_restart_of_dev() {
 
 #[test_support::test]
 async fn leases_survive_a_stop_only_once_level_5_is_raised() {
-    let release = Released::unpack(Version::V0_3);
-    let mut cluster = release.start_upgraded(Options::quick().of(1)).await;
-    let consumer = Consumer::at(&cluster, 1, NAME).create(settings()).await;
-    let restart = async |cluster: &mut Cluster| {
-        stop(cluster, 1, Order::NodeFirst).await;
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+    let mut cluster = release.start_upgraded(TestClusterConfig::quick().of(1)).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, NAME).create(settings()).await;
+    let restart = async |cluster: &mut TestCluster| {
+        stop(cluster, 1, ShutdownOrder::NodeFirst).await;
         cluster.start_all();
         cluster.wait_until_ready().await;
     };
     let slow = begin_work(&consumer).await;
-    consumer.settle(1).await;
+    consumer.flush_acks(1).await;
     restart(&mut cluster).await;
     consumer.wait_for(json!({"pending": 2, "leased": 0})).await;
     assert!(!consumer.end(&slow, json!({})).await);
@@ -157,12 +166,15 @@ async fn leases_survive_a_stop_only_once_level_5_is_raised() {
         ("POST /pull?wait=0s", json!({"delay": "1h"})),
         ("POST /pause", Value::Null),
     ] {
-        consumer.ask(line, body).await.problem(503, "FEATURE_UNAVAILABLE");
+        consumer
+            .request(line, body)
+            .await
+            .problem(503, "FEATURE_UNAVAILABLE");
     }
-    consumer.ask("PUT", json!({"delay": "0s"})).await.json(200);
+    consumer.request("PUT", json!({"delay": "0s"})).await.json(200);
     assert_eq!(consumer.progress("unused").await["state"], "done");
     cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
-    consumer.ask("PUT", limit).await.json(200);
+    consumer.request("PUT", limit).await.json(200);
     let slow = begin_work(&consumer).await;
     restart(&mut cluster).await;
     finish_work(&consumer, &slow).await;
@@ -171,13 +183,13 @@ async fn leases_survive_a_stop_only_once_level_5_is_raised() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn leader_whose_replicator_is_dead_or_hangs_hands_over() {
-    let mut cluster = Cluster::start(three_members()).await;
-    Consumer::at(&cluster, 1, NAME).create(settings()).await;
+    let mut cluster = TestCluster::start(three_members()).await;
+    ConsumerHttpClient::at(&cluster, 1, NAME).create(settings()).await;
     let followers = cluster.others(&[cluster.leader().await]);
     cluster.make_leader(followers[0]).await;
     for signal in [Signal::KILL, Signal::STOP] {
         let leader = cluster.leader().await;
-        let consumer = Consumer::at(&cluster, leader, NAME);
+        let consumer = ConsumerHttpClient::at(&cluster, leader, NAME);
         let mark = cluster.node(leader).process().mark();
         cluster.replicator(leader).process().signal(signal);
         let is_handover = |line: &str| line.contains("clients need its replicator");
@@ -192,19 +204,19 @@ async fn leader_whose_replicator_is_dead_or_hangs_hands_over() {
         let index = consumer.http.append("after", "x").await;
         assert_eq!(consumer.consume(1).await, [index]);
         // The next leader must not get that operation again.
-        consumer.settle(u32::try_from(index).unwrap()).await;
+        consumer.flush_acks(u32::try_from(index).unwrap()).await;
     }
 }
 
 #[test_support::test]
 async fn a_long_wait_and_its_attempts_survive_a_crash() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let consumer = Consumer::at(&cluster, 1, NAME).create(settings()).await;
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, NAME).create(settings()).await;
     consumer.http.append("later", "x").await;
     let lease = consumer.lease("").await;
     let nack = json!({"action": "nack", "delay": "1h", "error": "not yet"});
     assert!(consumer.end(&lease, nack).await);
-    consumer.settle(9).await;
+    consumer.flush_acks(9).await;
     cluster.kill_all().await;
     cluster.start_all();
     cluster.wait_until_ready().await;

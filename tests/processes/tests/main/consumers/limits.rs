@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use processes::api;
-use processes::cluster::Cluster;
+use processes::cluster::TestCluster;
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::v1::consumers_client::ConsumersClient;
@@ -10,34 +10,37 @@ use raftlog_proto::{MESSAGE_BYTES_MAX, reason, v1};
 use serde_json::{Value, json};
 use tonic::codec::CompressionEncoding::Gzip;
 
-use super::{Consumer, indexes};
-use crate::http_api::client::{Http, metric, raw};
+use super::{ConsumerHttpClient, indexes};
+use crate::http_api::client::{TestHttpClient, metric, raw};
 
-pub(super) async fn check(cluster: &Cluster, leader: u32, follower: u32) {
-    let http = Http::at(cluster.address(follower)).with_http2().await;
-    let consumer = Consumer::new(&http, "limits");
+pub(super) async fn check(cluster: &TestCluster, leader: u32, follower: u32) {
+    let http = TestHttpClient::at(cluster.address(follower)).with_http2().await;
+    let consumer = ConsumerHttpClient::new(&http, "limits");
     let consumer = consumer
         .create(json!({"start": "new", "prefixes": ["limits/"]}))
         .await;
     waiting_pulls(cluster, [leader, follower], &consumer).await;
-    long_answers(cluster, follower, &consumer).await;
+    long_responses(cluster, follower, &consumer).await;
 
     let existing = http.get("/v1/consumers").await.json(200)["consumers"]
         .as_array()
         .unwrap()
         .len();
     let others: Vec<_> = (existing..=128)
-        .map(|number| Consumer::new(&http, &format!("n{number}")))
+        .map(|number| ConsumerHttpClient::new(&http, &format!("n{number}")))
         .collect();
     let settings = json!({"start": "new", "subjects": ["none"]});
-    let answers = join_all(others.iter().map(|other| other.ask("PUT", settings.clone()))).await;
-    let refused: Vec<_> = answers.iter().filter(|answer| answer.status != 201).collect();
-    assert_eq!(refused.len(), 1, "{refused:?}");
-    refused[0].problem(409, "TOO_MANY_CONSUMERS");
-    join_all(others.iter().map(|other| other.ask("DELETE", Value::Null))).await;
+    let responses = join_all(others.iter().map(|other| other.request("PUT", settings.clone()))).await;
+    let rejected: Vec<_> = responses
+        .iter()
+        .filter(|response| response.status != 201)
+        .collect();
+    assert_eq!(rejected.len(), 1, "{rejected:?}");
+    rejected[0].problem(409, "TOO_MANY_CONSUMERS");
+    join_all(others.iter().map(|other| other.request("DELETE", Value::Null))).await;
 }
 
-async fn waiting_pulls(cluster: &Cluster, nodes: [u32; 2], consumer: &Consumer) {
+async fn waiting_pulls(cluster: &TestCluster, nodes: [u32; 2], consumer: &ConsumerHttpClient) {
     let at = cluster.address(nodes[1]);
     let by_http1 = raw(
         at,
@@ -59,7 +62,7 @@ async fn waiting_pulls(cluster: &Cluster, nodes: [u32; 2], consumer: &Consumer) 
     }
     consumer.wait_for(json!({"waiting_pulls": 256})).await;
     consumer
-        .ask("POST /pull", Value::Null)
+        .request("POST /pull", Value::Null)
         .await
         .problem(429, "BACKPRESSURE");
     // On the connection that has half of the pulls.
@@ -90,16 +93,16 @@ fn pull(leases: u32, wait_milliseconds: u64) -> v1::PullRequest {
     }
 }
 
-async fn long_answers(cluster: &Cluster, node: u32, consumer: &Consumer) {
+async fn long_responses(cluster: &TestCluster, node: u32, consumer: &ConsumerHttpClient) {
     // Each takes 1.8 MB in JSON.
     for subject in ["limits/a", "limits/b", "limits/c"] {
         consumer.http.append(subject, vec![1; 300_000]).await;
     }
-    let answer = consumer.ask("POST /pull?leases=9", Value::Null).await;
+    let response = consumer.request("POST /pull?leases=9", Value::Null).await;
     assert!(
-        (1_800_000..=4 << 20).contains(&answer.body.len()),
+        (1_800_000..=4 << 20).contains(&response.body.len()),
         "{}",
-        answer.body.len()
+        response.body.len()
     );
 
     let grpc = ConsumersClient::new(api::channel(cluster.address(node)));

@@ -10,24 +10,24 @@ mod steering;
 mod unset_fields;
 pub(crate) mod workers;
 
-use processes::cluster::Cluster;
+use processes::cluster::TestCluster;
 use processes::wait::eventually;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::http_api::client::{Answer, Http};
+use crate::http_api::client::{TestHttpClient, TestHttpResponse};
 
-/// The requests about one consumer, at one node.
+/// Sends the requests about one consumer to one node.
 #[derive(Clone)]
-pub(crate) struct Consumer {
-    pub(crate) http: Http,
+pub(crate) struct ConsumerHttpClient {
+    pub(crate) http: TestHttpClient,
     name: String,
     /// The name of the worker that makes them.
     worker: Option<String>,
 }
 
-impl Consumer {
-    pub(crate) fn new(http: &Http, name: &str) -> Self {
+impl ConsumerHttpClient {
+    pub(crate) fn new(http: &TestHttpClient, name: &str) -> Self {
         let http = http.clone();
         let name = name.to_owned();
         Self {
@@ -44,12 +44,12 @@ impl Consumer {
         }
     }
 
-    pub(crate) fn at(cluster: &Cluster, node: u32, name: &str) -> Self {
-        Self::new(&Http::at(cluster.address(node)), name)
+    pub(crate) fn at(cluster: &TestCluster, node: u32, name: &str) -> Self {
+        Self::new(&TestHttpClient::at(cluster.address(node)), name)
     }
 
     /// `line` is a method, and what follows the name in the path. A null body is none.
-    pub(crate) async fn ask(&self, line: &str, body: Value) -> Answer {
+    pub(crate) async fn request(&self, line: &str, body: Value) -> TestHttpResponse {
         let (method, rest) = line.split_once(' ').unwrap_or((line, ""));
         let body = if body.is_null() {
             String::new()
@@ -58,25 +58,25 @@ impl Consumer {
         };
         let line = format!("{method} /v1/consumers/{}{rest}", self.name);
         let header = self.worker.as_deref().map(|worker| ("raftlog-worker", worker));
-        self.http.ask(&line, header.as_slice(), body).await
+        self.http.request(&line, header.as_slice(), body).await
     }
 
     pub(crate) async fn create(self, settings: Value) -> Self {
-        self.ask("PUT", settings).await.json(201);
+        self.request("PUT", settings).await.json(201);
         self
     }
 
     pub(crate) async fn status(&self) -> Value {
-        self.ask("GET", Value::Null).await.json(200)
+        self.request("GET", Value::Null).await.json(200)
     }
 
-    /// Waits until the consumer is served, and its status has these members.
+    /// Waits until the consumer is served, and its status has these JSON fields.
     pub(crate) async fn wait_for(&self, expected: Value) {
         eventually(&format!("{} to have {expected}", self.name), async || {
-            let answer = self.ask("GET", Value::Null).await;
-            let status = answer.json(if answer.status == 503 { 503 } else { 200 });
+            let response = self.request("GET", Value::Null).await;
+            let status = response.json(if response.status == 503 { 503 } else { 200 });
             let mut members = expected.as_object().unwrap().iter();
-            let has_all = answer.status == 200 && members.all(|(name, value)| status[name] == *value);
+            let has_all = response.status == 200 && members.all(|(name, value)| status[name] == *value);
             has_all.then_some(()).ok_or(status.to_string())
         })
         .await;
@@ -94,8 +94,10 @@ impl Consumer {
     }
 
     pub(crate) async fn pull(&self, parameters: &str) -> Vec<Value> {
-        let answer = self.ask(&format!("POST /pull?{parameters}"), Value::Null).await;
-        answer.json(200)["leases"].as_array().unwrap().clone()
+        let response = self
+            .request(&format!("POST /pull?{parameters}"), Value::Null)
+            .await;
+        response.json(200)["leases"].as_array().unwrap().clone()
     }
 
     /// The only lease of a pull that waits for it.
@@ -109,33 +111,33 @@ impl Consumer {
     }
 
     /// Begins a pull, and returns once it waits at the leader as the only one.
-    pub(crate) async fn waiting_pull(&self) -> JoinHandle<Answer> {
+    pub(crate) async fn waiting_pull(&self) -> JoinHandle<TestHttpResponse> {
         let consumer = self.clone();
-        let pull = tokio::spawn(async move { consumer.ask("POST /pull?wait=1m", Value::Null).await });
+        let pull = tokio::spawn(async move { consumer.request("POST /pull?wait=1m", Value::Null).await });
         self.wait_for(json!({"waiting_pulls": 1})).await;
         pull
     }
 
-    /// Answers a lease with these members. Returns whether its token has worked.
+    /// Ends a lease by an acknowledgement with these JSON fields. Returns whether its token was valid.
     pub(crate) async fn end(&self, lease: &Value, mut ack: Value) -> bool {
         ack["token"] = lease["token"].clone();
-        let answer = self.ask("POST /ack", json!({"acks": [ack]})).await.json(200);
+        let response = self.request("POST /ack", json!({"acks": [ack]})).await.json(200);
         assert!(
-            answer == json!({"lost": []}) || answer == json!({"lost": [lease["token"]]}),
-            "{answer}"
+            response == json!({"lost": []}) || response == json!({"lost": [lease["token"]]}),
+            "{response}"
         );
-        answer["lost"] == json!([])
+        response["lost"] == json!([])
     }
 
     /// Makes all acknowledgements durable, by a command that follows them. `max_attempts` has to differ from its present value.
-    pub(crate) async fn settle(&self, max_attempts: u32) {
-        self.ask("PUT", json!({"max_attempts": max_attempts}))
+    pub(crate) async fn flush_acks(&self, max_attempts: u32) {
+        self.request("PUT", json!({"max_attempts": max_attempts}))
             .await
             .json(200);
     }
 
     pub(crate) async fn queues(&self, parameters: &str) -> Value {
-        self.ask(&format!("GET /queues?{parameters}"), Value::Null)
+        self.request(&format!("GET /queues?{parameters}"), Value::Null)
             .await
             .json(200)["queues"]
             .clone()
@@ -169,12 +171,15 @@ pub(crate) fn indexes(lease: &Value) -> Vec<u64> {
 }
 
 /// Appends one operation for each subject, and returns the first index.
-pub(crate) async fn append_all(http: &Http, subjects: impl IntoIterator<Item = impl Into<String>>) -> u64 {
+pub(crate) async fn append_all(
+    http: &TestHttpClient,
+    subjects: impl IntoIterator<Item = impl Into<String>>,
+) -> u64 {
     let operations = subjects
         .into_iter()
         .map(|subject| json!({"subject": subject.into(), "data": "x"}));
     let body = json!({"operations": operations.collect::<Vec<_>>()}).to_string();
-    http.ask("POST /v1/submissions", &[], body).await.json(200)["first_index"]
+    http.request("POST /v1/submissions", &[], body).await.json(200)["first_index"]
         .as_u64()
         .unwrap()
 }

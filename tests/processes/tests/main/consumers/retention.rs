@@ -3,23 +3,28 @@
 use std::time::Duration;
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use raftlog_proto::v1::{ExportConsumersRequest, cluster_client::ClusterClient};
 use raftlog_proto::{error, reason};
 use serde_json::{Value, json};
 
-use super::{Consumer, append_all, indexes};
+use super::{ConsumerHttpClient, append_all, indexes};
 
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn missing_operations_are_read_from_another_member_and_never_skipped() {
-    let options = Options::with_timings("2s..3s", "100ms").of(3);
-    let mut cluster = Cluster::start(options.with_node_flags(&["--snapshot-every-operations", "10"])).await;
+    let options = TestClusterConfig::with_timings("2s..3s", "100ms").of(3);
+    let mut cluster =
+        TestCluster::start(options.with_node_flags(&["--snapshot-every-operations", "10"])).await;
     let leader = cluster.leader().await;
     let [replaced, other] = cluster.others(&[leader]).try_into().unwrap();
     let settings = json!({"start": "first", "prefixes": ["old/"]});
-    let declare = async |name| Consumer::at(&cluster, other, name).create(settings.clone()).await;
+    let declare = async |name| {
+        ConsumerHttpClient::at(&cluster, other, name)
+            .create(settings.clone())
+            .await
+    };
     let reader = declare("reader").await;
     let behind = declare("behind").await;
     let failing = declare("failing").await;
@@ -48,7 +53,7 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
     // A command stores the position, which has passed the other subject.
     let last = reader.http.append("filler", "x").await;
     failing.wait_for(json!({"position": last})).await;
-    failing.ask("PUT", json!({"max_attempts": 9})).await.json(200);
+    failing.request("PUT", json!({"max_attempts": 9})).await.json(200);
 
     // The new member begins with a snapshot, and then leads.
     cluster.node(replaced).kill().await;
@@ -63,7 +68,7 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
         .expect(0, &[]);
     cluster.wait_until_ready().await;
     cluster.make_leader(replaced).await;
-    let own = Consumer::at(&cluster, replaced, "late");
+    let own = ConsumerHttpClient::at(&cluster, replaced, "late");
     own.http
         .get("/v1/operations/1")
         .await
@@ -88,24 +93,27 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
         .wait_for(json!({"stalled": "OUT_OF_RANGE", "position": 0}))
         .await;
     let gone = behind
-        .ask("POST /pull?wait=0s", Value::Null)
+        .request("POST /pull?wait=0s", Value::Null)
         .await
         .problem(410, "OUT_OF_RANGE");
     let first = gone["first_index"].as_u64().unwrap();
     assert!((21..=index).contains(&first), "{gone}");
     behind
-        .ask("POST /reset", json!({"start": "first"}))
+        .request("POST /reset", json!({"start": "first"}))
         .await
         .json(200);
     assert_eq!(behind.consume(1).await, [index]);
     behind
-        .ask("POST /redeliver", json!({"subject": "old/a", "from": 1}))
+        .request("POST /redeliver", json!({"subject": "old/a", "from": 1}))
         .await
         .problem(410, "OUT_OF_RANGE");
     behind.wait_for(json!({"stalled": null, "pending": 0})).await;
 
     assert_eq!(
-        failing.ask("POST /retry", json!({"all": true})).await.json(200)["queues"],
+        failing
+            .request("POST /retry", json!({"all": true}))
+            .await
+            .json(200)["queues"],
         1
     );
     failing
@@ -117,7 +125,10 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
         (&json!(2), &json!(true))
     );
     assert_eq!(
-        failing.ask("POST /drop", json!({"indexes": [2]})).await.json(200)["queues"],
+        failing
+            .request("POST /drop", json!({"indexes": [2]}))
+            .await
+            .json(200)["queues"],
         1
     );
     assert_eq!(failing.consume(1).await, [index]);
@@ -139,11 +150,11 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
 
 #[test_support::test]
 async fn a_consumer_that_is_caught_up_survives_a_crash_that_loses_the_history() {
-    let options = Options::quick()
+    let options = TestClusterConfig::quick()
         .of(1)
         .with_node_flags(&["--snapshot-every-operations", "10"]);
-    let mut cluster = Cluster::start(options).await;
-    let quiet = Consumer::at(&cluster, 1, "quiet")
+    let mut cluster = TestCluster::start(options).await;
+    let quiet = ConsumerHttpClient::at(&cluster, 1, "quiet")
         .create(json!({"start": "new", "subjects": ["mail"]}))
         .await;
     let mut node = ClusterClient::new(api::channel(cluster.address(1)));
@@ -178,7 +189,7 @@ async fn a_consumer_that_is_caught_up_survives_a_crash_that_loses_the_history() 
 }
 
 /// The replicator continues from a snapshot of its node.
-async fn lose_history(cluster: &mut Cluster, node: u32) {
+async fn lose_history(cluster: &mut TestCluster, node: u32) {
     cluster.replicator(node).kill().await;
     cluster.replicator(node).delete_directory();
     cluster.start_all();

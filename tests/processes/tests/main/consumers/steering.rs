@@ -1,12 +1,12 @@
 //! An owner pauses a consumer, has a subject delivered again, and asks how far the consumers are with a subject.
 
-use processes::cluster::Options;
-use processes::released::{Released, Version};
+use processes::cluster::TestClusterConfig;
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
 use serde_json::{Value, json};
 
 use super::workers::start;
-use super::{Consumer, append_all, indexes};
+use super::{ConsumerHttpClient, append_all, indexes};
 
 #[test_support::test]
 async fn a_pause_lets_leases_finish_and_lasts_until_it_is_resumed() {
@@ -18,7 +18,11 @@ async fn a_pause_lets_leases_finish_and_lasts_until_it_is_resumed() {
         ("POST /pause", json!({})),
         ("PUT ?update=true", json!({"max_attempts": 9})),
     ] {
-        assert_eq!(consumer.ask(line, body).await.json(200)["paused"], true, "{line}");
+        assert_eq!(
+            consumer.request(line, body).await.json(200)["paused"],
+            true,
+            "{line}"
+        );
     }
     assert!(consumer.end(&running, json!({"action": "extend"})).await);
     assert!(consumer.end(&running, json!({})).await);
@@ -28,7 +32,7 @@ async fn a_pause_lets_leases_finish_and_lasts_until_it_is_resumed() {
         .await;
 
     let pull = consumer.waiting_pull().await;
-    let resumed = consumer.ask("POST /resume", Value::Null).await;
+    let resumed = consumer.request("POST /resume", Value::Null).await;
     assert_eq!(resumed.json(200)["paused"], false);
     assert_eq!(indexes(&pull.await.unwrap().json(200)["leases"][0]), [2]);
     let node = cluster.node(1).process();
@@ -46,7 +50,7 @@ async fn a_redelivery_waits_for_the_running_lease_and_survives_a_crash() {
     let (mut cluster, consumer) = start(json!({})).await;
     let redeliver = async |from: u64| {
         let body = json!({"subject": "a", "from": from});
-        consumer.ask("POST /redeliver", body).await.json(200)
+        consumer.request("POST /redeliver", body).await.json(200)
     };
     append_all(&consumer.http, ["a", "b", "a", "a"]).await;
     consumer.consume(4).await;
@@ -71,13 +75,13 @@ async fn a_redelivery_waits_for_the_running_lease_and_survives_a_crash() {
     consumer.wait_for(json!({"pending": 2})).await;
     assert_eq!(consumer.consume(2).await, [3, 4]);
 
-    let ordered = Consumer::new(&consumer.http, "ordered")
+    let ordered = ConsumerHttpClient::new(&consumer.http, "ordered")
         .create(json!({"start": "new", "order": "log"}))
         .await;
-    let refused = ordered
-        .ask("POST /redeliver", json!({"subject": "a", "from": 1}))
+    let rejected = ordered
+        .request("POST /redeliver", json!({"subject": "a", "from": 1}))
         .await;
-    refused.problem(400, "INVALID_REQUEST");
+    rejected.problem(400, "INVALID_REQUEST");
 }
 
 #[test_support::test]
@@ -97,7 +101,7 @@ async fn a_subject_shows_its_state_in_each_consumer_that_has_it() {
     let of_others = consumer.http.get("/v1/consumers?subject=users/1").await;
     assert_eq!(of_others.json(200), json!({"consumers": []}));
     expect(json!({"state": "behind"})).await;
-    for (state, answer) in [
+    for (state, response) in [
         (
             "waiting",
             json!({"action": "nack", "error": "no stock", "delay": "1h"}),
@@ -106,37 +110,40 @@ async fn a_subject_shows_its_state_in_each_consumer_that_has_it() {
     ] {
         let lease = worker.lease("").await;
         expect(json!({"state": "leased", "worker": "pod-1"})).await;
-        assert!(worker.end(&lease, answer).await);
+        assert!(worker.end(&lease, response).await);
         expect(json!({"state": state, "attempts": 1, "error": "no stock", "worker": "pod-1"})).await;
-        consumer.ask("POST /retry", json!({"all": true})).await.json(200);
+        consumer
+            .request("POST /retry", json!({"all": true}))
+            .await
+            .json(200);
         expect(json!({"state": "ready"})).await;
     }
     assert_eq!(worker.consume(1).await, [2]);
     expect(json!({"state": "done", "index": null})).await;
     for parameters in ["subject=%0A", "subject=a&subject=b"] {
-        let refused = consumer.http.get(&format!("/v1/consumers?{parameters}")).await;
-        refused.problem(400, "INVALID_REQUEST");
+        let rejected = consumer.http.get(&format!("/v1/consumers?{parameters}")).await;
+        rejected.problem(400, "INVALID_REQUEST");
     }
 }
 
 #[test_support::test]
 async fn calls_that_an_old_replicator_does_not_know_advise_an_upgrade() {
-    let release = Released::unpack(Version::V0_3);
-    let mut cluster = release.start_upgraded(Options::quick().of(1)).await;
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+    let mut cluster = release.start_upgraded(TestClusterConfig::quick().of(1)).await;
     cluster.replicator(1).terminate().await;
     cluster
         .replicator(1)
         .install_from(&release.path("raft-replicator"));
     cluster.start_all();
     cluster.wait_until_ready().await;
-    let consumer = Consumer::at(&cluster, 1, "c");
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "c");
     for (line, body) in [
         ("POST /resume", Value::Null),
         ("POST /redeliver", json!({"subject": "a", "from": 1})),
     ] {
         eventually("the advice to upgrade", async || {
-            let answer = consumer.ask(line, body.clone()).await;
-            let problem = String::from_utf8_lossy(&answer.body).into_owned();
+            let response = consumer.request(line, body.clone()).await;
+            let problem = String::from_utf8_lossy(&response.body).into_owned();
             problem
                 .contains("too old for this call")
                 .then_some(())

@@ -1,14 +1,14 @@
 //! Requests whose optional fields are absent or null.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use serde_json::json;
 
-use super::{Consumer, append_all, indexes};
+use super::{ConsumerHttpClient, append_all, indexes};
 
 #[test_support::test]
 async fn done_through_without_an_action_acknowledges_only_that_part() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
-    let consumer = Consumer::at(&cluster, 1, "c")
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "c")
         .create(json!({"start": "first"}))
         .await;
     append_all(&consumer.http, ["a"; 12]).await;
@@ -36,10 +36,13 @@ async fn done_through_without_an_action_acknowledges_only_that_part() {
 
 #[test_support::test]
 async fn null_is_unset_and_does_not_widen_a_filter() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
-    let consumer = Consumer::at(&cluster, 1, "c");
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "c");
     let lacking = json!({"prefixes": null, "start": "first"});
-    consumer.ask("PUT", lacking).await.problem(400, "INVALID_REQUEST");
+    consumer
+        .request("PUT", lacking)
+        .await
+        .problem(400, "INVALID_REQUEST");
     let settings = json!({"subjects": null, "prefixes": ["a/"], "start": "first", "max_attempts": 3});
     let consumer = consumer.create(settings).await;
     let all_null = json!({
@@ -53,7 +56,10 @@ async fn null_is_unset_and_does_not_widen_a_filter() {
         (json!({"prefixes": [null]}), 400),
         (json!({"prefix": null}), 400),
     ] {
-        assert_eq!(consumer.ask("PUT ?update=true", settings).await.status, status);
+        assert_eq!(
+            consumer.request("PUT ?update=true", settings).await.status,
+            status
+        );
         consumer
             .wait_for(json!({"prefixes": ["a/"], "max_attempts": 3}))
             .await;
@@ -63,6 +69,6 @@ async fn null_is_unset_and_does_not_widen_a_filter() {
         (json!({"subjects": ["a/1"], "all": null}), 200),
         (json!({"subjects": null, "all": null}), 400),
     ] {
-        assert_eq!(consumer.ask("POST /retry", selection).await.status, status);
+        assert_eq!(consumer.request("POST /retry", selection).await.status, status);
     }
 }

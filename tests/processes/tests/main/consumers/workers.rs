@@ -1,17 +1,17 @@
-//! Workers with names: other filters, operations that kill or hang them, and pulls that they give up.
+//! Workers with names: other filters, operations that kill or hang them, and pulls that they abandon.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 use serde_json::{Value, json};
 
-use super::{Consumer, append_all, indexes};
+use super::{ConsumerHttpClient, append_all, indexes};
 
 const NO_LEASES: [Value; 0] = [];
 
 /// A cluster of one member with the consumer `c`. Its leases do not expire and its retries come at once, unless `settings` say otherwise.
-pub(crate) async fn start(mut settings: Value) -> (Cluster, Consumer) {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+pub(crate) async fn start(mut settings: Value) -> (TestCluster, ConsumerHttpClient) {
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     for (name, default) in [
         ("start", "first"),
         ("lease_timeout", "1h"),
@@ -21,21 +21,24 @@ pub(crate) async fn start(mut settings: Value) -> (Cluster, Consumer) {
             settings[name] = json!(default);
         }
     }
-    let consumer = Consumer::at(&cluster, 1, "c").create(settings).await;
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "c").create(settings).await;
     (cluster, consumer)
 }
 
 /// The only lease of a pull with this body.
-async fn lease_with(worker: &Consumer, body: Value) -> Value {
-    let answer = worker.ask("POST /pull?leases=9&wait=1m", body).await.json(200);
-    let [lease] = answer["leases"].as_array().unwrap().clone().try_into().unwrap();
+async fn lease_with(worker: &ConsumerHttpClient, body: Value) -> Value {
+    let response = worker
+        .request("POST /pull?leases=9&wait=1m", body)
+        .await
+        .json(200);
+    let [lease] = response["leases"].as_array().unwrap().clone().try_into().unwrap();
     lease
 }
 
 /// Makes a `retry` or a `drop`. Returns the number of queues that it has changed.
-async fn command(consumer: &Consumer, name: &str, body: Value) -> u64 {
-    let answer = consumer.ask(&format!("POST /{name}"), body).await.json(200);
-    answer["queues"].as_u64().unwrap()
+async fn command(consumer: &ConsumerHttpClient, name: &str, body: Value) -> u64 {
+    let response = consumer.request(&format!("POST /{name}"), body).await.json(200);
+    response["queues"].as_u64().unwrap()
 }
 
 #[test_support::test]
@@ -44,7 +47,7 @@ async fn an_old_worker_that_restarts_takes_nothing_from_a_new_one() {
     let wide = json!({"prefixes": ["orders/", "refunds/"]});
     let (mut cluster, consumer) = start(wide.clone()).await;
     let [old, new] = ["old", "new"].map(|name| consumer.as_worker(name));
-    let declared = old.ask("PUT ?update=true", narrow.clone()).await.json(200);
+    let declared = old.request("PUT ?update=true", narrow.clone()).await.json(200);
     assert_eq!(declared["prefixes"], wide["prefixes"]);
     append_all(&consumer.http, ["refunds/1", "orders/1"]).await;
     // Its lease keeps the old worker present.
@@ -62,14 +65,14 @@ async fn an_old_worker_that_restarts_takes_nothing_from_a_new_one() {
         said.expect(0, &["no worker has prefix refunds/", "1 queue outside"]);
     }
 
-    new.ask("PUT ?update=true", wide.clone()).await.json(200);
+    new.request("PUT ?update=true", wide.clone()).await.json(200);
     let refund = lease_with(&new, wide.clone()).await;
     assert_eq!(indexes(&refund), [1]);
     consumer
         .wait_for(json!({"unserved": null, "unserved_queues": 0}))
         .await;
     assert!(new.end(&refund, json!({"action": "park"})).await);
-    old.ask("PUT ?update=true", narrow.clone()).await.json(200);
+    old.request("PUT ?update=true", narrow.clone()).await.json(200);
     consumer
         .wait_for(json!({"prefixes": wide["prefixes"], "parked": 1}))
         .await;
@@ -139,7 +142,7 @@ async fn an_attempt_times_out_and_its_worker_has_to_answer_before_it_gets_the_qu
     assert_eq!(hung.lease("").await["attempt"], 2);
 
     for (given, shown) in [(Value::Null, json!("50ms")), (json!("0s"), Value::Null)] {
-        let declared = consumer.ask("PUT", json!({"attempt_timeout": given})).await;
+        let declared = consumer.request("PUT", json!({"attempt_timeout": given})).await;
         assert_eq!(declared.json(200)["attempt_timeout"], shown);
     }
 }
@@ -189,16 +192,16 @@ async fn a_running_lease_ends_only_by_force() {
 #[test_support::test]
 async fn status_and_metrics_tell_failing_queues_from_parked_ones() {
     let (cluster, consumer) = start(json!({})).await;
-    let answers = [
+    let responses = [
         ("parked", json!({"action": "park", "error": "invalid"})),
         ("failed", json!({"action": "nack", "error": "500", "delay": "1h"})),
         ("held-up", json!({"action": "extend", "error": "refused"})),
         ("healthy", json!({"action": "extend"})),
     ];
-    for (subject, answer) in answers {
+    for (subject, response) in responses {
         append_all(&consumer.http, [subject; 2]).await;
         let lease = consumer.lease("").await;
-        assert!(consumer.end(&lease, answer).await, "{subject}");
+        assert!(consumer.end(&lease, response).await, "{subject}");
     }
     consumer
         .wait_for(json!({"pending": 8, "pending_unparked": 6, "failing": 2}))
@@ -233,7 +236,7 @@ async fn leases_of_a_pull_whose_answer_never_arrived_are_released_by_the_next() 
     assert_eq!((indexes(&again), &again["attempt"]), (vec![1], &json!(1)));
     assert!(!worker.end(&unseen, json!({})).await);
     let next = json!({"number": 3, "last_answered": 2, "subjects": null, "prefixes": null});
-    let answer = worker.ask("POST /pull?wait=0s", next).await.json(200);
-    assert_eq!(answer, json!({"leases": []}));
+    let response = worker.request("POST /pull?wait=0s", next).await.json(200);
+    assert_eq!(response, json!({"leases": []}));
     assert!(worker.end(&again, json!({})).await);
 }

@@ -1,6 +1,6 @@
 //! `raftctl parked` and `raftctl executor`, and parked operations in the other commands.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -9,22 +9,25 @@ use super::{json, wait_until_parked, with_flags, with_script};
 use crate::console;
 
 /// Starts a cluster whose command rejects every operation that is not the name of a file in the directory, except `good`.
-async fn start(nodes: u32, flags: &str) -> (Cluster, TempDir) {
+async fn start(nodes: u32, flags: &str) -> (TestCluster, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().display();
     let script =
         format!(r#"it=$(cat); [ $it = good -o -e {path}/$it ] || {{ echo "no $it" >&2; exit 65; }}"#);
     // The leader has to stay.
-    let options = with_script(Options::with_timings("2s..3s", "100ms").of(nodes), &script);
-    (Cluster::start(with_flags(options, flags)).await, directory)
+    let options = with_script(
+        TestClusterConfig::with_timings("2s..3s", "100ms").of(nodes),
+        &script,
+    );
+    (TestCluster::start(with_flags(options, flags)).await, directory)
 }
 
-async fn run(cluster: &Cluster, line: &str) -> processes::process::Finished {
+async fn run(cluster: &TestCluster, line: &str) -> processes::process::FinishedProcess {
     cluster.raftctl(&line.split(' ').collect::<Vec<_>>()).await
 }
 
 /// Waits until the JSON output of a command has a value at a location, and returns the output.
-async fn shows(cluster: &Cluster, line: &str, pointer: &str, value: Value) -> Value {
+async fn wait_for_json_value(cluster: &TestCluster, line: &str, pointer: &str, value: Value) -> Value {
     eventually(&format!("{value} at {pointer} of {line}"), async || {
         let text = run(cluster, &format!("{line} -o json")).await.text();
         let output = json(&text);
@@ -76,7 +79,7 @@ async fn parked_operations_are_shown_everywhere_and_never_as_executed() {
     let listed = processes::process::run(processes::binaries::path("raftctl"), &through_follower, &[]).await;
     assert_eq!(listed.text(), "3\n");
 
-    let explained = shows(&cluster, "explain 1", "/operation/state", json!("parked")).await;
+    let explained = wait_for_json_value(&cluster, "explain 1", "/operation/state", json!("parked")).await;
     assert_eq!(explained["findings"][0]["problem"], "parked", "{explained}");
     assert!(
         explained["operation"]["text"]
@@ -112,9 +115,9 @@ async fn parked_operations_are_shown_everywhere_and_never_as_executed() {
         .await
         .expect(0, &["Retrying 1 parked operation"]);
     wait_until_parked(&cluster, &[]).await;
-    shows(&cluster, "explain 2", "/operation/state", json!("executed")).await;
+    wait_for_json_value(&cluster, "explain 2", "/operation/state", json!("executed")).await;
     run(&cluster, "leader transfer").await.expect(0, &[]);
-    let explained = shows(&cluster, "explain 1", "/operation/state", json!("dropped")).await;
+    let explained = wait_for_json_value(&cluster, "explain 1", "/operation/state", json!("dropped")).await;
     assert_eq!(explained["operation"]["executed_on"], json!([]));
 }
 
@@ -125,7 +128,7 @@ async fn a_former_leader_does_not_report_operations_as_parked_that_the_next_has_
         let line = format!("submit --wait-for executed --timeout 10m {line}");
         run(&cluster, &line).await.expect(4, &["parked"]);
     }
-    // The answer comes once the parked operations are committed.
+    // The response comes once the parked operations are committed.
     run(&cluster, "parked drop 3").await.expect(0, &[]);
     run(&cluster, "leader transfer").await.expect(0, &[]);
     wait_until_parked(&cluster, &[1, 2]).await;
@@ -135,11 +138,11 @@ async fn a_former_leader_does_not_report_operations_as_parked_that_the_next_has_
         (dropped.code == 0).then_some(()).ok_or(dropped.stderr.join(" "))
     })
     .await;
-    shows(&cluster, "explain 1", "/operation/state", json!("dropped")).await;
-    shows(&cluster, "explain 2", "/operation/state", json!("parked")).await;
+    wait_for_json_value(&cluster, "explain 1", "/operation/state", json!("dropped")).await;
+    wait_for_json_value(&cluster, "explain 2", "/operation/state", json!("parked")).await;
     std::fs::write(directory.path().join("worse"), "").unwrap();
     run(&cluster, "parked retry 2").await.expect(0, &[]);
-    shows(&cluster, "explain 2", "/operation/state", json!("executed")).await;
+    wait_for_json_value(&cluster, "explain 2", "/operation/state", json!("executed")).await;
 }
 
 #[test_support::test]
@@ -150,9 +153,9 @@ async fn a_former_leader_does_not_report_a_drop_that_was_never_committed() {
         let line = format!("submit --wait-for executed --timeout 10m {line}");
         run(&cluster, &line).await.expect(4, &["parked"]);
     }
-    // The answer comes once the parked operations are committed.
+    // The response comes once the parked operations are committed.
     run(&cluster, "parked drop 2").await.expect(0, &[]);
-    // A replicator that loses its turn forgets the outcomes after the mark.
+    // A replicator whose node loses leadership forgets the outcomes after the execution mark.
     cluster.wait_until_executed(2).await;
     let former = cluster.leader().await;
     let others = cluster.others(&[former]);
@@ -170,15 +173,15 @@ async fn a_former_leader_does_not_report_a_drop_that_was_never_committed() {
     cluster.leader_among(&others).await;
     cluster.node(former).start();
     cluster.wait_until_ready().await;
-    shows(&cluster, "explain 1", "/operation/dropped_on", json!([])).await;
+    wait_for_json_value(&cluster, "explain 1", "/operation/dropped_on", json!([])).await;
     std::fs::write(directory.path().join("bad"), "").unwrap();
     eventually("the new leader's replicator to retry it", async || {
         let retried = run(&cluster, "parked retry 1").await;
         (retried.code == 0).then_some(()).ok_or(retried.stderr.join(" "))
     })
     .await;
-    shows(&cluster, "explain 1", "/operation/state", json!("executed")).await;
-    shows(&cluster, "explain 2", "/operation/state", json!("dropped")).await;
+    wait_for_json_value(&cluster, "explain 1", "/operation/state", json!("executed")).await;
+    wait_for_json_value(&cluster, "explain 2", "/operation/state", json!("dropped")).await;
 }
 
 #[test_support::test]
@@ -224,5 +227,5 @@ async fn a_stopped_executor_is_resumed_or_skips_its_operation() {
         .await
         .expect(0, &["Node 2: skipped operation 2"]);
     cluster.wait_until_executed(3).await;
-    shows(&cluster, "explain 2", "/operation/skipped_on", json!([1, 2])).await;
+    wait_for_json_value(&cluster, "explain 2", "/operation/skipped_on", json!([1, 2])).await;
 }

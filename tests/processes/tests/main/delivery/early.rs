@@ -1,7 +1,7 @@
 //! A client waits for its own operations, not for the executed index.
 
 use processes::api;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_client::NewOperation;
 use raftlog_proto::v1::{IndexRun, SubmitStreamHeader, SubmitStreamRequest, WaitFor};
 
@@ -10,9 +10,9 @@ use super::{append, with_flags, with_script};
 #[test_support::test]
 async fn calls_and_streams_are_answered_while_another_subject_hangs() {
     let script = "case $(cat) in hang) exec sleep 3600;; bad) exit 65;; *) printf done;; esac";
-    let options = with_script(Options::with_timings("2s..3s", "100ms").of(1), script);
+    let options = with_script(TestClusterConfig::with_timings("2s..3s", "100ms").of(1), script);
     let flags = "--parallel 2 --on-failure skip --attempt-timeout 1h";
-    let cluster = Cluster::start(with_flags(options, flags)).await;
+    let cluster = TestCluster::start(with_flags(options, flags)).await;
     append(&cluster, [NewOperation::new("hang").subject("slow")]).await;
     // Without a subject, raftctl calls SubmitClientRequest instead of Append.
     for option in ["--timeout=10m", "--subject=other"] {

@@ -1,10 +1,10 @@
-//! Commands, lists and answers about execution while the leader changes, if only the leader's replicator executes.
+//! Commands, lists and responses about execution while the leader changes, if only the leader's replicator executes.
 
 use std::fs;
 
-use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished};
-use processes::released::{Released, Version};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::{self, FinishedProcess};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
 use processes::{binaries, http};
 use raftlog_client::NewOperation;
@@ -13,27 +13,27 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{append, json, parked, wait_until_parked, with_flags, with_script};
-use crate::http_api::client::Http;
+use crate::http_api::client::TestHttpClient;
 
 /// Three members whose command rejects operations that begin with `bad` until the file `mended` exists. It quotes the file `why`.
-struct Stage {
-    cluster: Cluster,
+struct DeliveryFailoverFixture {
+    cluster: TestCluster,
     directory: TempDir,
 }
 
-impl Stage {
+impl DeliveryFailoverFixture {
     async fn start(on_failure: &str) -> Self {
-        Self::start_by(on_failure, Cluster::start).await
+        Self::start_by(on_failure, TestCluster::start).await
     }
 
-    async fn start_by(on_failure: &str, start: impl AsyncFnOnce(Options) -> Cluster) -> Self {
+    async fn start_by(on_failure: &str, start: impl AsyncFnOnce(TestClusterConfig) -> TestCluster) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let script = format!(
             r"cd {}; it=$(head -c 9); cat >/dev/null; case $it in bad*) [ -e mended ] || {{ cat why >&2; exit 65; }};; esac; echo $it >>accepted",
             directory.path().display()
         );
         // The leader has to stay, also for a moment without its followers.
-        let options = with_script(Options::with_timings("2s..3s", "100ms").of(3), &script);
+        let options = with_script(TestClusterConfig::with_timings("2s..3s", "100ms").of(3), &script);
         let flags = format!("--execute-on leader --on-failure {on_failure}");
         let cluster = start(with_flags(options, &flags)).await;
         let stage = Self { cluster, directory };
@@ -59,7 +59,7 @@ impl Stage {
     }
 
     /// Runs raftctl with the address of one node.
-    async fn at(&self, node: u32, line: &str) -> Finished {
+    async fn raftctl_at(&self, node: u32, line: &str) -> FinishedProcess {
         let line = format!("--endpoints {} {line}", self.cluster.address(node));
         process::run(
             binaries::path("raftctl"),
@@ -73,13 +73,13 @@ impl Stage {
     async fn outcome(&self, node: u32, subject: &str, data: &'static str) -> String {
         let line = format!("POST /v1/operations?subject={subject}&wait=executed");
         eventually("an answer about execution", async || {
-            let http = Http::at(self.cluster.address(node));
-            let answer = http.ask(&line, &[("idempotency-key", data)], data).await;
-            let answer = json(&String::from_utf8_lossy(&answer.body));
-            match (answer["executed"].as_bool(), answer["cause"].as_str()) {
+            let http = TestHttpClient::at(self.cluster.address(node));
+            let response = http.request(&line, &[("idempotency-key", data)], data).await;
+            let response = json(&String::from_utf8_lossy(&response.body));
+            match (response["executed"].as_bool(), response["cause"].as_str()) {
                 (Some(true), _) => Ok("executed".to_owned()),
                 (Some(false), Some(cause)) if cause != "timeout" => Ok(cause.to_owned()),
-                _ => Err(answer.to_string()),
+                _ => Err(response.to_string()),
             }
         })
         .await
@@ -120,7 +120,7 @@ impl Stage {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_drop_and_a_retry_that_are_never_committed_deliver_nothing() {
-    let mut stage = Stage::start("park").await;
+    let mut stage = DeliveryFailoverFixture::start("park").await;
     for (subject, data) in [("a", "bad-a"), ("a", "later"), ("b", "bad-b")] {
         assert_eq!(stage.outcome(1, subject, data).await, "parked");
     }
@@ -128,15 +128,15 @@ async fn a_drop_and_a_retry_that_are_never_committed_deliver_nothing() {
     stage.write("mended", "");
     let (former, others) = stage.cut_off_leader().await;
     let (dropped, retried) = tokio::join!(
-        stage.at(former, "parked drop 1 --timeout 2s"),
-        stage.at(former, "parked retry 3 --timeout 2s")
+        stage.raftctl_at(former, "parked drop 1 --timeout 2s"),
+        stage.raftctl_at(former, "parked retry 3 --timeout 2s")
     );
     assert!(dropped.code != 0 && retried.code != 0);
     assert_eq!(stage.accepted(), [""; 0]);
 
     stage.replace_leader(former, &others).await;
     assert_eq!(stage.outcome(others[0], "a", "bad-a").await, "parked");
-    stage.at(others[0], "parked retry 1").await.expect(0, &[]);
+    stage.raftctl_at(others[0], "parked retry 1").await.expect(0, &[]);
     wait_until_parked(&stage.cluster, &[3]).await;
     assert_eq!(stage.accepted(), ["bad-a", "later"]);
 }
@@ -144,16 +144,25 @@ async fn a_drop_and_a_retry_that_are_never_committed_deliver_nothing() {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn a_skip_that_is_never_committed_delivers_nothing() {
-    let mut stage = Stage::start("stop").await;
-    stage.at(1, "submit --subject a bad").await.expect(0, &[]);
-    stage.at(1, "submit --subject b later").await.expect(0, &[]);
+    let mut stage = DeliveryFailoverFixture::start("stop").await;
+    stage.raftctl_at(1, "submit --subject a bad").await.expect(0, &[]);
+    stage
+        .raftctl_at(1, "submit --subject b later")
+        .await
+        .expect(0, &[]);
     eventually("the stop", async || {
         let text = stage.cluster.raftctl(&["explain"]).await.text();
         text.contains("stopped at operation 1").then_some(()).ok_or(text)
     })
     .await;
     let (former, others) = stage.cut_off_leader().await;
-    assert_ne!(stage.at(former, "executor skip 1 --timeout 2s").await.code, 0);
+    assert_ne!(
+        stage
+            .raftctl_at(former, "executor skip 1 --timeout 2s")
+            .await
+            .code,
+        0
+    );
     assert_eq!(stage.accepted(), [""; 0]);
 
     stage.write("mended", "");
@@ -164,29 +173,32 @@ async fn a_skip_that_is_never_committed_delivers_nothing() {
 
 #[test_support::test]
 async fn outcomes_and_errors_survive_failovers_and_the_restart_of_all_members() {
-    let mut stage = Stage::start("park").await;
+    let mut stage = DeliveryFailoverFixture::start("park").await;
     stage.cluster.make_leader(1).await;
     let operations = [("a", "good"), ("b", "bad-1"), ("b", "bad-2")];
     for (subject, data) in operations {
         stage.outcome(1, subject, data).await;
     }
     // Operation 3 fails only now, after it was copied.
-    stage.at(1, "parked drop 2").await.expect(0, &[]);
-    let wait_for_error = async |stage: &Stage, error: &str| {
+    stage.raftctl_at(1, "parked drop 2").await.expect(0, &[]);
+    let wait_for_error = async |stage: &DeliveryFailoverFixture, error: &str| {
         eventually(error, async || {
             let listed = Value::from(parked(&stage.cluster).await?);
             let is_shown = listed[0]["error"] == error && listed[0]["state"] == "given-up";
             is_shown.then_some(()).ok_or(listed.to_string())
         })
         .await;
-        // Its answer follows the save of all earlier changes.
-        stage.at(1, "parked retry --subject=none").await.expect(0, &[]);
+        // Its response follows the save of all earlier changes.
+        stage
+            .raftctl_at(1, "parked retry --subject=none")
+            .await
+            .expect(0, &[]);
     };
     wait_for_error(&stage, "exit code 65: first reason").await;
     stage.cluster.make_leader(2).await;
     stage.write("why", "second reason");
     eventually("the new leader's replicator to retry it", async || {
-        let retried = stage.at(2, "parked retry 3").await;
+        let retried = stage.raftctl_at(2, "parked retry 3").await;
         (retried.code == 0).then_some(()).ok_or(retried.stderr.join(" "))
     })
     .await;
@@ -203,7 +215,10 @@ async fn outcomes_and_errors_survive_failovers_and_the_restart_of_all_members() 
         {
             assert_eq!(stage.outcome(1, subject, data).await, expected);
             eventually(expected, async || {
-                let text = stage.at(1, &format!("explain {index} -o json")).await.text();
+                let text = stage
+                    .raftctl_at(1, &format!("explain {index} -o json"))
+                    .await
+                    .text();
                 (json(&text)["operation"]["state"] == expected)
                     .then_some(())
                     .ok_or(text)
@@ -211,7 +226,7 @@ async fn outcomes_and_errors_survive_failovers_and_the_restart_of_all_members() 
             .await;
         }
         eventually("the latest error", async || {
-            let text = stage.at(1, "parked list").await.text();
+            let text = stage.raftctl_at(1, "parked list").await.text();
             text.contains("second reason").then_some(()).ok_or(text)
         })
         .await;
@@ -220,7 +235,7 @@ async fn outcomes_and_errors_survive_failovers_and_the_restart_of_all_members() 
 
 #[test_support::test]
 async fn a_leader_whose_replicator_catches_up_gives_no_outdated_answer() {
-    let mut stage = Stage::start("park").await;
+    let mut stage = DeliveryFailoverFixture::start("park").await;
     stage.cluster.make_leader(1).await;
     assert_eq!(stage.outcome(1, "a", "bad-a").await, "parked");
     stage.wait_for_mark(2, 1).await;
@@ -230,12 +245,12 @@ async fn a_leader_whose_replicator_catches_up_gives_no_outdated_answer() {
         append(&stage.cluster, [NewOperation::new(vec![b'x'; 1_000_000])]).await;
     }
     assert_eq!(stage.outcome(1, "b", "bad-b").await, "parked");
-    stage.at(1, "parked drop 1").await.expect(0, &[]);
+    stage.raftctl_at(1, "parked drop 1").await.expect(0, &[]);
     stage.cluster.replicator(2).kill().await;
     stage.cluster.make_leader(2).await;
     stage.cluster.replicator(2).start();
     let (listed, outcome) = tokio::join!(
-        stage.at(2, "parked list -o raw --timeout 1m"),
+        stage.raftctl_at(2, "parked list -o raw --timeout 1m"),
         stage.outcome(2, "a", "bad-a")
     );
     assert_eq!(json!([listed.text(), outcome]), json!(["14\n", "dropped"]));
@@ -243,8 +258,9 @@ async fn a_leader_whose_replicator_catches_up_gives_no_outdated_answer() {
 
 #[test_support::test]
 async fn version_0_2_ignores_the_file_with_the_errors() {
-    let released = Released::unpack(Version::V0_2);
-    let mut stage = Stage::start_by("park", |options| released.start_upgraded(options)).await;
+    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
+    let mut stage =
+        DeliveryFailoverFixture::start_by("park", |options| released.start_upgraded(options)).await;
     assert_eq!(stage.outcome(1, "a", "bad").await, "parked");
     let leader = stage.cluster.leader().await;
     stage.wait_for_mark(leader, 1).await;

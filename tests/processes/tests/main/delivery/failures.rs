@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
-use processes::process::Process;
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use raftlog_client::NewOperation;
 use test_support::{port, requirements};
@@ -16,15 +16,15 @@ use super::{append, parked, script, wait_until_parked, with_flags};
 const BAD: [&str; 2] = ["rejected", "hanging"];
 
 /// Indexes by subject.
-type Subjects = BTreeMap<String, Vec<u64>>;
+type IndexesBySubject = BTreeMap<String, Vec<u64>>;
 
 /// The runs of `endpoint.py`.
-struct Endpoint {
+struct FaultyEndpointProcess {
     port: u16,
-    runs: Vec<Process>,
+    runs: Vec<TestProcess>,
 }
 
-impl Endpoint {
+impl FaultyEndpointProcess {
     fn new() -> Self {
         requirements::binary("python3");
         Self {
@@ -33,10 +33,10 @@ impl Endpoint {
         }
     }
 
-    fn options(&self, flags: &str) -> Options {
+    fn options(&self, flags: &str) -> TestClusterConfig {
         let url = format!("http://127.0.0.1:{}/", self.port);
         let flags = format!("--executor http --http-url {url} --execute-on leader --on-failure park {flags}");
-        with_flags(Options::quick().of(3), &flags)
+        with_flags(TestClusterConfig::quick().of(3), &flags)
     }
 
     async fn kill(&mut self) {
@@ -48,7 +48,7 @@ impl Endpoint {
     async fn start(&mut self, state: &str) {
         self.kill().await;
         let arguments = [script("endpoint.py"), self.port.to_string().into(), state.into()];
-        self.runs.push(Process::spawn(
+        self.runs.push(TestProcess::spawn(
             "endpoint",
             &requirements::binary("python3"),
             &arguments,
@@ -56,10 +56,10 @@ impl Endpoint {
     }
 
     /// The first deliveries in the order of their arrival. Checks that every delivery has the key of its operation.
-    fn delivered(&self, cluster: u64) -> Subjects {
+    fn delivered(&self, cluster: u64) -> IndexesBySubject {
         let mut seen = BTreeSet::new();
-        let mut subjects = Subjects::new();
-        for line in self.runs.iter().flat_map(Process::stdout) {
+        let mut subjects = IndexesBySubject::new();
+        for line in self.runs.iter().flat_map(TestProcess::stdout) {
             let [key, index, subject] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
             assert_eq!(key, format!("{cluster:016x}/{index}"));
             let index = index.parse().unwrap();
@@ -71,28 +71,31 @@ impl Endpoint {
     }
 
     /// Waits for this many different operations, and returns the first deliveries.
-    async fn wait_for(&self, cluster: u64, operations: usize) -> Subjects {
+    async fn wait_for(&self, cluster: u64, operations: usize) -> IndexesBySubject {
         let what = format!("{operations} operations to arrive");
-        let arrived =
-            processes::wait::poll(processes::wait::PATIENCE, Duration::from_millis(50), async || {
+        let arrived = processes::wait::poll(
+            processes::wait::WAIT_TIMEOUT,
+            Duration::from_millis(50),
+            async || {
                 let delivered = self.delivered(cluster);
                 match count(&delivered) {
                     found if found < operations => Err(format!("{found} have")),
                     _ => Ok(delivered),
                 }
-            });
+            },
+        );
         arrived
             .await
             .unwrap_or_else(|why| panic!("waited for {what}: {why}"))
     }
 }
 
-fn count(subjects: &Subjects) -> usize {
+fn count(subjects: &IndexesBySubject) -> usize {
     subjects.values().map(Vec::len).sum()
 }
 
 /// Appends an operation for each subject, and notes their indexes.
-async fn append_to(cluster: &Cluster, subjects: &[String], log: &mut Subjects) {
+async fn append_to(cluster: &TestCluster, subjects: &[String], log: &mut IndexesBySubject) {
     let operations = subjects
         .iter()
         .map(|subject| NewOperation::new("event").subject(subject));
@@ -102,7 +105,7 @@ async fn append_to(cluster: &Cluster, subjects: &[String], log: &mut Subjects) {
     }
 }
 
-async fn replace(cluster: &mut Cluster, node: u32) {
+async fn replace(cluster: &mut TestCluster, node: u32) {
     cluster.node(node).kill().await;
     cluster.replicator(node).kill().await;
     cluster.node(node).delete_directory();
@@ -117,15 +120,15 @@ async fn replace(cluster: &mut Cluster, node: u32) {
 #[test_support::test]
 #[ignore = "long test of a rare fault"]
 async fn two_bad_subjects_of_a_thousand_are_parked_and_survive_kills_and_replacements() {
-    let mut endpoint = Endpoint::new();
+    let mut endpoint = FaultyEndpointProcess::new();
     let options = endpoint.options("--parallel 16 --attempt-timeout 500ms --park-after 2");
     let options = options.with_node_flags(&["--snapshot-every-operations", "500"]);
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let id = cluster.status(1).await.unwrap().cluster_id;
     endpoint.start("broken").await;
     let mut subjects: Vec<String> = (0..998).map(|number| format!("orders/{number}")).collect();
     subjects.splice(300..300, BAD.map(str::to_owned));
-    let mut log = Subjects::new();
+    let mut log = IndexesBySubject::new();
     for round in 0..4 {
         append_to(&cluster, &subjects, &mut log).await;
         endpoint.wait_for(id, round * 998 + 400).await;
@@ -189,7 +192,7 @@ async fn two_bad_subjects_of_a_thousand_are_parked_and_survive_kills_and_replace
 }
 
 /// The sum of a metric over all replicators.
-async fn total(cluster: &Cluster, metric: &str) -> u64 {
+async fn total(cluster: &TestCluster, metric: &str) -> u64 {
     let mut sum = 0;
     for node in cluster.numbers() {
         let metrics = http::get(cluster.replicator_http_port(node), "/metrics")
@@ -206,11 +209,11 @@ async fn total(cluster: &Cluster, metric: &str) -> u64 {
 
 #[test_support::test]
 async fn an_outage_parks_nothing_and_delivery_resumes_by_itself() {
-    let mut endpoint = Endpoint::new();
-    let cluster = Cluster::start(endpoint.options("--parallel 4")).await;
+    let mut endpoint = FaultyEndpointProcess::new();
+    let cluster = TestCluster::start(endpoint.options("--parallel 4")).await;
     let id = cluster.status(1).await.unwrap().cluster_id;
     let subjects: Vec<String> = (0..40).map(|number| format!("orders/{}", number % 10)).collect();
-    let mut log = Subjects::new();
+    let mut log = IndexesBySubject::new();
     endpoint.start("repaired").await;
     append_to(&cluster, &subjects, &mut log).await;
     endpoint.wait_for(id, 40).await;

@@ -12,7 +12,7 @@ use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::{events, process};
 use raftlog_client::NewOperation;
 use serde_json::{Value, json};
@@ -65,13 +65,13 @@ async fn requests(flags: &str, is_consumer: bool) -> (Vec<Value>, Value) {
     } else {
         &format!("http {flags}")
     };
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     options.replicator_flags.extend(
         format!("--executor {executor}")
             .split_whitespace()
             .map(str::to_owned),
     );
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let port = cluster.spare_port(0);
     std::fs::write(file.path(), SECRETS[0]).unwrap();
     let flags = format!("hook --start first --order log --http-listen 127.0.0.1:{port} {flags}");

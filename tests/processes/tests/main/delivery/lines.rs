@@ -1,6 +1,6 @@
-//! What commands get, and processes with several unanswered lines.
+//! The input of commands, and processes with several lines in flight.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_client::NewOperation;
 use serde_json::json;
 
@@ -10,8 +10,8 @@ use super::{append, json, with_flags, with_script};
 async fn a_command_gets_the_fields_as_variables() {
     let script =
         r#"printf '%s|' "$RAFTLOG_SUBJECT" "$RAFTLOG_TIME" "${RAFTLOG_SUBMITTER-unset}" "$RAFTLOG_HEADERS""#;
-    let cluster = Cluster::start(with_flags(
-        with_script(Options::quick().of(1), script),
+    let cluster = TestCluster::start(with_flags(
+        with_script(TestClusterConfig::quick().of(1), script),
         "--parallel 2",
     ))
     .await;
@@ -29,7 +29,7 @@ async fn a_command_gets_the_fields_as_variables() {
     assert_eq!(submitted["result"], format!(r#"a$(a) é|{time}||{{"a":"b c"}}|"#));
 }
 
-/// The process answers only once it has four lines, and ends without an answer to the fourth. The next process answers all.
+/// The process responds only once it has four lines, and ends without a response to the fourth. The next process responds to all.
 #[test_support::test]
 async fn lines_do_not_wait_for_answers_and_only_unanswered_lines_are_repeated() {
     let directory = tempfile::tempdir().unwrap();
@@ -43,10 +43,10 @@ async fn lines_do_not_wait_for_answers_and_only_unanswered_lines_are_repeated() 
         directory.path().display()
     );
     let options = with_flags(
-        with_script(Options::quick().of(1), &script),
+        with_script(TestClusterConfig::quick().of(1), &script),
         "--exec-mode lines --batch 10",
     );
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     append(
         &cluster,
         vec![NewOperation::new("x").subject("a").header("b", "c"); 6],

@@ -9,7 +9,7 @@ mod lines;
 
 use std::path::{Path, PathBuf};
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use raftlog_client::{Append, NewOperation};
 use serde_json::Value;
@@ -22,14 +22,14 @@ fn script(name: &str) -> PathBuf {
 }
 
 /// Adds flags for the replicators, which white space separates, and short waits between attempts.
-fn with_flags(mut options: Options, flags: &str) -> Options {
+fn with_flags(mut options: TestClusterConfig, flags: &str) -> TestClusterConfig {
     let flags = flags.split_whitespace().chain(["--retry-backoff", "10ms..200ms"]);
     options.replicator_flags.extend(flags.map(str::to_owned));
     options
 }
 
 /// Lets the executor `exec` run a shell script.
-fn with_script(mut options: Options, script: &str) -> Options {
+fn with_script(mut options: TestClusterConfig, script: &str) -> TestClusterConfig {
     let command = serde_json::json!(["sh", "-c", script]).to_string();
     let flags = ["--executor", "exec", "--exec-command", &command];
     options.replicator_flags.extend(flags.map(str::to_owned));
@@ -37,9 +37,9 @@ fn with_script(mut options: Options, script: &str) -> Options {
 }
 
 /// Appends one submission, and returns its first index.
-pub(crate) async fn append(cluster: &Cluster, operations: impl IntoIterator<Item = NewOperation>) -> u64 {
+pub(crate) async fn append(cluster: &TestCluster, operations: impl IntoIterator<Item = NewOperation>) -> u64 {
     let options = raftlog_client::Options {
-        timeout: processes::wait::PATIENCE,
+        timeout: processes::wait::WAIT_TIMEOUT,
         ..raftlog_client::Options::default()
     };
     let appended = cluster.client(options).append(Append::new(operations)).await;
@@ -51,7 +51,7 @@ fn json(text: &str) -> Value {
 }
 
 /// The output of `raftctl parked list`.
-async fn parked(cluster: &Cluster) -> Result<Vec<Value>, String> {
+async fn parked(cluster: &TestCluster) -> Result<Vec<Value>, String> {
     let list = cluster.raftctl(&["parked", "list", "-o", "json"]).await;
     if list.code != 0 {
         return Err(list.stderr.join(" "));
@@ -60,7 +60,7 @@ async fn parked(cluster: &Cluster) -> Result<Vec<Value>, String> {
 }
 
 /// Waits until exactly these operations are listed as parked, and returns the list.
-async fn wait_until_parked(cluster: &Cluster, indexes: &[u64]) -> Vec<Value> {
+async fn wait_until_parked(cluster: &TestCluster, indexes: &[u64]) -> Vec<Value> {
     eventually(&format!("{indexes:?} to be parked"), async || {
         let parked = parked(cluster).await?;
         let is_equal = parked

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use processes::address::Address;
+use processes::address::ServiceAddress;
 use processes::api;
-use processes::cluster::Cluster;
-use processes::wait::{PATIENCE, eventually};
+use processes::cluster::TestCluster;
+use processes::wait::{WAIT_TIMEOUT, eventually};
 use prost::Message;
 use raftlog_access::TABLE;
 use raftlog_proto::v1::cluster_client::ClusterClient;
@@ -23,8 +23,8 @@ use super::{
     DATA, ERROR, HEADER, OTHER, SECRET, SUBJECT, append, append_other, erasable, erase, park, secret_request,
     wait_until_done,
 };
-use crate::consumers::Consumer;
-use crate::http_api::client::{Http, Open};
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::{StreamingHttpResponse, TestHttpClient};
 
 /// The data that these calls return before the erasure.
 const REVEALING: &[(&str, &[&str])] = &[
@@ -46,7 +46,7 @@ const REVEALING: &[(&str, &[&str])] = &[
     ("GET /v1/consumers/{name}/queues", &[ERROR]),
 ];
 
-/// They return what a node has stored, which may have a worker's error until the erasure is done.
+/// These calls return what a node has stored, which may have a worker's error until the erasure is done.
 const STORED: &[&str] = &[
     "Cluster/TakeSnapshot",
     "Cluster/DownloadSnapshot",
@@ -55,7 +55,7 @@ const STORED: &[&str] = &[
 
 /// The RPCs that are not called. Their routes are.
 const WITHOUT_DATA: &[&str] = &[
-    // Their answers have only numbers, hashes, tokens and members.
+    // Their responses have only numbers, hashes, tokens and members.
     "Operations/OpenSession",
     "Consumers/Acknowledge",
     "Consumers/DeleteConsumer",
@@ -82,7 +82,7 @@ const WITHOUT_DATA: &[&str] = &[
     "Replicator/ControlOwnExecution",
     "Replicator/DeliverHistory",
     "Replicator/ReadOwnResults",
-    // The consumer in its answer has no queues.
+    // The consumer in its response has no queues.
     "Consumers/ResetConsumer",
     // They can return the results of an executor, and a cluster that erases has none.
     "Operations/SubmitClientRequest",
@@ -95,21 +95,21 @@ const WITHOUT_DATA: &[&str] = &[
 /// The consumer with the worker's error, and the one with the operation in its memory.
 const PARKED: &str = "parked";
 const WARM: &str = "warm";
-/// More than one message of a watch, so that a new follower takes the later operations from a cache.
+/// More than one message of a watch, so that a new subscriber takes the later operations from a cache.
 const FILLER_BYTES: usize = 300 << 10;
 
 #[test_support::test]
 async fn no_rpc_and_no_route_returns_erased_data() {
-    let cluster = Cluster::start(erasable(2)).await;
+    let cluster = TestCluster::start(erasable(2)).await;
     let first = append_other(&cluster).await;
     // Tails and feeds exist only while several clients follow the log.
     let mut followers = Vec::new();
     for at in cluster.addresses().repeat(2) {
-        let mut follower = Follower::open(at, first).await;
+        let mut follower = LogSubscriber::open(at, first).await;
         follower.read_through(first).await;
         followers.push(follower);
     }
-    let http = Http::at(cluster.address(1));
+    let http = TestHttpClient::at(cluster.address(1));
     for _ in 0..2 {
         let filler = http.append("customers/8", ".".repeat(FILLER_BYTES)).await;
         for follower in &mut followers {
@@ -127,12 +127,12 @@ async fn no_rpc_and_no_route_returns_erased_data() {
         );
     }
     let settings = json!({"start": "first", "order": "log", "subjects": [SUBJECT, OTHER]});
-    let warm = Consumer::new(&http, WARM).create(settings).await;
+    let warm = ConsumerHttpClient::new(&http, WARM).create(settings).await;
     assert!(warm.end(&warm.lease("max=1").await, json!({})).await);
     park(&cluster, PARKED, SUBJECT, ERROR).await;
     append_other(&cluster).await;
 
-    let before = all_answers(&cluster, index, None).await;
+    let before = all_responses(&cluster, index, None).await;
     for (call, texts) in REVEALING {
         for text in *texts {
             assert!(
@@ -144,31 +144,38 @@ async fn no_rpc_and_no_route_returns_erased_data() {
     }
     let erasure = erase(&cluster, &[]).await;
     cluster.wait_until_executed(erasure).await;
-    for (call, answer) in all_answers(&cluster, index, Some(erasure)).await {
+    for (call, response) in all_responses(&cluster, index, Some(erasure)).await {
         assert!(
-            STORED.contains(&call) || !answer.contains(SECRET),
-            "{call}: {answer}"
+            STORED.contains(&call) || !response.contains(SECRET),
+            "{call}: {response}"
         );
     }
     wait_until_done(&cluster).await;
-    for (call, answer) in all_answers(&cluster, index, Some(erasure)).await {
-        assert!(!answer.contains(SECRET), "{call}: {answer}");
+    for (call, response) in all_responses(&cluster, index, Some(erasure)).await {
+        assert!(!response.contains(SECRET), "{call}: {response}");
     }
-    let stub = http
+    let tombstone = http
         .get(&format!("/v1/operations?subject={SUBJECT}"))
         .await
         .lines()
         .remove(0);
-    assert!(stub["erased"] == true && stub["data"] == "erased", "{stub}");
+    assert!(
+        tombstone["erased"] == true && tombstone["data"] == "erased",
+        "{tombstone}"
+    );
 }
 
-/// The answers of all members, by RPC and by route.
-async fn all_answers(cluster: &Cluster, index: u64, erasure: Option<u64>) -> BTreeMap<&'static str, String> {
-    let mut answers = BTreeMap::<_, String>::new();
+/// The responses of all members, by RPC and by route.
+async fn all_responses(
+    cluster: &TestCluster,
+    index: u64,
+    erasure: Option<u64>,
+) -> BTreeMap<&'static str, String> {
+    let mut responses = BTreeMap::<_, String>::new();
     for node in cluster.numbers() {
         let own = cluster.status(node).await.unwrap();
         let peer = cluster.status(cluster.others(&[node])[0]).await.unwrap();
-        let caller = Caller {
+        let caller = ErasureProbeClient {
             node: cluster.address(node),
             replicator: cluster.replicator_address(node),
             header: v1::Header {
@@ -183,33 +190,33 @@ async fn all_answers(cluster: &Cluster, index: u64, erasure: Option<u64>) -> BTr
         };
         for row in TABLE {
             if !WITHOUT_DATA.contains(&row.rpc) {
-                let answer = Box::pin(caller.call(row.rpc)).await;
-                answers.entry(row.rpc).or_default().push_str(&answer);
+                let response = Box::pin(caller.call(row.rpc)).await;
+                responses.entry(row.rpc).or_default().push_str(&response);
             }
             for &route in row.routes {
-                let answer = Box::pin(caller.ask(route)).await;
-                answers.entry(route).or_default().push_str(&answer);
+                let response = Box::pin(caller.request_route(route)).await;
+                responses.entry(route).or_default().push_str(&response);
             }
         }
     }
-    answers
+    responses
 }
 
 /// A client that follows the log in each way that has a cache.
-struct Follower {
+struct LogSubscriber {
     watch: Streaming<v1::WatchResponse>,
     /// The filter of the second hides the erasure from it.
-    events: [Open; 2],
+    events: [StreamingHttpResponse; 2],
 }
 
-impl Follower {
-    async fn open(at: Address, from_index: u64) -> Self {
+impl LogSubscriber {
+    async fn open(at: ServiceAddress, from_index: u64) -> Self {
         let request = v1::WatchRequest {
             from_index,
             ..Default::default()
         };
         let watch = api::operation_log(at).watch(request).await.unwrap().into_inner();
-        let http = Http::at(at);
+        let http = TestHttpClient::at(at);
         let all = http.events(&format!("from={from_index}"), None).await;
         let filtered = http
             .events(&format!("from={from_index}&prefix=customers/"), None)
@@ -224,7 +231,7 @@ impl Follower {
     async fn read_through(&mut self, index: u64) -> Vec<String> {
         let mut texts = Vec::new();
         while texts.is_empty() {
-            let message = timeout(PATIENCE, self.watch.message())
+            let message = timeout(WAIT_TIMEOUT, self.watch.message())
                 .await
                 .expect("the watch goes on");
             let operations = message.unwrap().unwrap().operations;
@@ -247,46 +254,46 @@ impl Follower {
     }
 }
 
-/// The bytes of the answer to any RPC, or its refusal.
-async fn try_rpc(at: Address, name: &str, request: impl Message) -> Result<String, String> {
+/// The bytes of the response to any RPC, or its rejection.
+async fn try_rpc(at: ServiceAddress, name: &str, request: impl Message) -> Result<String, String> {
     let length = u32::try_from(request.encoded_len()).unwrap();
     let mut frame = vec![0_u8];
     frame.extend(length.to_be_bytes());
     frame.extend(request.encode_to_vec());
     let headers = [("content-type", "application/grpc"), ("te", "trailers")];
-    let http = Http::at(at).with_http2().await;
-    let answer = http
-        .ask(&format!("POST /raftlog.v1.{name}"), &headers, frame)
+    let http = TestHttpClient::at(at).with_http2().await;
+    let response = http
+        .request(&format!("POST /raftlog.v1.{name}"), &headers, frame)
         .await;
-    let text = format!("{answer:?}");
-    if answer.status == 200 && !answer.body.is_empty() {
+    let text = format!("{response:?}");
+    if response.status == 200 && !response.body.is_empty() {
         Ok(text)
     } else {
         Err(text)
     }
 }
 
-async fn rpc(at: Address, name: &str, request: impl Message) -> String {
+async fn rpc(at: ServiceAddress, name: &str, request: impl Message) -> String {
     try_rpc(at, name, request).await.expect(name)
 }
 
-async fn rpc_or_refusal(at: Address, name: &str, request: impl Message) -> String {
+async fn rpc_or_rejection(at: ServiceAddress, name: &str, request: impl Message) -> String {
     let (Ok(text) | Err(text)) = try_rpc(at, name, request).await;
     text
 }
 
 /// A client at the ports of one member.
-struct Caller {
-    node: Address,
-    replicator: Address,
-    /// That of a call from the other member.
+struct ErasureProbeClient {
+    node: ServiceAddress,
+    replicator: ServiceAddress,
+    /// The header of a call from the other member.
     header: v1::Header,
     /// The operation with the secret.
     index: u64,
     erasure: Option<u64>,
 }
 
-impl Caller {
+impl ErasureProbeClient {
     async fn call(&self, name: &str) -> String {
         let query = v1::QueryRequest {
             query: self.index.to_string().into(),
@@ -316,7 +323,7 @@ impl Caller {
                     header: Some(self.header),
                     query: Some(query),
                 };
-                rpc_or_refusal(self.node, name, request).await
+                rpc_or_rejection(self.node, name, request).await
             }
             "OperationLog/Watch" => self.follow().await,
             "OperationLog/Read" => self.read(name).await,
@@ -367,10 +374,10 @@ impl Caller {
                     commit_index: self.index,
                     request: Some(consumer_call::Request::Queues(queues)),
                 };
-                rpc_or_refusal(self.replicator, name, request).await
+                rpc_or_rejection(self.replicator, name, request).await
             }
-            "Cluster/ListParked" => rpc_or_refusal(self.node, name, parked).await,
-            "Replicator/ListOwnParked" => rpc_or_refusal(self.replicator, name, parked).await,
+            "Cluster/ListParked" => rpc_or_rejection(self.node, name, parked).await,
+            "Replicator/ListOwnParked" => rpc_or_rejection(self.replicator, name, parked).await,
             "Cluster/WatchStatus" => {
                 let mut client = ClusterClient::new(api::channel(self.node));
                 let mut watch = client
@@ -390,7 +397,7 @@ impl Caller {
         let mut texts = Vec::new();
         for from in [self.index - 2, self.index] {
             texts.extend(
-                Follower::open(self.node, from)
+                LogSubscriber::open(self.node, from)
                     .await
                     .read_through(self.index)
                     .await,
@@ -433,7 +440,7 @@ impl Caller {
                 selection: Some(Selection::Subject(SUBJECT.to_owned())),
                 wanted: Some(wanted),
             });
-            let answer = if name.starts_with("Raft/") {
+            let response = if name.starts_with("Raft/") {
                 rpc(
                     self.node,
                     name,
@@ -452,7 +459,7 @@ impl Caller {
                 )
                 .await
             };
-            text += &answer;
+            text += &response;
         }
         text
     }
@@ -474,7 +481,7 @@ impl Caller {
     }
 
     async fn release(&self, lease: &Value) {
-        let consumer = Consumer::new(&Http::at(self.node), WARM);
+        let consumer = ConsumerHttpClient::new(&TestHttpClient::at(self.node), WARM);
         assert!(consumer.end(lease, json!({"action": "release"})).await);
     }
 
@@ -499,8 +506,8 @@ impl Caller {
         .await
     }
 
-    async fn ask(&self, route: &str) -> String {
-        let http = Http::at(self.node);
+    async fn request_route(&self, route: &str) -> String {
+        let http = TestHttpClient::at(self.node);
         let mut index = self.index;
         let mut consumer = PARKED;
         let mut headers = Vec::new();
@@ -526,7 +533,7 @@ impl Caller {
             "GET /v1/consumers" => (format!("?subject={SUBJECT}"), Value::Null),
             "POST /v1/query" => (String::new(), json!(index)),
             "POST /v1/consumers/{name}/pull" => {
-                let lease = Consumer::new(&http, WARM).lease("max=9").await;
+                let lease = ConsumerHttpClient::new(&http, WARM).lease("max=9").await;
                 self.release(&lease).await;
                 return lease.to_string();
             }
@@ -536,15 +543,17 @@ impl Caller {
             "POST /v1/consumers/{name}/drop" => (String::new(), json!({"indexes": [1]})),
             "POST /v1/consumers/{name}/redeliver" => {
                 consumer = "redelivered";
-                Consumer::new(&http, consumer)
-                    .ask("PUT", json!({"start": "new"}))
+                ConsumerHttpClient::new(&http, consumer)
+                    .request("PUT", json!({"start": "new"}))
                     .await;
                 (String::new(), json!({"subject": SUBJECT, "from": index}))
             }
             "POST /v1/consumers/{name}/reset" | "DELETE /v1/consumers/{name}" => {
                 consumer = "spare";
                 let start = json!({"start": "first"});
-                Consumer::new(&http, consumer).ask("PUT", start.clone()).await;
+                ConsumerHttpClient::new(&http, consumer)
+                    .request("PUT", start.clone())
+                    .await;
                 (
                     String::new(),
                     if route.starts_with("POST") {
@@ -581,11 +590,11 @@ impl Caller {
         } else {
             body.to_string()
         };
-        let answer = http.ask(&line, &headers, body).await;
+        let response = http.request(&line, &headers, body).await;
         assert!(
-            [200, 204, 409, 412].contains(&answer.status),
-            "{line}: {answer:?}"
+            [200, 204, 409, 412].contains(&response.status),
+            "{line}: {response:?}"
         );
-        format!("{answer:?}")
+        format!("{response:?}")
     }
 }

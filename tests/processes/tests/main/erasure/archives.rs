@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
-use processes::cluster::Cluster;
-use processes::process::{self, Finished, Process};
-use processes::released::{Released, Version};
-use processes::s3::{self, S3};
+use processes::cluster::TestCluster;
+use processes::process::{self, FinishedProcess, TestProcess};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
+use processes::s3::{self, TestS3Server};
 use processes::wait::eventually;
 use processes::{binaries, http};
 use serde_json::{Value, json};
@@ -18,20 +18,21 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{
     DATA, ERROR, HEADER, SECRET, SUBJECT, append_other, append_secret, assert_fails, assert_no_secret,
-    directories, erasable, erase, history, park, printed, wait_until_done, wait_until_stored, with_stubs,
+    directories, erasable, erase, history, park, printed, wait_until_done, wait_until_stored,
+    with_tombstones,
 };
 use crate::consumers::append_all;
-use crate::http_api::client::Http;
+use crate::http_api::client::TestHttpClient;
 
-struct Archive<'a> {
+struct ErasureArchiveFixture<'a> {
     url: String,
     /// Where its objects are files.
     directory: PathBuf,
     environment: Vec<(&'a str, &'a str)>,
 }
 
-impl Archive<'_> {
-    fn beside(cluster: &Cluster) -> Self {
+impl ErasureArchiveFixture<'_> {
+    fn beside(cluster: &TestCluster) -> Self {
         let directory = cluster.directory().join("archive");
         Self {
             url: format!("file://{}", directory.display()),
@@ -40,28 +41,28 @@ impl Archive<'_> {
         }
     }
 
-    fn arguments(&self, cluster: &Cluster, more: &[&str]) -> Vec<String> {
+    fn arguments(&self, cluster: &TestCluster, more: &[&str]) -> Vec<String> {
         cluster.with_addresses(&[&["archive", "--to", &self.url], more].concat())
     }
 
     /// Runs `raftctl archive`, which has to succeed.
-    async fn run(&self, cluster: &Cluster, more: &[&str]) -> Finished {
+    async fn run(&self, cluster: &TestCluster, more: &[&str]) -> FinishedProcess {
         let arguments = self.arguments(cluster, more);
         let finished = process::run_with(binaries::path("raftctl"), &arguments, &self.environment, b"").await;
         finished.expect(0, &[]);
         finished
     }
 
-    async fn status(&self, cluster: &Cluster, more: &[&str]) -> Finished {
+    async fn status(&self, cluster: &TestCluster, more: &[&str]) -> FinishedProcess {
         let arguments =
             cluster.with_addresses(&[&["erase", "status", "--archive", &self.url], more].concat());
         process::run_with(binaries::path("raftctl"), &arguments, &self.environment, b"").await
     }
 
     /// Puts the secret into a segment that is long enough to be compressed, and a worker's error into a snapshot.
-    async fn store_secret(&self, cluster: &Cluster) {
+    async fn store_secret(&self, cluster: &TestCluster) {
         append_secret(cluster).await;
-        append_all(&Http::at(cluster.address(1)), vec!["orders/1"; 200]).await;
+        append_all(&TestHttpClient::at(cluster.address(1)), vec!["orders/1"; 200]).await;
         park(cluster, "mail", SUBJECT, ERROR).await;
         append_other(cluster).await;
         self.run(cluster, &["--once"]).await;
@@ -69,12 +70,12 @@ impl Archive<'_> {
         wait_until_stored(&self.directory, ERROR, "/snapshots/").await;
     }
 
-    /// They apply erasures at once, and have their metrics at the spare ports 1 and 2.
-    fn start_two_archivers(&self, cluster: &Cluster) -> [Process; 2] {
+    /// The archivers apply erasures at once, and have their metrics at the spare ports 1 and 2.
+    fn start_two_archivers(&self, cluster: &TestCluster) -> [TestProcess; 2] {
         [1, 2].map(|number| {
             let listen = format!("--http-listen=127.0.0.1:{}", cluster.spare_port(number));
             let arguments = self.arguments(cluster, &["--flush-interval=20ms", "--erase-after=0s", &listen]);
-            Process::spawn_with(
+            TestProcess::spawn_with(
                 "archiver",
                 binaries::path("raftctl"),
                 &arguments,
@@ -84,7 +85,7 @@ impl Archive<'_> {
         })
     }
 
-    async fn assert_masked(&self, cluster: &Cluster) {
+    async fn assert_masked(&self, cluster: &TestCluster) {
         let text = self.run(cluster, &["read", "--output=json"]).await.text();
         assert!(
             text.contains(SUBJECT) && text.contains("kept") && !text.contains(SECRET),
@@ -92,7 +93,7 @@ impl Archive<'_> {
         );
     }
 
-    async fn wait_until_erased(&self, cluster: &Cluster) {
+    async fn wait_until_erased(&self, cluster: &TestCluster) {
         self.status(cluster, &["--wait", "--timeout=1m"])
             .await
             .expect(0, &["are done", &self.url]);
@@ -101,7 +102,7 @@ impl Archive<'_> {
     }
 
     /// Replaces the only member by a restored one, and returns the report.
-    async fn restore(&self, cluster: &mut Cluster, with_replicator: bool, more: &[&str]) -> Value {
+    async fn restore(&self, cluster: &mut TestCluster, with_replicator: bool, more: &[&str]) -> Value {
         cluster.kill_all().await;
         cluster.node(1).delete_directory();
         cluster.replicator(1).delete_directory();
@@ -125,12 +126,12 @@ impl Archive<'_> {
 
 #[test_support::test]
 async fn restores_obey_an_erasure_unless_they_undo_it() {
-    let mut cluster = Cluster::start(erasable(1)).await;
-    let archive = Archive::beside(&cluster);
+    let mut cluster = TestCluster::start(erasable(1)).await;
+    let archive = ErasureArchiveFixture::beside(&cluster);
     archive.store_secret(&cluster).await;
     let last = append_secret(&cluster).await;
     let original = history(&cluster, 1).await;
-    let stubs = with_stubs(original.clone());
+    let tombstones = with_tombstones(original.clone());
 
     let flags = [
         "erase",
@@ -156,11 +157,14 @@ async fn restores_obey_an_erasure_unless_they_undo_it() {
                 .await;
             let log = history(&cluster, 1).await;
             assert_eq!(log.len() as u64, target);
-            for (restored, stub) in log.iter().zip(&stubs) {
-                assert_eq!((&restored.data, &restored.headers), (&stub.data, &stub.headers));
-                // Stubs in the log of a node get new hashes.
+            for (restored, tombstone) in log.iter().zip(&tombstones) {
+                assert_eq!(
+                    (&restored.data, &restored.headers),
+                    (&tombstone.data, &tombstone.headers)
+                );
+                // Tombstones in the log of a node get new hashes.
                 if with_replicator {
-                    assert_eq!(restored, stub);
+                    assert_eq!(restored, tombstone);
                 }
             }
             for directory in directories(&mut cluster, 1) {
@@ -205,8 +209,8 @@ async fn restores_obey_an_erasure_unless_they_undo_it() {
 
 #[test_support::test]
 async fn two_archivers_erase_from_a_directory_for_good() {
-    let mut cluster = Cluster::start(erasable(1)).await;
-    let archive = Archive::beside(&cluster);
+    let mut cluster = TestCluster::start(erasable(1)).await;
+    let archive = ErasureArchiveFixture::beside(&cluster);
     archive.store_secret(&cluster).await;
     let id = cluster.status(1).await.unwrap().cluster_id;
     fs::write(
@@ -219,7 +223,7 @@ async fn two_archivers_erase_from_a_directory_for_good() {
     wait_until_stored(&archive.directory, DATA, ".incomplete-").await;
     let archivers = archive.start_two_archivers(&cluster);
     append_secret(&cluster).await;
-    let stubs = with_stubs(history(&cluster, 1).await);
+    let tombstones = with_tombstones(history(&cluster, 1).await);
 
     let index = erase(&cluster, &["--archive", &archive.url]).await;
     archive.wait_until_erased(&cluster).await;
@@ -248,24 +252,24 @@ async fn two_archivers_erase_from_a_directory_for_good() {
     ];
     assert_fails(&cluster.raftctl(&flags).await, "its data are gone");
     archive.restore(&mut cluster, true, &[]).await;
-    assert!(history(&cluster, 1).await.starts_with(&stubs));
+    assert!(history(&cluster, 1).await.starts_with(&tombstones));
     assert_no_secret(cluster.directory());
 }
 
 /// Starts a proxy that refuses to replace objects while the flag is set, and returns its URL.
-async fn start_write_once_proxy(port: u16, refuses: Arc<AtomicBool>) -> String {
+async fn start_write_once_proxy(port: u16, rejects: Arc<AtomicBool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(forward(client, port, Arc::clone(&refuses)));
+            tokio::spawn(forward(client, port, Arc::clone(&rejects)));
         }
     });
     url
 }
 
-async fn forward(mut client: TcpStream, port: u16, refuses: Arc<AtomicBool>) -> io::Result<()> {
-    const REFUSAL: &[u8] =
+async fn forward(mut client: TcpStream, port: u16, rejects: Arc<AtomicBool>) -> io::Result<()> {
+    const REJECTION: &[u8] =
         b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\n<Error><Code>AccessDenied</Code></Error>";
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true)?;
@@ -279,7 +283,7 @@ async fn forward(mut client: TcpStream, port: u16, refuses: Arc<AtomicBool>) -> 
                 if bytes.is_empty() {
                     return Ok(());
                 }
-                if refuses.load(Ordering::Relaxed) && String::from_utf8_lossy(bytes).contains("\r\nif-match:") {
+                if rejects.load(Ordering::Relaxed) && String::from_utf8_lossy(bytes).contains("\r\nif-match:") {
                     break;
                 }
                 server.write_all(bytes).await?;
@@ -290,13 +294,13 @@ async fn forward(mut client: TcpStream, port: u16, refuses: Arc<AtomicBool>) -> 
             },
         }
     }
-    client.write_all(REFUSAL).await?;
+    client.write_all(REJECTION).await?;
     client.shutdown().await?;
-    // An unread body would reset the connection before the client has the refusal.
+    // An unread body would reset the connection before the client has the rejection.
     client.read_to_end(&mut request).await.map(drop)
 }
 
-async fn wait_for_failing_gauges(cluster: &Cluster, value: u8) {
+async fn wait_for_failing_gauges(cluster: &TestCluster, value: u8) {
     let wanted = format!("raftlog_archive_erasure_failing {value}");
     for number in [1, 2] {
         eventually(&wanted, async || {
@@ -310,11 +314,11 @@ async fn wait_for_failing_gauges(cluster: &Cluster, value: u8) {
 
 #[test_support::test(ObjectStore)]
 async fn two_archivers_erase_from_s3_once_the_bucket_allows_it() {
-    let cluster = Cluster::start(erasable(1)).await;
-    let server = S3::start(&cluster, &cluster.directory().join("s3"), &[]).await;
-    let refuses = Arc::new(AtomicBool::new(true));
-    let proxy = start_write_once_proxy(server.port(), Arc::clone(&refuses)).await;
-    let archive = Archive {
+    let cluster = TestCluster::start(erasable(1)).await;
+    let server = TestS3Server::start(&cluster, &cluster.directory().join("s3"), &[]).await;
+    let rejects = Arc::new(AtomicBool::new(true));
+    let proxy = start_write_once_proxy(server.port(), Arc::clone(&rejects)).await;
+    let archive = ErasureArchiveFixture {
         url: format!("s3://{}/one", s3::BUCKET),
         directory: server.bucket(),
         environment: vec![
@@ -337,7 +341,7 @@ async fn two_archivers_erase_from_s3_once_the_bucket_allows_it() {
     wait_until_stored(&archive.directory, HEADER, "/log/").await;
     archive.assert_masked(&cluster).await;
 
-    refuses.store(false, Ordering::Relaxed);
+    rejects.store(false, Ordering::Relaxed);
     wait_for_failing_gauges(&cluster, 0).await;
     archive.wait_until_erased(&cluster).await;
     archive.run(&cluster, &["verify"]).await.expect(0, &["intact"]);
@@ -345,9 +349,9 @@ async fn two_archivers_erase_from_s3_once_the_bucket_allows_it() {
 
 #[test_support::test]
 async fn an_erasure_that_version_0_3_has_archived_is_obeyed_and_applied() {
-    let release = Released::unpack(Version::V0_3);
-    let cluster = Cluster::start(erasable(1)).await;
-    let archive = Archive::beside(&cluster);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+    let cluster = TestCluster::start(erasable(1)).await;
+    let archive = ErasureArchiveFixture::beside(&cluster);
     // It copies the operations, whether or not it can read a snapshot of this cluster afterwards.
     let archive_through = async |index: u64| {
         let arguments = archive.arguments(&cluster, &["--once"]);
@@ -376,9 +380,9 @@ async fn an_erasure_that_version_0_3_has_archived_is_obeyed_and_applied() {
 
 #[test_support::test]
 async fn a_periodic_erasure_continues_after_the_last_unless_one_was_undone() {
-    let mut cluster = Cluster::start(erasable(1)).await;
-    let archive = Archive::beside(&cluster);
-    let first_erased = async |cluster: &Cluster| {
+    let mut cluster = TestCluster::start(erasable(1)).await;
+    let archive = ErasureArchiveFixture::beside(&cluster);
+    let first_erased = async |cluster: &TestCluster| {
         erase(cluster, &["--before=2999-01-01T00:00:00Z"]).await;
         let erasure = history(cluster, 1).await.pop().unwrap();
         serde_json::from_slice::<Value>(&erasure.data).unwrap()["from"].clone()

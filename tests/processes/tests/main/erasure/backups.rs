@@ -1,9 +1,9 @@
-//! A chunk rots, and is repaired with a file from before an erasure.
+//! A chunk is corrupted, and is repaired with a file from before an erasure.
 
 use std::fs;
 
-use processes::cluster::Cluster;
-use processes::released::{Released, Version};
+use processes::cluster::TestCluster;
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::secrets::files_with;
 use serde_json::json;
 
@@ -11,10 +11,10 @@ use super::{
     SECRET, SUBJECT, append_other, append_secret, assert_fails, assert_no_secret, erasable, erase, history,
     printed, wait_until_done, wait_until_stored,
 };
-use crate::consumers::Consumer;
+use crate::consumers::ConsumerHttpClient;
 
 /// Returns the path and the content of a chunk that has the secret.
-async fn seal_secret(cluster: &mut Cluster) -> (std::path::PathBuf, Vec<u8>) {
+async fn seal_secret(cluster: &mut TestCluster) -> (std::path::PathBuf, Vec<u8>) {
     append_secret(cluster).await;
     append_other(cluster).await;
     // A pass seals all that precedes it.
@@ -31,7 +31,7 @@ async fn seal_secret(cluster: &mut Cluster) -> (std::path::PathBuf, Vec<u8>) {
 
 #[test_support::test]
 async fn rot_is_reported_until_a_backup_is_put_back_and_erased_again() {
-    let mut cluster = Cluster::start(erasable(1)).await;
+    let mut cluster = TestCluster::start(erasable(1)).await;
     cluster.wait_for_level(1, 6).await;
     let (file, backup) = seal_secret(&mut cluster).await;
     let directory = cluster.replicator(1).directory().to_owned();
@@ -62,7 +62,7 @@ async fn rot_is_reported_until_a_backup_is_put_back_and_erased_again() {
         file.file_name().unwrap().to_str().unwrap(),
     );
     assert_eq!(cluster.raftctl(&["erase", "status"]).await.code, 1);
-    let consumer = Consumer::at(&cluster, 1, "mailer")
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "mailer")
         .create(json!({"start": "first", "subjects": [SUBJECT]}))
         .await;
     consumer.wait_for(json!({"stalled": "CHUNK_DAMAGED"})).await;
@@ -88,7 +88,7 @@ async fn rot_is_reported_until_a_backup_is_put_back_and_erased_again() {
 
 #[test_support::test]
 async fn a_chunk_that_version_0_4_has_replaced_after_a_rollback_is_erased_again() {
-    let release = Released::unpack(Version::V0_4);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_4);
     let mut cluster = release.start_upgraded(erasable(1)).await;
     let (file, backup) = seal_secret(&mut cluster).await;
     cluster.replicator(1).terminate().await;

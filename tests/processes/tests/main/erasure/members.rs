@@ -3,11 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
-use processes::cluster::Cluster;
-use processes::load::Load;
+use processes::cluster::TestCluster;
+use processes::load::WriteWorkload;
 use processes::secrets::files_with;
-use processes::volume::{self, Volume};
-use processes::wait::{PATIENCE, eventually, poll};
+use processes::volume::{self, TestVolume};
+use processes::wait::{WAIT_TIMEOUT, eventually, poll};
 use processes::{api, events, seed};
 use raftlog_proto::reason;
 use raftlog_proto::v1::{WatchRequest, WatchResponse};
@@ -16,14 +16,14 @@ use serde_json::json;
 use super::{
     DATA, ERROR, HEADER, OTHER, SUBJECT, append, append_other, append_secret, assert_fails, assert_no_secret,
     directories, erasable, erase, history, park, secret_request, wait_until_done, wait_until_stored,
-    with_stubs,
+    with_tombstones,
 };
-use crate::http_api::client::Http;
+use crate::http_api::client::TestHttpClient;
 use crate::recover::recover;
 use crate::sealed_history::{chunks, fill};
 
 /// The first message of a watch from this token on.
-async fn resume(cluster: &Cluster, node: u32, token: &str) -> WatchResponse {
+async fn resume(cluster: &TestCluster, node: u32, token: &str) -> WatchResponse {
     let request = WatchRequest {
         subject_prefixes: vec!["customers/".to_owned()],
         resume_token: token.to_owned(),
@@ -35,7 +35,7 @@ async fn resume(cluster: &Cluster, node: u32, token: &str) -> WatchResponse {
 }
 
 /// Puts the secret into the chunks and both logs of each member. Returns its last index.
-async fn spread_secret(cluster: &mut Cluster) -> u64 {
+async fn spread_secret(cluster: &mut TestCluster) -> u64 {
     for node in cluster.numbers() {
         eventually("two chunks", async || {
             if chunks(cluster, node).len() >= 2 {
@@ -57,13 +57,13 @@ async fn spread_secret(cluster: &mut Cluster) -> u64 {
     last
 }
 
-async fn kill_member(cluster: &mut Cluster, node: u32) {
+async fn kill_member(cluster: &mut TestCluster, node: u32) {
     cluster.replicator(node).kill().await;
     cluster.node(node).kill().await;
 }
 
 /// Starts a member that has missed the erasure, and kills it as soon as it has replaced its first chunk.
-async fn interrupt_pass(cluster: &mut Cluster, node: u32) {
+async fn interrupt_pass(cluster: &mut TestCluster, node: u32) {
     let chunk = chunks(cluster, node).remove(0);
     assert!(files_with(cluster.replicator(node).directory(), DATA.as_bytes()).contains(&chunk));
     let modified = || fs::metadata(&chunk).and_then(|it| it.modified()).ok();
@@ -71,7 +71,7 @@ async fn interrupt_pass(cluster: &mut Cluster, node: u32) {
     cluster.start_all();
     let _hurrying = cluster.start_raftctl("status", &["erase", "status", "--wait"]);
     let is_replaced = async || (modified() != before).then_some(()).ok_or_else(String::new);
-    poll(PATIENCE, Duration::from_millis(1), is_replaced)
+    poll(WAIT_TIMEOUT, Duration::from_millis(1), is_replaced)
         .await
         .expect("the chunk is replaced");
     kill_member(cluster, node).await;
@@ -80,25 +80,26 @@ async fn interrupt_pass(cluster: &mut Cluster, node: u32) {
 #[test_support::test]
 async fn a_secret_leaves_every_volume_under_load_and_nothing_else_changes() {
     let (seed, _) = seed::announce("erasure::members");
-    let volumes = Volume::mount_each(3, 64);
+    let volumes = TestVolume::mount_each(3, 64);
     let mut options = erasable(3);
     options.volumes = volume::directories(&volumes);
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let first = append(&cluster, secret_request("key")).await;
     let token = resume(&cluster, 1, "").await.resume_token;
     let second = append_other(&cluster).await;
     let freed = park(&cluster, "freed", SUBJECT, ERROR).await;
     let unrelated = park(&cluster, "unrelated", OTHER, "no address").await;
     let last = spread_secret(&mut cluster).await;
-    let expected = with_stubs(history(&cluster, 1).await);
+    let expected = with_tombstones(history(&cluster, 1).await);
 
-    let load = Load::start_with_pauses("load", &cluster.addresses(), 2, seed, Duration::from_millis(20));
+    let load =
+        WriteWorkload::start_with_pauses("load", &cluster.addresses(), 2, seed, Duration::from_millis(20));
     let leader = cluster.leader().await;
     let absent = cluster.others(&[leader])[0];
     kill_member(&mut cluster, absent).await;
     load.wait_for_acknowledgements(10).await;
     let index = erase(&cluster, &[]).await;
-    let http = Http::at(cluster.address(leader));
+    let http = TestHttpClient::at(cluster.address(leader));
     eventually("the running members to be done", async || {
         let status = http
             .get(&format!("/v1/erasures/{index}?hurry=true"))
@@ -170,7 +171,7 @@ async fn a_secret_leaves_every_volume_under_load_and_nothing_else_changes() {
 
 #[test_support::test]
 async fn files_that_only_a_person_may_delete_mean_not_done() {
-    let mut cluster = Cluster::start(erasable(1)).await;
+    let mut cluster = TestCluster::start(erasable(1)).await;
     append_secret(&cluster).await;
     wait_until_stored(cluster.directory(), DATA, "").await;
     erase(&cluster, &["--wait"]).await;
@@ -197,7 +198,7 @@ async fn files_that_only_a_person_may_delete_mean_not_done() {
 
 #[test_support::test]
 async fn a_recovered_cluster_finishes_a_pending_erasure() {
-    let mut cluster = Cluster::start(erasable(1)).await;
+    let mut cluster = TestCluster::start(erasable(1)).await;
     // This erasure moves the beginning of the history into a chunk.
     append_secret(&cluster).await;
     append_other(&cluster).await;
@@ -207,7 +208,7 @@ async fn a_recovered_cluster_finishes_a_pending_erasure() {
         .expect(0, &["are done"]);
     append_secret(&cluster).await;
     append_other(&cluster).await;
-    let expected = with_stubs(history(&cluster, 1).await);
+    let expected = with_tombstones(history(&cluster, 1).await);
     erase(&cluster, &[]).await;
     cluster.node(1).terminate().await;
     cluster.replicator(1).terminate().await;

@@ -9,15 +9,15 @@ mod watches;
 
 use std::path::{Path, PathBuf};
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::events;
-use processes::process::Finished;
+use processes::process::FinishedProcess;
 use processes::secrets::files_with;
 use processes::wait::eventually;
 use raftlog_proto::v1::{AppendRequest, LoggedOperation};
 use serde_json::{Value, json};
 
-use crate::consumers::Consumer;
+use crate::consumers::ConsumerHttpClient;
 
 /// The subject that is erased, and one that begins like it and stays.
 const SUBJECT: &str = "customers/7";
@@ -29,10 +29,10 @@ const HEADER: &str = "hush-hush-header";
 const ERROR: &str = "cannot parse hush-hush-data";
 
 /// A cluster that can erase. Its leader stays the same on a busy host.
-fn erasable(members: u32) -> Options {
+fn erasable(members: u32) -> TestClusterConfig {
     let mut options = match members {
-        1 => Options::quick(),
-        _ => Options::with_timings("3s..4s", "100ms"),
+        1 => TestClusterConfig::quick(),
+        _ => TestClusterConfig::with_timings("3s..4s", "100ms"),
     };
     options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
     options
@@ -48,7 +48,7 @@ fn secret_request(idempotency_key: &str) -> AppendRequest {
 }
 
 /// Returns the index, once all replicators have the operation.
-async fn append(cluster: &Cluster, request: AppendRequest) -> u64 {
+async fn append(cluster: &TestCluster, request: AppendRequest) -> u64 {
     let outcome = events::append(cluster.address(1), request)
         .await
         .unwrap()
@@ -58,11 +58,11 @@ async fn append(cluster: &Cluster, request: AppendRequest) -> u64 {
     outcome.first_index
 }
 
-async fn append_secret(cluster: &Cluster) -> u64 {
+async fn append_secret(cluster: &TestCluster) -> u64 {
     append(cluster, secret_request("")).await
 }
 
-async fn append_other(cluster: &Cluster) -> u64 {
+async fn append_other(cluster: &TestCluster) -> u64 {
     append(
         cluster,
         events::request([events::submission(&[(OTHER, "kept")], &[])]),
@@ -71,21 +71,21 @@ async fn append_other(cluster: &Cluster) -> u64 {
 }
 
 /// Creates a consumer of one subject, and durably parks its queue.
-async fn park(cluster: &Cluster, name: &str, subject: &str, error: &str) -> Consumer {
+async fn park(cluster: &TestCluster, name: &str, subject: &str, error: &str) -> ConsumerHttpClient {
     let settings = json!({"start": "first", "subjects": [subject]});
-    let consumer = Consumer::at(cluster, 1, name).create(settings).await;
+    let consumer = ConsumerHttpClient::at(cluster, 1, name).create(settings).await;
     let lease = consumer.lease("").await;
     assert!(
         consumer
             .end(&lease, json!({"action": "park", "error": error}))
             .await
     );
-    consumer.settle(77).await;
+    consumer.flush_acks(77).await;
     consumer
 }
 
 /// Erases [`SUBJECT`], and returns the index of the erasure.
-async fn erase(cluster: &Cluster, more: &[&str]) -> u64 {
+async fn erase(cluster: &TestCluster, more: &[&str]) -> u64 {
     let flags = ["erase", "--subject", SUBJECT, "--yes", "--output=json"];
     let erased = cluster.raftctl(&[&flags[..], more].concat()).await;
     printed(&erased, 0)["index"]
@@ -93,7 +93,7 @@ async fn erase(cluster: &Cluster, more: &[&str]) -> u64 {
         .expect("something has matched")
 }
 
-async fn wait_until_done(cluster: &Cluster) {
+async fn wait_until_done(cluster: &TestCluster) {
     let status = cluster
         .raftctl(&["erase", "status", "--wait", "--timeout=1m"])
         .await;
@@ -102,7 +102,7 @@ async fn wait_until_done(cluster: &Cluster) {
 
 /// The JSON of a command that has ended with this code.
 #[track_caller]
-fn printed(finished: &Finished, code: i32) -> Value {
+fn printed(finished: &FinishedProcess, code: i32) -> Value {
     let said = format!("{} {:?}", finished.text(), finished.stderr);
     assert_eq!(finished.code, code, "{said}");
     serde_json::from_slice(&finished.stdout).expect(&said)
@@ -110,7 +110,7 @@ fn printed(finished: &Finished, code: i32) -> Value {
 
 /// The last line of stderr has these words. Notes may precede it.
 #[track_caller]
-fn assert_fails(finished: &Finished, words: &str) {
+fn assert_fails(finished: &FinishedProcess, words: &str) {
     let is_named = finished.stderr.last().is_some_and(|line| line.contains(words));
     assert!(
         finished.code == 1 && is_named,
@@ -121,7 +121,7 @@ fn assert_fails(finished: &Finished, words: &str) {
 }
 
 /// All operations, without resume tokens, which only the last of each message has.
-async fn history(cluster: &Cluster, node: u32) -> Vec<LoggedOperation> {
+async fn history(cluster: &TestCluster, node: u32) -> Vec<LoggedOperation> {
     let mut log = events::log(cluster.replicator_address(node)).await;
     for operation in &mut log {
         operation.resume_token.clear();
@@ -130,7 +130,7 @@ async fn history(cluster: &Cluster, node: u32) -> Vec<LoggedOperation> {
 }
 
 /// These operations after an erasure of [`SUBJECT`].
-fn with_stubs(mut log: Vec<LoggedOperation>) -> Vec<LoggedOperation> {
+fn with_tombstones(mut log: Vec<LoggedOperation>) -> Vec<LoggedOperation> {
     for operation in log.iter_mut().filter(|it| it.subject == SUBJECT) {
         operation.data = "erased".into();
         operation.headers = [("erased".into(), "true".into())].into();
@@ -140,7 +140,7 @@ fn with_stubs(mut log: Vec<LoggedOperation>) -> Vec<LoggedOperation> {
 }
 
 /// The directories of a node and of its replicator.
-fn directories(cluster: &mut Cluster, node: u32) -> [PathBuf; 2] {
+fn directories(cluster: &mut TestCluster, node: u32) -> [PathBuf; 2] {
     [
         cluster.node(node).directory().to_owned(),
         cluster.replicator(node).directory().to_owned(),

@@ -1,22 +1,23 @@
-//! The refusals, counts and permissions of erasures.
+//! The rejections, counts and permissions of erasures.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use processes::certificates::Certificates;
-use processes::cluster::Cluster;
-use processes::released::{Released, Version};
+use processes::certificates::TestCertificates;
+use processes::cluster::TestCluster;
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use serde_json::json;
 
 use super::{
     SUBJECT, append_other, append_secret, assert_fails, assert_no_secret, directories, erasable, erase,
-    history, park, printed, with_stubs,
+    history, park, printed, with_tombstones,
 };
-use crate::http_api::client::Http;
+use crate::http_api::client::TestHttpClient;
 
 const ERASE: &str = "POST /v1/erasures";
 
-/// A leader answers `NO_REPLICATOR` until its replicator has stored the promise to keep the history. `raftctl` retries then, and `Http` does not.
-async fn wait_until_history_is_kept(cluster: &Cluster, leader: u32) {
+/// A leader returns `NO_REPLICATOR` until its replicator has stored the promise to keep the history. `raftctl` retries then, and
+/// `TestHttpClient` does not.
+async fn wait_until_history_is_kept(cluster: &TestCluster, leader: u32) {
     cluster
         .wait_for(leader, "the promise of the replicator", |status| {
             status.history.is_some_and(|history| history.kept.is_some())
@@ -34,25 +35,27 @@ async fn a_cluster_that_is_not_set_up_for_erasure_says_what_it_lacks() {
         let mut options = erasable(1);
         options.node_flags.retain(|flag| flag != missing);
         options.replicator_flags.retain(|flag| flag != missing);
-        let cluster = Cluster::start(options).await;
+        let cluster = TestCluster::start(options).await;
         append_secret(&cluster).await;
         let before = history(&cluster, 1).await;
 
-        assert_refused(&cluster, advice).await;
+        assert_rejected(&cluster, advice).await;
         let body = json!({"subjects": [SUBJECT], "through": 1}).to_string();
-        let answer = Http::at(cluster.address(1)).ask(ERASE, &[], body).await;
-        answer.problem(409, "NOT_APPLICABLE");
+        let response = TestHttpClient::at(cluster.address(1))
+            .request(ERASE, &[], body)
+            .await;
+        response.problem(409, "NOT_APPLICABLE");
         assert_eq!(history(&cluster, 1).await, before, "{missing}");
     }
 }
 
 #[test_support::test]
 async fn bad_selections_erase_nothing() {
-    let cluster = Cluster::start(erasable(1)).await;
+    let cluster = TestCluster::start(erasable(1)).await;
     append_secret(&cluster).await;
     wait_until_history_is_kept(&cluster, 1).await;
     let before = history(&cluster, 1).await;
-    let http = Http::at(cluster.address(1));
+    let http = TestHttpClient::at(cluster.address(1));
     for body in [
         json!({"through": 1}),
         json!({"subjects": [], "before": "2999-01-01T00:00:00Z", "through": 1}),
@@ -67,9 +70,9 @@ async fn bad_selections_erase_nothing() {
         json!({"subjects": [SUBJECT], "through": 1, "before": "yesterday"}),
         json!({"subjects": [SUBJECT], "through": 1, "until": "2001-01-01T00:00:00Z"}),
     ] {
-        let answer = http.ask(ERASE, &[], body.to_string()).await;
-        assert_eq!(answer.status, 400, "{body}: {answer:?}");
-        answer.problem(400, "INVALID_REQUEST");
+        let response = http.request(ERASE, &[], body.to_string()).await;
+        assert_eq!(response.status, 400, "{body}: {response:?}");
+        response.problem(400, "INVALID_REQUEST");
     }
     for (flag, words) in [
         ("--before=1s", "selection is empty"),
@@ -92,7 +95,7 @@ async fn bad_selections_erase_nothing() {
 
 #[test_support::test]
 async fn erase_counts_first_and_erases_only_what_is_selected() {
-    let cluster = Cluster::start(erasable(1)).await;
+    let cluster = TestCluster::start(erasable(1)).await;
     append_secret(&cluster).await;
     append_other(&cluster).await;
     park(&cluster, "mail", SUBJECT, "no address").await;
@@ -130,10 +133,10 @@ async fn erase_counts_first_and_erases_only_what_is_selected() {
     };
     assert_eq!(erased().await, [1]);
 
-    let http = Http::at(cluster.address(1));
+    let http = TestHttpClient::at(cluster.address(1));
     for (subject, matched) in [(SUBJECT, true), ("nobody", false)] {
         let body = json!({"subjects": [subject], "through": 2}).to_string();
-        assert_eq!(http.ask(ERASE, &[], body).await.json(200)["matched"], matched);
+        assert_eq!(http.request(ERASE, &[], body).await.json(200)["matched"], matched);
     }
     assert_eq!(erased().await, [1]);
 
@@ -165,12 +168,12 @@ rules:
   - {who: {commonName: officer}, may: [erase]}
 ";
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", RULES);
     let access = format!("--access={}", certificates.path("access.yaml").display());
     let mut options = erasable(2).with_node_flags(&[&access]);
     options.node_flags.extend(certificates.flags());
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     append_secret(&cluster).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
@@ -179,27 +182,27 @@ rules:
     let body = json!({"subjects": [SUBJECT], "through": 1}).to_string();
 
     for at in cluster.addresses() {
-        Http::at(at)
-            .ask(ERASE, &[], body.clone())
+        TestHttpClient::at(at)
+            .request(ERASE, &[], body.clone())
             .await
             .problem(401, "UNAUTHENTICATED");
-        let admin = Http::at(at).with_tls(&ops);
-        for answer in [
-            admin.ask(ERASE, &[], body.clone()).await,
+        let admin = TestHttpClient::at(at).with_tls(&ops);
+        for response in [
+            admin.request(ERASE, &[], body.clone()).await,
             admin.get("/v1/erasures/1").await,
         ] {
-            let problem = answer.problem(403, "FORBIDDEN").to_string();
+            let problem = response.problem(403, "FORBIDDEN").to_string();
             assert!(problem.contains("may: [erase]"), "{problem}");
         }
     }
     assert_eq!(history(&cluster, leader).await, before);
 
     wait_until_history_is_kept(&cluster, leader).await;
-    let http = Http::at(cluster.address(follower)).with_tls(&officer);
-    assert_eq!(http.ask(ERASE, &[], body).await.json(200)["index"], 2);
+    let http = TestHttpClient::at(cluster.address(follower)).with_tls(&officer);
+    assert_eq!(http.request(ERASE, &[], body).await.json(200)["index"], 2);
     assert_eq!(http.get("/v1/erasures/2").await.json(200)["done"], false);
     let after = history(&cluster, follower).await;
-    assert_eq!(after[..1], with_stubs(before));
+    assert_eq!(after[..1], with_tombstones(before));
     assert_eq!(
         (&*after[1].subject, &*after[1].submitter),
         ("$erase", "cn:officer")
@@ -213,23 +216,23 @@ rules:
         .await;
 }
 
-async fn assert_refused(cluster: &Cluster, words: &str) {
-    let refused = cluster.raftctl(&["erase", "--subject", SUBJECT, "--yes"]).await;
+async fn assert_rejected(cluster: &TestCluster, words: &str) {
+    let rejected = cluster.raftctl(&["erase", "--subject", SUBJECT, "--yes"]).await;
     assert!(
-        refused.code == 3 && refused.stderr.concat().contains(words),
+        rejected.code == 3 && rejected.stderr.concat().contains(words),
         "{} {:?}",
-        refused.code,
-        refused.stderr
+        rejected.code,
+        rejected.stderr
     );
 }
 
 #[test_support::test]
 async fn an_upgraded_cluster_erases_its_old_data_once_the_level_is_raised() {
-    let release = Released::unpack(Version::V0_3);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
     let mut options = erasable(1);
     options.node_flags.retain(|flag| flag != "--allow-erasure");
     let placeholder = "--feature-level-delay=1h";
-    let mut cluster = Cluster::prepare(options.with_node_flags(&[placeholder])).await;
+    let mut cluster = TestCluster::prepare(options.with_node_flags(&[placeholder])).await;
     cluster.node(1).install_from(&release.path("raft-node"));
     cluster
         .replicator(1)
@@ -237,7 +240,7 @@ async fn an_upgraded_cluster_erases_its_old_data_once_the_level_is_raised() {
     cluster.start_all();
     cluster.wait_until_ready().await;
     append_secret(&cluster).await;
-    assert_refused(&cluster, "upgrade the cluster").await;
+    assert_rejected(&cluster, "upgrade the cluster").await;
 
     cluster.kill_all().await;
     cluster.node(1).install("raft-node");
@@ -247,12 +250,14 @@ async fn an_upgraded_cluster_erases_its_old_data_once_the_level_is_raised() {
     cluster.replicator(1).install("raft-replicator");
     cluster.start_all();
     cluster.wait_until_ready().await;
-    assert_refused(&cluster, "erasure needs feature level 5").await;
+    assert_rejected(&cluster, "erasure needs feature level 5").await;
 
     cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
     erase(&cluster, &["--wait"]).await;
-    let stub = Http::at(cluster.address(1)).get("/v1/operations/1").await;
-    assert_eq!(stub.headers["raftlog-erased"], "true");
+    let tombstone = TestHttpClient::at(cluster.address(1))
+        .get("/v1/operations/1")
+        .await;
+    assert_eq!(tombstone.headers["raftlog-erased"], "true");
     for directory in directories(&mut cluster, 1) {
         assert_no_secret(&directory);
     }
@@ -260,7 +265,7 @@ async fn an_upgraded_cluster_erases_its_old_data_once_the_level_is_raised() {
 
 #[test_support::test]
 async fn a_history_that_begins_later_is_counted_from_there() {
-    let mut cluster = Cluster::start(erasable(1)).await;
+    let mut cluster = TestCluster::start(erasable(1)).await;
     append_secret(&cluster).await;
     let backup = cluster.directory().join("backup").display().to_string();
     cluster

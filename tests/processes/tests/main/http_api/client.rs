@@ -1,4 +1,4 @@
-//! A client of the HTTP API that sends what it is told to.
+//! A client of the HTTP API that sends requests exactly as a test gives them.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
@@ -6,10 +6,10 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use processes::address::Address;
-use processes::cluster::Cluster;
+use processes::address::ServiceAddress;
+use processes::cluster::TestCluster;
 use processes::http;
-use processes::wait::PATIENCE;
+use processes::wait::WAIT_TIMEOUT;
 use raftlog_tls::{MaybeTlsStream, TlsClient};
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-pub(crate) type Headers<'a> = &'a [(&'a str, &'a str)];
+pub(crate) type HeaderPairs<'a> = &'a [(&'a str, &'a str)];
 pub(crate) const EVENTS: (&str, &str) = ("accept", "text/event-stream");
 
 /// The event that has only a position, without the empty line that ends it.
@@ -27,14 +27,14 @@ pub(crate) fn position(id: &str) -> String {
 
 /// With HTTP/1.1, each request has a connection of its own. With HTTP/2, clones share one.
 #[derive(Clone)]
-pub(crate) struct Http {
-    at: Address,
+pub(crate) struct TestHttpClient {
+    at: ServiceAddress,
     tls: Option<TlsClient>,
     http2: Option<http2::SendRequest<Full<Bytes>>>,
 }
 
 /// A response whose body is still arriving.
-pub(crate) struct Open {
+pub(crate) struct StreamingHttpResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     body: Incoming,
@@ -42,14 +42,14 @@ pub(crate) struct Open {
 }
 
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct TestHttpResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-impl Http {
-    pub(crate) fn at(at: Address) -> Self {
+impl TestHttpClient {
+    pub(crate) fn at(at: ServiceAddress) -> Self {
         let tls = None;
         let http2 = None;
         Self { at, tls, http2 }
@@ -83,7 +83,12 @@ impl Http {
     }
 
     /// `line` is a method and a path.
-    pub(crate) async fn open(&self, line: &str, headers: Headers<'_>, body: impl Into<Bytes>) -> Open {
+    pub(crate) async fn open(
+        &self,
+        line: &str,
+        headers: HeaderPairs<'_>,
+        body: impl Into<Bytes>,
+    ) -> StreamingHttpResponse {
         let (method, path) = line.split_once(' ').unwrap();
         let given = headers.iter().find(|(name, _)| *name == "host");
         let host = given.map_or_else(|| self.at.to_string(), |(_, host)| (*host).to_owned());
@@ -104,12 +109,12 @@ impl Http {
                 .send_request(request.uri(path).header("host", host).body(body).unwrap())
                 .await
         };
-        let (head, body) = timeout(PATIENCE, sending)
+        let (head, body) = timeout(WAIT_TIMEOUT, sending)
             .await
             .expect(line)
             .expect(line)
             .into_parts();
-        Open {
+        StreamingHttpResponse {
             status: head.status.as_u16(),
             headers: head.headers,
             body,
@@ -117,32 +122,37 @@ impl Http {
         }
     }
 
-    pub(crate) async fn ask(&self, line: &str, headers: Headers<'_>, body: impl Into<Bytes>) -> Answer {
+    pub(crate) async fn request(
+        &self,
+        line: &str,
+        headers: HeaderPairs<'_>,
+        body: impl Into<Bytes>,
+    ) -> TestHttpResponse {
         let open = self.open(line, headers, body).await;
-        let body = timeout(PATIENCE, open.body.collect())
+        let body = timeout(WAIT_TIMEOUT, open.body.collect())
             .await
             .expect(line)
             .expect(line);
-        Answer {
+        TestHttpResponse {
             status: open.status,
             headers: open.headers,
             body: body.to_bytes(),
         }
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
-        self.ask(&format!("GET {path}"), &[], "").await
+    pub(crate) async fn get(&self, path: &str) -> TestHttpResponse {
+        self.request(&format!("GET {path}"), &[], "").await
     }
 
     /// Appends an operation, and returns its index.
     pub(crate) async fn append(&self, subject: &str, data: impl Into<Bytes>) -> u64 {
-        let answer = self
-            .ask(&format!("POST /v1/operations?subject={subject}"), &[], data)
+        let response = self
+            .request(&format!("POST /v1/operations?subject={subject}"), &[], data)
             .await;
-        answer.json(200)["index"].as_u64().unwrap()
+        response.json(200)["index"].as_u64().unwrap()
     }
 
-    pub(crate) async fn events(&self, parameters: &str, last_id: Option<&str>) -> Open {
+    pub(crate) async fn events(&self, parameters: &str, last_id: Option<&str>) -> StreamingHttpResponse {
         let headers: Vec<_> = last_id
             .map(|id| ("last-event-id", id))
             .into_iter()
@@ -153,7 +163,7 @@ impl Http {
     }
 }
 
-impl Open {
+impl StreamingHttpResponse {
     /// The text before the next `end`; `Ok(None)` at the end of a complete response.
     pub(crate) async fn until(&mut self, end: &str) -> hyper::Result<Option<String>> {
         let mut searched = 0;
@@ -167,7 +177,7 @@ impl Open {
                 return Ok(Some(String::from_utf8(text).unwrap()));
             }
             searched = self.unread.len().saturating_sub(end.len());
-            let Some(frame) = timeout(PATIENCE, self.body.frame())
+            let Some(frame) = timeout(WAIT_TIMEOUT, self.body.frame())
                 .await
                 .expect("the response goes on")
             else {
@@ -208,7 +218,7 @@ impl Open {
     }
 }
 
-impl Answer {
+impl TestHttpResponse {
     #[track_caller]
     pub(crate) fn json(&self, status: u16) -> Value {
         assert_eq!(self.status, status, "{self:?}");
@@ -239,21 +249,21 @@ impl Answer {
 }
 
 /// Opens a connection, and sends these bytes.
-pub(crate) async fn raw(at: Address, bytes: &[u8]) -> TcpStream {
+pub(crate) async fn raw(at: ServiceAddress, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(SocketAddr::from(at)).await.unwrap();
-    // The node may refuse them before their end.
+    // The node may reject them before their end.
     let _ = stream.write_all(bytes).await;
     stream
 }
 
 /// Everything until the node closes the connection.
-pub(crate) async fn rest(mut stream: TcpStream) -> std::io::Result<String> {
+pub(crate) async fn read_until_closed(mut stream: TcpStream) -> std::io::Result<String> {
     let mut text = String::new();
-    let read = timeout(PATIENCE, stream.read_to_string(&mut text)).await;
+    let read = timeout(WAIT_TIMEOUT, stream.read_to_string(&mut text)).await;
     read.expect("the connection is closed").map(|_| text)
 }
 
-pub(crate) async fn metric(cluster: &Cluster, node: u32, name: &str) -> u64 {
+pub(crate) async fn metric(cluster: &TestCluster, node: u32, name: &str) -> u64 {
     let metrics = http::get(cluster.http_port(node), "/metrics").await.unwrap();
     let mut lines = metrics.body.lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());

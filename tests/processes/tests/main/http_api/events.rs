@@ -1,21 +1,21 @@
 //! Responses that follow the log.
 
 use futures::future::join_all;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 
-use super::client::{EVENTS, Http, metric, position, raw, rest};
+use super::client::{EVENTS, TestHttpClient, metric, position, raw, read_until_closed};
 use super::stable;
 
 #[test_support::test]
 async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failure() {
-    let mut cluster = Cluster::start(stable(3)).await;
+    let mut cluster = TestCluster::start(stable(3)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
-    let here = Http::at(cluster.address(follower));
-    let there = Http::at(cluster.address(leader));
+    let here = TestHttpClient::at(cluster.address(follower));
+    let there = TestHttpClient::at(cluster.address(leader));
     let mut first = here.events("last=1", None).await;
     assert_eq!(first.headers["content-type"], "text/event-stream; charset=utf-8");
     assert_eq!(
@@ -24,7 +24,7 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
         "an empty log has a position too"
     );
     let three = r#"{"operations":[{"data":"1","subject":"a"},{"data":"2\n\n"},{"data":"3","subject":"a"}]}"#;
-    there.ask("POST /v1/submissions", &[], three).await.json(200);
+    there.request("POST /v1/submissions", &[], three).await.json(200);
     let mut ids = vec!["0".to_owned()];
     for expected in 1..=3 {
         let (id, index) = first.operation().await;
@@ -75,12 +75,12 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
         (&*other_past(&ids[2]), 410, "OTHER_PAST"),
         ("what", 400, "INVALID_REQUEST"),
     ] {
-        let refused = there
-            .ask("GET /v1/operations", &[EVENTS, ("last-event-id", id)], "")
+        let rejected = there
+            .request("GET /v1/operations", &[EVENTS, ("last-event-id", id)], "")
             .await;
-        refused.problem(status, reason);
+        rejected.problem(status, reason);
         let line = format!("GET /v1/operations?lastEventId={id}");
-        there.ask(&line, &[EVENTS], "").await.problem(status, reason);
+        there.request(&line, &[EVENTS], "").await.problem(status, reason);
     }
 
     // A position beyond the log is checked when the log reaches it.
@@ -119,14 +119,17 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
     cluster.replicator(follower).kill().await;
     assert!(first.last_message().await.ends_with("\nretry: 1000"));
     assert!(lines.until("\n").await.is_err() && multiplexed.until("\n").await.is_err());
-    assert!(rest(old).await.is_err(), "HTTP/1.0 has no other way to tell");
-    let mut refused = here.events("", Some(&ids[2])).await;
+    assert!(
+        read_until_closed(old).await.is_err(),
+        "HTTP/1.0 has no other way to tell"
+    );
+    let mut rejected = here.events("", Some(&ids[2])).await;
     assert_eq!(
-        (refused.status, refused.message().await),
+        (rejected.status, rejected.message().await),
         (200, position(&ids[2]))
     );
     assert!(
-        refused
+        rejected
             .last_message()
             .await
             .ends_with("\nevent: reconnect\ndata:\nretry: 1000")
@@ -139,13 +142,15 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
 
 #[test_support::test]
 async fn every_id_resumes_after_its_operation_within_and_across_messages_of_the_replicator() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
-    let http = Http::at(cluster.address(1)).with_http2().await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let http = TestHttpClient::at(cluster.address(1)).with_http2().await;
     let operations =
         ["a", "b", "a", "a", "b"].map(|subject| json!({"subject": subject, "data": ".".repeat(60_000)}));
     for _ in 0..4 {
         let submission = json!({"operations": operations}).to_string();
-        http.ask("POST /v1/submissions", &[], submission).await.json(200);
+        http.request("POST /v1/submissions", &[], submission)
+            .await
+            .json(200);
     }
     for (filter, count) in [("", 20), ("subject=a", 12)] {
         let mut stream = http.events(filter, None).await;
@@ -162,8 +167,8 @@ async fn every_id_resumes_after_its_operation_within_and_across_messages_of_the_
 #[test_support::test]
 async fn streams_share_a_watch_and_miss_nothing_when_they_join_or_fall_behind() {
     const LAST: u64 = 300;
-    let cluster = Cluster::start(Options::quick().of(1)).await;
-    let http = Http::at(cluster.address(1)).with_http2().await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let http = TestHttpClient::at(cluster.address(1)).with_http2().await;
     let mut stalled = http.events("", None).await;
     let subject = |index: u64| ["a", "b", "c"][usize::try_from(index % 3).unwrap()];
     let writing = async {

@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::released::{Released, Version};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
 use raftlog_client::{Append, NewOperation};
 use serde_json::{Value, json};
 
-use super::client::Http;
+use super::client::TestHttpClient;
 use super::{indexes, stable};
 
 /// The subjects of a page with their indexes, as `a:1 b:2`.
@@ -23,15 +23,15 @@ fn summary(page: &Value) -> String {
 }
 
 /// The output of a command that succeeds, with spaces for line ends.
-async fn raftctl(cluster: &Cluster, line: &str) -> String {
+async fn raftctl(cluster: &TestCluster, line: &str) -> String {
     let finished = cluster.raftctl(&line.split(' ').collect::<Vec<_>>()).await;
     finished.expect(0, &[]).text().trim_end().replace('\n', " ")
 }
 
 #[test_support::test]
 async fn subjects_are_listed_and_reads_begin_at_a_time() {
-    let cluster = Cluster::start(stable(1)).await;
-    let http = Http::at(cluster.address(1));
+    let cluster = TestCluster::start(stable(1)).await;
+    let http = TestHttpClient::at(cluster.address(1));
     let empty = json!({"subjects": [], "next": null, "searched_through": 0});
     assert_eq!(http.get("/v1/subjects").await.json(200), empty);
     for (subject, data) in [("o/2", "a"), ("o/1", "b"), ("", "c"), ("o/2", "d"), ("p", "e")] {
@@ -115,7 +115,7 @@ async fn subjects_are_listed_and_reads_begin_at_a_time() {
     );
 }
 
-async fn read_since(cluster: &Cluster, http: &Http, log: &[Value]) {
+async fn read_since(cluster: &TestCluster, http: &TestHttpClient, log: &[Value]) {
     let time = log[2]["time"].as_str().unwrap();
     let future = "2999-01-01T00:00:00%2B01:00";
     for (parameters, expected, through) in [
@@ -156,7 +156,7 @@ async fn read_since(cluster: &Cluster, http: &Http, log: &[Value]) {
 }
 
 /// Enough subjects for a file of the index.
-async fn fill(cluster: &Cluster, prefix: &str) {
+async fn fill(cluster: &TestCluster, prefix: &str) {
     let client = cluster.client(raftlog_client::Options::default());
     for batch in 0..24 {
         let operation =
@@ -187,13 +187,13 @@ async fn file_with(directory: &Path, index: u64) {
 
 #[test_support::test]
 async fn the_previous_version_shares_the_index_and_never_ignores_a_time() {
-    let release = Released::unpack(Version::V0_2);
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     cluster.node(1).install_from(&release.path("raft-node"));
     cluster
         .replicator(1)
         .install_from(&release.path("raft-replicator"));
-    let http = Http::at(cluster.address(1));
+    let http = TestHttpClient::at(cluster.address(1));
     let directory = cluster.replicator(1).directory().to_owned();
     cluster.start_all();
     cluster.wait_until_ready().await;
@@ -208,8 +208,8 @@ async fn the_previous_version_shares_the_index_and_never_ignores_a_time() {
     let node = cluster.address(1).to_string();
     let future = "2999-01-01T00:00:00Z";
     let watch = ["watch", "--replicators", &node, "--since", future];
-    let refused = processes::process::run(binaries::path("raftctl"), &watch, b"").await;
-    assert_eq!(refused.expect(1, &["cannot read from a time"]).text(), "");
+    let rejected = processes::process::run(binaries::path("raftctl"), &watch, b"").await;
+    assert_eq!(rejected.expect(1, &["cannot read from a time"]).text(), "");
     fill(&cluster, "new").await;
     file_with(&directory, 24_008).await;
     for (prefix, index) in [("old", 1), ("new", 24_001)] {
@@ -248,7 +248,7 @@ async fn the_previous_version_shares_the_index_and_never_ignores_a_time() {
         "operations?since=TIME",
         "operations?since=TIME&follow=true",
     ] {
-        let answer = http.get(&format!("/v1/{}", path.replace("TIME", future))).await;
-        answer.problem(503, "FEATURE_UNAVAILABLE");
+        let response = http.get(&format!("/v1/{}", path.replace("TIME", future))).await;
+        response.problem(503, "FEATURE_UNAVAILABLE");
     }
 }

@@ -1,11 +1,11 @@
-//! What only clients of HTTP/2 can do.
+//! Client behavior that is possible only over HTTP/2.
 
-use processes::cluster::Cluster;
+use processes::cluster::TestCluster;
 use processes::wait::eventually;
 use test_support::requirements;
 use tokio::io::AsyncWriteExt as _;
 
-use super::client::{Http, metric, raw};
+use super::client::{TestHttpClient, metric, raw};
 use super::stable;
 
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
@@ -15,7 +15,7 @@ fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
 
 #[test_support::test]
 async fn body_that_is_reset_is_not_appended_and_a_grpc_timeout_is_refused() {
-    let cluster = Cluster::start(stable(1)).await;
+    let cluster = TestCluster::start(stable(1)).await;
     let leader = cluster.leader().await;
     let at = cluster.address(leader);
     let buffered = async |expected| {
@@ -38,9 +38,9 @@ async fn body_that_is_reset_is_not_appended_and_a_grpc_timeout_is_refused() {
     stream.write_all(&frame(3, 0, 1, &[0; 4])).await.unwrap();
     buffered(0).await;
 
-    let http = Http::at(at).with_http2().await;
+    let http = TestHttpClient::at(at).with_http2().await;
     let hurried = http
-        .ask("POST /v1/operations", &[("grpc-timeout", "1n")], "x")
+        .request("POST /v1/operations", &[("grpc-timeout", "1n")], "x")
         .await;
     assert_eq!(hurried.problem(400, "INVALID_REQUEST")["appended"], "no");
     assert_eq!(http.append("", vec![0; 1 << 20]).await, 1);
@@ -49,7 +49,7 @@ async fn body_that_is_reset_is_not_appended_and_a_grpc_timeout_is_refused() {
 #[test_support::test]
 async fn curl_gets_a_refusal_that_does_not_need_the_body() {
     let curl = requirements::binary("curl");
-    let cluster = Cluster::start(stable(1)).await;
+    let cluster = TestCluster::start(stable(1)).await;
     let leader = cluster.leader().await;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, vec![0; (1 << 20) + 1]).unwrap();

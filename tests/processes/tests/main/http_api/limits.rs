@@ -4,21 +4,21 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use futures::future::join_all;
-use processes::address::Address;
+use processes::address::ServiceAddress;
 use processes::api;
-use processes::cluster::{Cluster, Host};
-use processes::room::Room;
+use processes::cluster::{NamespaceHost, TestCluster};
+use processes::permit::TestClusterPermit;
 use processes::wait::eventually;
 use raftlog_net::listener::raise_descriptor_limit;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use test_support::requirements;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::client::{Http, Open, metric, position, raw, rest};
+use super::client::{StreamingHttpResponse, TestHttpClient, metric, position, raw, read_until_closed};
 use super::stable;
 
 const STREAMS: u64 = 4_096;
-/// So many have a connection of their own. The others share one.
+/// Number of streams with a connection of their own. The others share one.
 const CONNECTIONS: u64 = 1_024;
 /// The node dies if it allocates more.
 const CAP_BYTES: u64 = 640 << 20;
@@ -31,12 +31,12 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
         requirements::skip("the limit of open files is below 16,384");
     }
     // Beside other clusters, the leader can get too little CPU time to keep its term.
-    let _room = Room::for_heavy_load().await;
-    let mut cluster = Cluster::start(stable(3)).await;
+    let _room = TestClusterPermit::for_heavy_load().await;
+    let mut cluster = TestCluster::start(stable(3)).await;
     let leader = cluster.leader().await;
     let at = cluster.address(leader);
     let term = cluster.status(leader).await.unwrap().term;
-    let follower = Http::at(cluster.address(cluster.others(&[leader])[0]));
+    let follower = TestHttpClient::at(cluster.address(cluster.others(&[leader])[0]));
     let node = cluster.node(leader).process();
     let id = node.id();
     let before = node.resident_bytes();
@@ -57,9 +57,9 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
     };
     let slow_headers = raw(at, POST.as_bytes()).await;
 
-    let http1 = Http::at(at);
-    let http2 = Http::at(at).with_http2().await;
-    let mut streams: Vec<Open> = Vec::new();
+    let http1 = TestHttpClient::at(at);
+    let http2 = TestHttpClient::at(at).with_http2().await;
+    let mut streams: Vec<StreamingHttpResponse> = Vec::new();
     for round in 0..STREAMS / 64 {
         let open = async |_| {
             let http = if round < CONNECTIONS / 64 { &http1 } else { &http2 };
@@ -119,7 +119,7 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
     }
     assert_growth("stalled readers", 340);
 
-    assert_eq!(rest(slow_headers).await.unwrap(), "");
+    assert_eq!(read_until_closed(slow_headers).await.unwrap(), "");
     drop((streams, stalled, slow_bodies));
     let status = cluster.status(leader).await.unwrap();
     assert_eq!((status.term, status.last_index), (term, 3));
@@ -131,15 +131,15 @@ async fn idle_connections_give_their_slots_to_new_clients() {
     const SLOTS: u64 = 28;
     let prlimit = requirements::binary("prlimit");
     let mut options = stable(1);
-    let host = Host {
+    let host = NamespaceHost {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,
         launcher: vec![prlimit.display().to_string(), "--nofile=128:128".to_owned()],
     };
     options.hosts.insert(1, host);
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let at = cluster.address(1);
-    let mut events = Http::at(at).events("", None).await;
+    let mut events = TestHttpClient::at(at).events("", None).await;
     let mut idle = Vec::new();
     for _ in 0..2 * SLOTS {
         let admitted = eventually("a slot", async || {
@@ -171,7 +171,7 @@ async fn idle_connections_give_their_slots_to_new_clients() {
     assert_eq!(events.operation().await.1, 1, "a stream is not idle");
 }
 
-async fn malformed_and_endless_requests(at: Address) {
+async fn malformed_and_endless_requests(at: ServiceAddress) {
     let chunk = format!("4000\r\n{}\r\n", ".".repeat(0x4000));
     for (start, repeated, status) in [
         ("Content-Length: 1\r\nContent-Length: 2\r\n\r\nxx", "", "400"),
@@ -197,7 +197,9 @@ async fn malformed_and_endless_requests(at: Address) {
             let more = repeated.repeat(200);
             let sent = tokio::time::timeout(Duration::from_secs(30), stream.write_all(more.as_bytes())).await;
             sent.unwrap().map_err(|error| error.to_string())?;
-            let answer = rest(stream).await.map_err(|error| error.to_string())?;
+            let answer = read_until_closed(stream)
+                .await
+                .map_err(|error| error.to_string())?;
             if answer.starts_with("HTTP/1.1 429") {
                 Err(answer)
             } else {

@@ -9,15 +9,15 @@ mod limits;
 mod pages;
 mod paging;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use serde_json::{Value, json};
 
-use client::{EVENTS, Headers, Http, metric};
+use client::{EVENTS, HeaderPairs, TestHttpClient, metric};
 
-/// Elections that a busy host does not cause.
-fn stable(nodes: u32) -> Options {
-    Options::with_timings("2s..3s", "100ms").of(nodes)
+/// Timings with which a busy host causes no elections.
+fn stable(nodes: u32) -> TestClusterConfig {
+    TestClusterConfig::with_timings("2s..3s", "100ms").of(nodes)
 }
 
 fn indexes(operations: &[Value]) -> Vec<u64> {
@@ -29,17 +29,20 @@ fn indexes(operations: &[Value]) -> Vec<u64> {
 
 #[test_support::test]
 async fn requests_work_through_a_follower_and_say_what_was_appended() {
-    let mut cluster = Cluster::start(stable(3)).await;
+    let mut cluster = TestCluster::start(stable(3)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
-    let http = Http::at(cluster.address(follower));
+    let http = TestHttpClient::at(cluster.address(follower));
     let empty = http.get("/v1/operations").await;
     assert!(empty.lines().is_empty() && empty.headers["raftlog-searched-through"] == "0");
     submit(&http).await;
-    for http in [http.clone(), Http::at(cluster.address(leader)).with_http2().await] {
+    for http in [
+        http.clone(),
+        TestHttpClient::at(cluster.address(leader)).with_http2().await,
+    ] {
         read(&http).await;
         submission_ends(&http).await;
-        refuse(&http).await;
+        reject(&http).await;
     }
     assert_eq!(
         metric(
@@ -67,12 +70,12 @@ async fn requests_work_through_a_follower_and_say_what_was_appended() {
     for node in cluster.others(&[leader]) {
         cluster.node(node).kill().await;
     }
-    let http = Http::at(cluster.address(leader));
-    let unknown = http.ask("POST /v1/operations?timeout=100ms", &[], "x").await;
+    let http = TestHttpClient::at(cluster.address(leader));
+    let unknown = http.request("POST /v1/operations?timeout=100ms", &[], "x").await;
     assert_eq!(unknown.json(504)["appended"], "unknown");
     cluster.wait_until_unready(leader, &["leader"]).await;
-    let refused = http.ask("POST /v1/operations", &[], "x").await;
-    assert_eq!(refused.problem(503, "NO_LEADER")["appended"], "no");
+    let rejected = http.request("POST /v1/operations", &[], "x").await;
+    assert_eq!(rejected.problem(503, "NO_LEADER")["appended"], "no");
     assert_eq!(
         http.get("/v1/operations?stale=true&limit=1").await.lines().len(),
         1
@@ -80,21 +83,21 @@ async fn requests_work_through_a_follower_and_say_what_was_appended() {
 }
 
 /// Appends the operations 1 to 4.
-async fn submit(http: &Http) {
+async fn submit(http: &TestHttpClient) {
     let first = "POST /v1/operations?subject=orders/1&unchanged_since=0";
     let headers = |key| [("idempotency-key", key), ("Raftlog-Header-City", "K%C3%B6ln")];
-    let created = http.ask(first, &headers("k"), "created").await.json(200);
+    let created = http.request(first, &headers("k"), "created").await.json(200);
     let time = created["time"].as_str().unwrap();
     assert!(time.len() == 27 && time.ends_with('Z'), "{time}");
     assert_eq!(created, json!({"index": 1, "time": time}));
     assert_eq!(
-        http.ask(first, &headers("\"k\""), "created").await.json(200),
+        http.request(first, &headers("\"k\""), "created").await.json(200),
         created
     );
-    let reused = http.ask(first, &headers("k"), "other").await;
+    let reused = http.request(first, &headers("k"), "other").await;
     assert_eq!(reused.problem(422, "IDEMPOTENCY_KEY_REUSED")["index"], 1);
     let failed = http
-        .ask(first, &[], "again")
+        .request(first, &[], "again")
         .await
         .problem(412, "CONDITION_FAILED");
     assert_eq!(
@@ -107,7 +110,7 @@ async fn submit(http: &Http) {
         "conditions": [{"subject": "orders/1", "unchanged_since": 1}],
     });
     let both = http
-        .ask("POST /v1/submissions?wait=executed", &[], submission.to_string())
+        .request("POST /v1/submissions?wait=executed", &[], submission.to_string())
         .await
         .json(200);
     assert_eq!(
@@ -116,13 +119,13 @@ async fn submit(http: &Http) {
     );
     assert_eq!(both["results"].as_array().unwrap().len(), 2);
     let again = http
-        .ask("POST /v1/submissions", &[], submission.to_string())
+        .request("POST /v1/submissions", &[], submission.to_string())
         .await;
     again.problem(412, "CONDITION_FAILED");
     assert_eq!(http.append("", "plain\n").await, 4);
 }
 
-async fn read(http: &Http) {
+async fn read(http: &TestHttpClient) {
     let all = http.get("/v1/operations").await.lines();
     let term = &all[0]["term"];
     let time = &all[0]["time"];
@@ -146,13 +149,13 @@ async fn read(http: &Http) {
         ("follow=true&from=2&limit=2", &[2, 3], None),
         ("follow=true&subject=orders/1&last=1&to=3", &[2], None),
     ] {
-        let answer = http.get(&format!("/v1/operations?{parameters}")).await;
-        let header = answer
+        let response = http.get(&format!("/v1/operations?{parameters}")).await;
+        let header = response
             .headers
             .get("raftlog-searched-through")
             .map(|it| it.to_str().unwrap());
         assert_eq!(
-            (&indexes(&answer.lines())[..], header),
+            (&indexes(&response.lines())[..], header),
             (expected, through),
             "{parameters}"
         );
@@ -161,17 +164,20 @@ async fn read(http: &Http) {
         "accept",
         "application/x-ndjson,text/event-stream,application/problem+json",
     )];
-    assert_eq!(http.ask("GET /v1/operations", &generated, "").await.lines(), all);
+    assert_eq!(
+        http.request("GET /v1/operations", &generated, "").await.lines(),
+        all
+    );
     let bytes = http.get("/v1/operations/3").await;
     assert_eq!((bytes.status, &bytes.body[..]), (200, &[255, 0][..]));
     assert_eq!(bytes.headers["content-type"], "application/octet-stream");
     assert_eq!(bytes.headers["x-content-type-options"], "nosniff");
-    let head = http.ask("HEAD /v1/operations/3", &[], "").await;
+    let head = http.request("HEAD /v1/operations/3", &[], "").await;
     assert!(
         head.body.is_empty() && head.headers["content-length"] == "2",
         "{head:?}"
     );
-    let last = http.ask("POST /v1/query", &[], "last").await;
+    let last = http.request("POST /v1/query", &[], "last").await;
     assert!(
         last.body == "plain\n" && last.headers["raftlog-index"] == "4",
         "{last:?}"
@@ -192,9 +198,9 @@ async fn read(http: &Http) {
 }
 
 /// Only operation 2 is not the last of its submission.
-async fn submission_ends(http: &Http) {
+async fn submission_ends(http: &TestHttpClient) {
     let page = http.get("/v1/operations?page=true").await.json(200);
-    let events = http.ask("GET /v1/operations?to=4", &[EVENTS], "").await;
+    let events = http.request("GET /v1/operations?to=4", &[EVENTS], "").await;
     let events = str::from_utf8(&events.body).unwrap().lines();
     let events = events.filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok());
     for operations in [
@@ -217,12 +223,12 @@ async fn submission_ends(http: &Http) {
 }
 
 /// Appends nothing.
-async fn refuse(http: &Http) {
+async fn reject(http: &TestHttpClient) {
     let invalid = "INVALID_REQUEST";
     let operation = "INVALID_OPERATION";
     let mebibyte = "x".repeat(1 << 20);
-    let twice: Headers<'_> = &[("raftlog-header-a", "1"), ("raftlog-header-a", "2")];
-    let submissions: [(&str, Headers<'_>, &str, u16, &str); 15] = [
+    let twice: HeaderPairs<'_> = &[("raftlog-header-a", "1"), ("raftlog-header-a", "2")];
+    let submissions: [(&str, HeaderPairs<'_>, &str, u16, &str); 15] = [
         ("operations?subject=a&unchanged_sinc=0", &[], "x", 400, invalid),
         ("operations?subject=a&unchanged_since=", &[], "x", 400, invalid),
         ("operations?unchanged_since=0", &[], "x", 400, invalid),
@@ -258,10 +264,10 @@ async fn refuse(http: &Http) {
         ("submissions", &[], r#"{"operations":[]}"#, 400, operation),
     ];
     for (path, headers, body, status, reason) in submissions {
-        let answer = http
-            .ask(&format!("POST /v1/{path}"), headers, body.to_owned())
+        let response = http
+            .request(&format!("POST /v1/{path}"), headers, body.to_owned())
             .await;
-        assert_eq!(answer.problem(status, reason)["appended"], "no", "{path}");
+        assert_eq!(response.problem(status, reason)["appended"], "no", "{path}");
     }
     for (path, body) in [
         ("operations", "x"),
@@ -273,8 +279,8 @@ async fn refuse(http: &Http) {
             ("if-none-match", "*"),
             ("if-unmodified-since", "Thu, 01 Jan 2026 00:00:00 GMT"),
         ] {
-            let answer = http.ask(&format!("POST /v1/{path}"), &[header], body).await;
-            let detail = answer.problem(400, invalid)["detail"].to_string();
+            let response = http.request(&format!("POST /v1/{path}"), &[header], body).await;
+            let detail = response.problem(400, invalid)["detail"].to_string();
             assert!(
                 detail.contains(header.0) && detail.contains("unchanged_since"),
                 "{detail}"
@@ -295,13 +301,13 @@ async fn refuse(http: &Http) {
     }
     http.get("/v1/operations/0").await.problem(400, invalid);
     http.get("/v2").await.problem(404, invalid);
-    http.ask("POST /v1/query", &[], "what")
+    http.request("POST /v1/query", &[], "what")
         .await
         .problem(400, "INVALID_QUERY");
-    http.ask("POST /v1/query", &[], vec![0; 65_537])
+    http.request("POST /v1/query", &[], vec![0; 65_537])
         .await
         .problem(413, invalid);
-    let wrong = http.ask("DELETE /v1/operations", &[], "").await;
+    let wrong = http.request("DELETE /v1/operations", &[], "").await;
     wrong.problem(405, invalid);
     assert_eq!(wrong.headers["allow"], "GET,HEAD,POST");
     assert_eq!(http.get("/v1/status").await.json(200)["last_index"], 4);
@@ -311,7 +317,7 @@ async fn refuse(http: &Http) {
 async fn committed_operation_that_is_not_executed_is_accepted() {
     let script = r#"test "$(cat)" != bad || exit 65; printf 'done\377'"#;
     let command = json!(["sh", "-c", script]).to_string();
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     let flags = [
         "--executor",
         "exec",
@@ -321,15 +327,15 @@ async fn committed_operation_that_is_not_executed_is_accepted() {
         &command,
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
-    let mut cluster = Cluster::start(options).await;
-    let http = Http::at(cluster.address(1));
+    let mut cluster = TestCluster::start(options).await;
+    let http = TestHttpClient::at(cluster.address(1));
     let waiting = "POST /v1/operations?wait=executed&timeout=1m";
-    let good = http.ask(waiting, &[], "good").await.json(200);
+    let good = http.request(waiting, &[], "good").await.json(200);
     assert_eq!(
         json!([good["executed"], good["result_base64"]]),
         json!([true, "ZG9uZf8="])
     );
-    let bad = http.ask(waiting, &[], "bad").await.json(202);
+    let bad = http.request(waiting, &[], "bad").await.json(202);
     assert_eq!(
         json!([bad["index"], bad["executed"], bad["cause"]]),
         json!([2, false, "skipped"])
@@ -338,7 +344,7 @@ async fn committed_operation_that_is_not_executed_is_accepted() {
     cluster.replicator(1).kill().await;
     let late = "POST /v1/submissions?wait=executed&timeout=1s";
     let late = http
-        .ask(late, &[], r#"{"operations":[{"data":"x"}]}"#)
+        .request(late, &[], r#"{"operations":[{"data":"x"}]}"#)
         .await
         .json(202);
     assert_eq!(
@@ -350,42 +356,42 @@ async fn committed_operation_that_is_not_executed_is_accepted() {
 
 #[test_support::test]
 async fn below_level_3_only_plain_operations_are_appended() {
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     // Without its replicator, the cluster is founded at level 1.
     cluster.node(1).start();
     cluster.leader().await;
-    let http = Http::at(cluster.address(1));
+    let http = TestHttpClient::at(cluster.address(1));
     let plain = eventually("the founding to end", async || {
-        let answer = http.ask("POST /v1/operations", &[], "plain").await;
-        if answer.status == 503 {
-            Err(format!("{answer:?}"))
+        let response = http.request("POST /v1/operations", &[], "plain").await;
+        if response.status == 503 {
+            Err(format!("{response:?}"))
         } else {
-            Ok(answer)
+            Ok(response)
         }
     });
     assert_eq!(plain.await.json(200), json!({"index": 1, "time": null}));
-    let keyed: Headers<'_> = &[("idempotency-key", "k")];
+    let keyed: HeaderPairs<'_> = &[("idempotency-key", "k")];
     for (path, headers) in [
         ("?subject=a", &[][..]),
         ("", keyed),
         ("", &[("raftlog-header-a", "b")]),
     ] {
-        let refused = http
-            .ask(&format!("POST /v1/operations{path}"), headers, "x")
+        let rejected = http
+            .request(&format!("POST /v1/operations{path}"), headers, "x")
             .await;
-        assert_eq!(refused.problem(503, "FEATURE_UNAVAILABLE")["appended"], "no");
+        assert_eq!(rejected.problem(503, "FEATURE_UNAVAILABLE")["appended"], "no");
     }
-    // Every worker outlasts this reason, so it can start together with its cluster.
-    let consumer = crate::consumers::Consumer::at(&cluster, 1, "early");
+    // Every worker retries after this reason, so it can start together with its cluster.
+    let consumer = crate::consumers::ConsumerHttpClient::at(&cluster, 1, "early");
     for settings in [
         json!({"start": "first"}),
         json!({"start": "first", "delay": "1s"}),
     ] {
-        let problem = consumer.ask("PUT", settings).await.problem(503, "NO_LEADER");
+        let problem = consumer.request("PUT", settings).await.problem(503, "NO_LEADER");
         assert!(problem.to_string().contains("replicator of Node 1"), "{problem}");
     }
     let late = http
-        .ask("POST /v1/operations?wait=executed&timeout=1s", &[], "late")
+        .request("POST /v1/operations?wait=executed&timeout=1s", &[], "late")
         .await;
     assert_eq!(late.json(202)["index"], 2);
     cluster.start_all();

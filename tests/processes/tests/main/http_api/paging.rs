@@ -1,17 +1,17 @@
 //! Reads with `page=true`.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use serde_json::{Value, json};
 
-use super::client::{EVENTS, Http};
+use super::client::{EVENTS, TestHttpClient};
 use super::indexes;
 
 /// The indexes of a page, its `next` and its `searched_through`.
-async fn page(http: &Http, parameters: &str) -> Value {
+async fn page(http: &TestHttpClient, parameters: &str) -> Value {
     let line = format!("GET /v1/operations?page=true&{parameters}");
-    let answer = http.ask(&line, &[EVENTS], "").await;
-    assert_eq!(answer.headers["content-type"], "application/json");
-    let page = answer.json(200);
+    let response = http.request(&line, &[EVENTS], "").await;
+    assert_eq!(response.headers["content-type"], "application/json");
+    let page = response.json(200);
     json!([
         indexes(page["operations"].as_array().unwrap()),
         page["next"],
@@ -21,12 +21,14 @@ async fn page(http: &Http, parameters: &str) -> Value {
 
 #[test_support::test]
 async fn pages_are_bounded_and_say_where_the_next_begins() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let http = Http::at(cluster.address(1));
+    let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let http = TestHttpClient::at(cluster.address(1));
     assert_eq!(page(&http, "").await, json!([[], null, 0]));
     let operations = (1..=1_002).map(|index| json!({"data": "x", "subject": format!("s{}", index % 500)}));
     let submission = json!({"operations": operations.collect::<Vec<_>>()}).to_string();
-    http.ask("POST /v1/submissions", &[], submission).await.json(200);
+    http.request("POST /v1/submissions", &[], submission)
+        .await
+        .json(200);
     let first: Vec<u64> = (1..=1_000).collect();
     for (parameters, expected) in [
         ("", json!([first, 1_001, 1_000])),
@@ -65,6 +67,6 @@ async fn pages_are_bounded_and_say_where_the_next_begins() {
         ("", 503, "NO_REPLICATOR"),
     ] {
         let line = format!("GET /v1/operations?page=true&{parameters}");
-        http.ask(&line, &[EVENTS], "").await.problem(status, reason);
+        http.request(&line, &[EVENTS], "").await.problem(status, reason);
     }
 }

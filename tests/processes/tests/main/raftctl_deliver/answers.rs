@@ -1,30 +1,33 @@
-//! Tests of the actions that follow from the answers of an endpoint.
+//! Tests of the actions that follow from the responses of an endpoint.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use raftlog_client::NewOperation;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::{Endpoint, Request, append_rounds, deliver, status, stop, wait_for_status, wait_until_declared};
-use crate::consumers::Consumer;
+use super::{
+    MockWebhookEndpoint, RecordedWebhookRequest, append_rounds, deliver, status, stop, wait_for_status,
+    wait_until_declared,
+};
+use crate::consumers::ConsumerHttpClient;
 use crate::delivery::append;
-use crate::http_api::client::Http;
+use crate::http_api::client::TestHttpClient;
 
 #[test_support::test]
 async fn the_answers_of_an_endpoint_decide_and_copies_share_the_work() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     failures_stay_in_their_queue_and_show_no_secret(&cluster).await;
     single_operations_decide_after_a_rejected_batch(&cluster).await;
     two_copies_share_the_work(&cluster).await;
     a_cloud_event_comes_out_as_it_went_in(&cluster).await;
 }
 
-async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &Cluster) {
+async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &TestCluster) {
     const SIGNING: &str = "c2lnbmluZyBzZWNyZXQgb2YgMjQgYnku";
     let secrets = [
         "pw1",
@@ -36,7 +39,7 @@ async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &Cluster) {
         "YW5uOnB3MQ",
     ];
     let was_busy = Arc::new(AtomicBool::new(false));
-    let endpoint = Endpoint::start(move |request: Request| {
+    let endpoint = MockWebhookEndpoint::start(move |request: RecordedWebhookRequest| {
         let echo = format!(
             "no customer; {} pw1 YW5uOnB3MQ== {} {} {SIGNING}",
             request.uri,
@@ -92,17 +95,22 @@ async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &Cluster) {
         accepted,
         json!({"a/busy": [first + 2, first + 6], "a/fine": [first + 3]})
     );
-    assert_eq!([422, 500].map(|code| endpoint.answered(code).len()), [1, 3]);
-    let busy = &endpoint.answered(429)[0];
+    assert_eq!(
+        [422, 500].map(|code| endpoint.requests_with_status(code).len()),
+        [1, 3]
+    );
+    let busy = &endpoint.requests_with_status(429)[0];
     let again = endpoint
-        .answered(200)
+        .requests_with_status(200)
         .into_iter()
         .find(|it| it.index() == busy.index())
         .unwrap();
     assert!(again.at - busy.at >= Duration::from_secs(2));
     assert_eq!(again.header("idempotency-key"), busy.header("ce-id"));
 
-    let queues = Consumer::at(cluster, 1, "a").queues("state=parked").await;
+    let queues = ConsumerHttpClient::at(cluster, 1, "a")
+        .queues("state=parked")
+        .await;
     let error = queues[0]["error"].as_str().unwrap();
     assert!(
         error.starts_with("422 Unprocessable Entity: no customer; /[hidden]"),
@@ -126,9 +134,10 @@ async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &Cluster) {
     assert!(!secrets.iter().any(|secret| all.contains(secret)), "{all}");
 }
 
-async fn single_operations_decide_after_a_rejected_batch(cluster: &Cluster) {
-    let events = |request: &Request| serde_json::from_slice::<Vec<Value>>(&request.body).unwrap();
-    let endpoint = Endpoint::start(move |request| async move {
+async fn single_operations_decide_after_a_rejected_batch(cluster: &TestCluster) {
+    let events =
+        |request: &RecordedWebhookRequest| serde_json::from_slice::<Vec<Value>>(&request.body).unwrap();
+    let endpoint = MockWebhookEndpoint::start(move |request| async move {
         let is_bad = events(&request).iter().any(|event| event["type"] == "bad");
         status(if is_bad { 400 } else { 200 })
     })
@@ -142,13 +151,13 @@ async fn single_operations_decide_after_a_rejected_batch(cluster: &Cluster) {
     );
     let mut process = deliver(cluster, &flags);
     wait_until_declared(&mut process).await;
-    Consumer::at(cluster, 1, "b")
+    ConsumerHttpClient::at(cluster, 1, "b")
         .wait_for(json!({"parked": 1, "pending": 2}))
         .await;
     stop(&mut process).await;
     let batches = |code| -> Vec<Vec<u64>> {
         let offset = |event: &Value| event["raftlogindex"].as_str().unwrap().parse::<u64>().unwrap() - first;
-        let requests = endpoint.answered(code);
+        let requests = endpoint.requests_with_status(code);
         requests
             .iter()
             .map(|request| events(request).iter().map(offset).collect())
@@ -156,15 +165,15 @@ async fn single_operations_decide_after_a_rejected_batch(cluster: &Cluster) {
     };
     assert_eq!(batches(200), [vec![0, 1, 2], vec![3]]);
     assert_eq!(batches(400), [vec![3, 4, 5], vec![4]]);
-    let request = &endpoint.answered(200)[0];
+    let request = &endpoint.requests_with_status(200)[0];
     let ends = [0, 2].map(|at| events(request)[at]["id"].as_str().unwrap().to_owned());
     assert_eq!(request.header("idempotency-key"), ends.join("_"));
 }
 
-/// The endpoint answers nothing until it has more requests than one copy may make.
-async fn two_copies_share_the_work(cluster: &Cluster) {
+/// The endpoint does not respond until it has more requests than one instance may make.
+async fn two_copies_share_the_work(cluster: &TestCluster) {
     let arrived = watch::Sender::new(0);
-    let endpoint = Endpoint::start(move |_| {
+    let endpoint = MockWebhookEndpoint::start(move |_| {
         let mut count = arrived.subscribe();
         arrived.send_modify(|count| *count += 1);
         async move {
@@ -179,15 +188,15 @@ async fn two_copies_share_the_work(cluster: &Cluster) {
         endpoint.address
     );
     let mut copies = ["one", "two"].map(|path| deliver(cluster, &format!("{flags}/{path}")));
-    let consumer = Consumer::at(cluster, 1, "c");
+    let consumer = ConsumerHttpClient::at(cluster, 1, "c");
     wait_until_declared(&mut copies[0]).await;
     consumer.wait_for(json!({"pending": 0})).await;
-    let requests = endpoint.answered(200);
+    let requests = endpoint.requests_with_status(200);
     assert_eq!((endpoint.accepted(), requests.len()), (expected, 100));
     for path in ["/one", "/two"] {
         assert!(requests.iter().any(|request| request.uri == path), "{path}");
     }
-    consumer.ask("DELETE", Value::Null).await;
+    consumer.request("DELETE", Value::Null).await;
     for copy in &mut copies {
         assert_eq!(copy.wait().await.code(), Some(3));
         assert!(copy.stderr().concat().contains("there is no consumer c"));
@@ -195,10 +204,10 @@ async fn two_copies_share_the_work(cluster: &Cluster) {
 }
 
 /// One event goes in in binary mode, and one in structured mode.
-async fn a_cloud_event_comes_out_as_it_went_in(cluster: &Cluster) {
+async fn a_cloud_event_comes_out_as_it_went_in(cluster: &TestCluster) {
     const SUBJECT: &str = "d/Zo%C3%AB%20100%25";
     const DATA: &str = r#"{"total": 7.10}"#;
-    let api = Http::at(cluster.address(1));
+    let api = TestHttpClient::at(cluster.address(1));
     let binary = [
         ("ce-specversion", "1.0"),
         ("ce-id", "1"),
@@ -207,28 +216,28 @@ async fn a_cloud_event_comes_out_as_it_went_in(cluster: &Cluster) {
         ("ce-type", "order.scanned"),
         ("content-type", "image/png"),
     ];
-    api.ask("POST /v1/cloudevents", &binary, vec![0xff_u8, 0])
+    api.request("POST /v1/cloudevents", &binary, vec![0xff_u8, 0])
         .await
         .json(200);
     let event = r#"{"specversion": "1.0", "id": "2", "source": "/shop", "subject": "d/Zoë 100%", "type": "order.paid",
         "datacontenttype": "application/vnd.shop+json; v=2", "data": DATA}"#;
     let structured = [("content-type", "application/cloudevents+json")];
-    api.ask("POST /v1/cloudevents", &structured, event.replace("DATA", DATA))
+    api.request("POST /v1/cloudevents", &structured, event.replace("DATA", DATA))
         .await
         .json(200);
 
-    let endpoint = Endpoint::start(|_| std::future::ready(status(200))).await;
+    let endpoint = MockWebhookEndpoint::start(|_| std::future::ready(status(200))).await;
     let flags = format!(
         "d --prefix d/ --start first --http-url http://{}",
         endpoint.address
     );
     let mut process = deliver(cluster, &flags);
     wait_until_declared(&mut process).await;
-    Consumer::at(cluster, 1, "d")
+    ConsumerHttpClient::at(cluster, 1, "d")
         .wait_for(json!({"pending": 0}))
         .await;
     stop(&mut process).await;
-    let requests = endpoint.answered(200);
+    let requests = endpoint.requests_with_status(200);
     assert_eq!(requests.len(), 2, "{requests:?}");
     let attributes = |at: usize| {
         ["ce-subject", "ce-type", "content-type"].map(|name| requests[at].header(name).to_owned())

@@ -3,8 +3,8 @@
 use std::fs;
 
 use processes::binaries;
-use processes::cluster::{Cluster, Options};
-use processes::process::Process;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use raftlog_client::NewOperation;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -12,7 +12,7 @@ use serde_json::json;
 use test_support::requirements;
 
 use super::{deliver, stop, wait_for_status, wait_until_declared};
-use crate::consumers::Consumer;
+use crate::consumers::ConsumerHttpClient;
 use crate::delivery::append;
 
 const SCRIPT: &str = r#"cd "$(dirname "$0")"
@@ -27,7 +27,7 @@ echo "$RAFTLOG_CONSUMER $RAFTLOG_SUBJECT $data $RAFTLOG_IDEMPOTENCY_KEY" >> done
 
 #[test_support::test]
 async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let path = |name: &str| cluster.directory().join(name);
     fs::write(path("script"), SCRIPT).unwrap();
     let operations = [("b", "bad"), ("a", "again"), ("a", "slow"), ("a", "last")];
@@ -42,7 +42,7 @@ async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
         &format!("m --start first --retry-backoff 1ms..1ms {command}"),
     );
     wait_until_declared(&mut process).await;
-    let consumer = Consumer::at(&cluster, 1, "m");
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "m");
     consumer.wait_for(json!({"parked": 1})).await;
     assert_eq!(
         consumer.queues("state=parked").await[0]["error"],
@@ -62,14 +62,14 @@ async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
     let lease = consumer.lease("").await;
     assert!(consumer.end(&lease, json!({"action": "release"})).await);
 
-    // The next copy has a terminal.
+    // The next instance has a terminal.
     let words = cluster.with_addresses(&["deliver", "m", &command]).join(" ");
     let line = format!(
         "stty cols 200; TERM=xterm exec {} {words}",
         binaries::path("raftctl").display()
     );
     let screen = path("screen").display().to_string();
-    let mut terminal = Process::spawn(
+    let mut terminal = TestProcess::spawn(
         "terminal",
         &requirements::binary("script"),
         &["-qfc", &line, &screen],
@@ -123,20 +123,20 @@ async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
         cluster.raftctl(&arguments).await.expect(code, &[words]);
     }
     let port = cluster.spare_port(0);
-    let mut refused = deliver(
+    let mut rejected = deliver(
         &cluster,
         &format!("m --prefix other --http-listen 127.0.0.1:{port} -- true"),
     );
     wait_for_status(port, json!({"/problem/reason": "CONSUMER_DIFFERS"})).await;
     let mut updating = deliver(&cluster, "m --prefix other --update -- true");
     wait_for_status(port, json!({"/problem": null, "/figures/pending": 0})).await;
-    stop(&mut refused).await;
+    stop(&mut rejected).await;
     stop(&mut updating).await;
 }
 
 #[test_support::test]
 async fn a_signal_to_every_process_counts_no_failed_attempt() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let script = cluster.directory().join("script");
     let guard = cluster.directory().join("guard");
     fs::write(&script, r#"echo $PPID > "$(dirname "$0")/guard"; exec sleep 600"#).unwrap();
@@ -150,7 +150,7 @@ async fn a_signal_to_every_process_counts_no_failed_attempt() {
         number.and_then(Pid::from_raw).ok_or(text)
     })
     .await;
-    let consumer = Consumer::at(&cluster, 1, "m");
+    let consumer = ConsumerHttpClient::at(&cluster, 1, "m");
     assert!(consumer.queues("state=leased").await[0]["worker"].is_string());
     kill_process_group(group, Signal::TERM).unwrap();
     let log = stop(&mut process).await;

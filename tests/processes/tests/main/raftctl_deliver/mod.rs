@@ -12,9 +12,9 @@ use std::time::Instant;
 
 use axum::http::{HeaderMap, StatusCode, Uri};
 use bytes::Bytes;
-use processes::cluster::Cluster;
+use processes::cluster::TestCluster;
 use processes::http;
-use processes::process::Process;
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use raftlog_client::NewOperation;
 use rustix::process::Signal;
@@ -24,14 +24,14 @@ use tokio::task::JoinSet;
 use crate::delivery::append;
 
 #[derive(Clone, Debug)]
-struct Request {
+struct RecordedWebhookRequest {
     at: Instant,
     uri: Uri,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Request {
+impl RecordedWebhookRequest {
     fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
@@ -42,35 +42,35 @@ impl Request {
 }
 
 /// A status, the value of `Retry-After`, and a body.
-type Response = (u16, &'static str, String);
+type MockWebhookResponse = (u16, &'static str, String);
 
-fn status(code: u16) -> Response {
+fn status(code: u16) -> MockWebhookResponse {
     (code, "", String::new())
 }
 
 /// An HTTP server that records its requests. It ends when it is dropped.
-struct Endpoint {
+struct MockWebhookEndpoint {
     address: String,
-    requests: Arc<Mutex<Vec<(Request, u16)>>>,
+    requests: Arc<Mutex<Vec<(RecordedWebhookRequest, u16)>>>,
     _server: JoinSet<std::io::Result<()>>,
 }
 
-impl Endpoint {
-    async fn start<F>(answer: impl Fn(Request) -> F + Clone + Send + Sync + 'static) -> Self
+impl MockWebhookEndpoint {
+    async fn start<F>(response: impl Fn(RecordedWebhookRequest) -> F + Clone + Send + Sync + 'static) -> Self
     where
-        F: Future<Output = Response> + Send,
+        F: Future<Output = MockWebhookResponse> + Send,
     {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let recorded = Arc::clone(&requests);
         let handler = move |uri, headers, body| async move {
             let at = Instant::now();
-            let request = Request {
+            let request = RecordedWebhookRequest {
                 at,
                 uri,
                 headers,
                 body,
             };
-            let (code, retry_after, text) = answer(request.clone()).await;
+            let (code, retry_after, text) = response(request.clone()).await;
             recorded.lock().unwrap().push((request, code));
             (
                 StatusCode::from_u16(code).unwrap(),
@@ -89,8 +89,8 @@ impl Endpoint {
         }
     }
 
-    /// The requests that got this status, in the order of the answers.
-    fn answered(&self, code: u16) -> Vec<Request> {
+    /// The requests that got this status, in the order of the responses.
+    fn requests_with_status(&self, code: u16) -> Vec<RecordedWebhookRequest> {
         let requests = self.requests.lock().unwrap();
         let chosen = requests.iter().filter(|(_, own)| *own == code);
         chosen.map(|(request, _)| request.clone()).collect()
@@ -99,7 +99,7 @@ impl Endpoint {
     /// The indexes that got 200, by subject, in the order of their first delivery.
     fn accepted(&self) -> BTreeMap<String, Vec<u64>> {
         let mut all = BTreeMap::<_, Vec<u64>>::new();
-        for request in self.answered(200) {
+        for request in self.requests_with_status(200) {
             let own = all.entry(request.header("ce-subject").to_owned()).or_default();
             if !own.contains(&request.index()) {
                 own.push(request.index());
@@ -111,7 +111,7 @@ impl Endpoint {
 
 /// Appends operations to the subjects `PREFIX0`, `PREFIX1` and so on in turn. Returns their indexes by subject.
 async fn append_rounds(
-    cluster: &Cluster,
+    cluster: &TestCluster,
     prefix: &str,
     subjects: u64,
     rounds: u64,
@@ -128,13 +128,13 @@ async fn append_rounds(
 }
 
 /// Starts `raftctl deliver` with arguments that white space separates.
-pub(crate) fn deliver(cluster: &Cluster, line: &str) -> Process {
+pub(crate) fn deliver(cluster: &TestCluster, line: &str) -> TestProcess {
     let words: Vec<&str> = ["deliver"].into_iter().chain(line.split_whitespace()).collect();
     cluster.start_raftctl("deliver", &words)
 }
 
 /// Sends SIGTERM, expects a clean end, and returns all output.
-pub(crate) async fn stop(process: &mut Process) -> String {
+pub(crate) async fn stop(process: &mut TestProcess) -> String {
     process.signal(Signal::TERM);
     assert_eq!(process.wait().await.code(), Some(0));
     [process.stdout(), process.stderr()].concat().join("\n")
@@ -154,7 +154,7 @@ pub(crate) async fn wait_for_status(port: u16, expected: Value) -> Value {
     .await
 }
 
-async fn wait_until_declared(process: &mut Process) {
+async fn wait_until_declared(process: &mut TestProcess) {
     let is_start = |line: &str| line.contains("delivering the operations of consumer");
     process.wait_for_line_after(0, "its start", is_start).await;
 }

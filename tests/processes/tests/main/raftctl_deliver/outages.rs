@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 use raftlog_client::NewOperation;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{Endpoint, Request, append_rounds, deliver, status, stop, wait_for_status};
-use crate::consumers::Consumer;
+use super::{
+    MockWebhookEndpoint, RecordedWebhookRequest, append_rounds, deliver, status, stop, wait_for_status,
+};
+use crate::consumers::ConsumerHttpClient;
 use crate::delivery::append;
 
 #[test_support::test]
@@ -21,10 +23,11 @@ use crate::delivery::append;
 async fn an_endpoint_that_is_down_gets_only_probes_and_no_outage_loses_anything() {
     let is_up = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&is_up);
-    let endpoint =
-        Endpoint::start(move |_| std::future::ready(status(if seen.load(Relaxed) { 200 } else { 503 })))
-            .await;
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    let endpoint = MockWebhookEndpoint::start(move |_| {
+        std::future::ready(status(if seen.load(Relaxed) { 200 } else { 503 }))
+    })
+    .await;
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     let port = cluster.spare_port(0);
     let flags = format!(
         "a --start first --http-url http://{} --retry-backoff 1ms..1ms --attempts-max 20 --http-listen 127.0.0.1:{port}",
@@ -47,7 +50,7 @@ async fn an_endpoint_that_is_down_gets_only_probes_and_no_outage_loses_anything(
     assert_eq!(http::get(port, "/readyz").await.unwrap().status, 200);
     // The waits are 0.25, 0.5, 1 and 2 seconds, so this is the fourth probe at the latest.
     let failed = eventually("a long wait between probes", async || {
-        let failed = endpoint.answered(503);
+        let failed = endpoint.requests_with_status(503);
         match &failed[..] {
             [.., before, last] if last.at - before.at >= Duration::from_secs(2) => Ok(failed),
             _ => Err(format!("{} requests", failed.len())),
@@ -63,7 +66,9 @@ async fn an_endpoint_that_is_down_gets_only_probes_and_no_outage_loses_anything(
         .map(|it| it.header("ce-subject"))
         .collect();
     assert_eq!(probed.len(), 2);
-    let queues = Consumer::at(&cluster, 1, "a").queues("limit=1000").await;
+    let queues = ConsumerHttpClient::at(&cluster, 1, "a")
+        .queues("limit=1000")
+        .await;
     let blamed = queues
         .as_array()
         .unwrap()
@@ -92,7 +97,7 @@ async fn an_endpoint_that_is_down_gets_only_probes_and_no_outage_loses_anything(
 
 #[test_support::test]
 async fn an_outage_is_told_from_bad_operations() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     status_500_for_everything_is_an_outage_that_explain_names(&cluster).await;
     operations_that_always_get_500_are_parked_in_the_end(&cluster).await;
     status_410_parks_unless_it_is_named_as_down(&cluster).await;
@@ -100,25 +105,26 @@ async fn an_outage_is_told_from_bad_operations() {
 }
 
 /// The flags for the consumer of the prefix `NAME/`, with its status at this port.
-fn flags(name: &str, endpoint: &Endpoint, port: u16) -> String {
+fn flags(name: &str, endpoint: &MockWebhookEndpoint, port: u16) -> String {
     format!(
         "{name} --prefix {name}/ --start first --http-url http://{} --http-listen 127.0.0.1:{port}",
         endpoint.address
     )
 }
 
-async fn status_500_for_everything_is_an_outage_that_explain_names(cluster: &Cluster) {
+async fn status_500_for_everything_is_an_outage_that_explain_names(cluster: &TestCluster) {
     let is_up = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&is_up);
-    let endpoint =
-        Endpoint::start(move |_| std::future::ready(status(if seen.load(Relaxed) { 200 } else { 500 })))
-            .await;
+    let endpoint = MockWebhookEndpoint::start(move |_| {
+        std::future::ready(status(if seen.load(Relaxed) { 200 } else { 500 }))
+    })
+    .await;
     let expected = append_rounds(cluster, "a/", 100, 1).await;
     let port = cluster.spare_port(0);
     let line = format!("{} --retry-backoff 1s..1s", flags("a", &endpoint, port));
     let mut process = deliver(cluster, &line);
     wait_for_status(port, json!({"/endpoint": "down"})).await;
-    let consumer = Consumer::at(cluster, 1, "a");
+    let consumer = ConsumerHttpClient::at(cluster, 1, "a");
     eventually("an error without an attempt", async || {
         let queues = consumer.queues("failing=true").await;
         let has_error = queues.as_array().unwrap().iter().any(|queue| {
@@ -136,8 +142,8 @@ async fn status_500_for_everything_is_an_outage_that_explain_names(cluster: &Clu
     stop(&mut process).await;
 }
 
-async fn operations_that_always_get_500_are_parked_in_the_end(cluster: &Cluster) {
-    let endpoint = Endpoint::start(|request: Request| {
+async fn operations_that_always_get_500_are_parked_in_the_end(cluster: &TestCluster) {
+    let endpoint = MockWebhookEndpoint::start(|request: RecordedWebhookRequest| {
         let is_good = request.header("ce-subject") == "b/good";
         std::future::ready(status(if is_good { 200 } else { 500 }))
     })
@@ -153,8 +159,8 @@ async fn operations_that_always_get_500_are_parked_in_the_end(cluster: &Cluster)
     stop(&mut process).await;
 }
 
-async fn status_410_parks_unless_it_is_named_as_down(cluster: &Cluster) {
-    let endpoint = Endpoint::start(|_| std::future::ready(status(410))).await;
+async fn status_410_parks_unless_it_is_named_as_down(cluster: &TestCluster) {
+    let endpoint = MockWebhookEndpoint::start(|_| std::future::ready(status(410))).await;
     let port = cluster.spare_port(0);
     for (name, more, expected) in [
         ("c", "", json!({"/endpoint": "failing", "/figures/parked": 12})),
@@ -171,12 +177,12 @@ async fn status_410_parks_unless_it_is_named_as_down(cluster: &Cluster) {
     }
 }
 
-async fn a_late_success_does_not_end_a_pause(cluster: &Cluster) {
+async fn a_late_success_does_not_end_a_pause(cluster: &TestCluster) {
     let has_arrived = watch::Sender::new(false);
-    let may_answer = watch::Sender::new(false);
+    let may_response = watch::Sender::new(false);
     let mut arrival = has_arrived.subscribe();
-    let permission = may_answer.subscribe();
-    let endpoint = Endpoint::start(move |request: Request| {
+    let permission = may_response.subscribe();
+    let endpoint = MockWebhookEndpoint::start(move |request: RecordedWebhookRequest| {
         let mut permission = permission.clone();
         has_arrived.send_replace(true);
         async move {
@@ -195,10 +201,10 @@ async fn a_late_success_does_not_end_a_pause(cluster: &Cluster) {
     drop(arrival.wait_for(|has| *has).await);
     append_rounds(cluster, "e/", 100, 1).await;
     wait_for_status(port, json!({"/endpoint": "down"})).await;
-    may_answer.send_replace(true);
+    may_response.send_replace(true);
     wait_for_status(port, json!({"/endpoint": "down", "/figures/pending": 100})).await;
     let log = stop(&mut process).await;
     assert!(!log.contains("the endpoint answers again"), "{log}");
     // Ten queues, and those that were under way.
-    assert!(endpoint.answered(429).len() <= 10 + 16);
+    assert!(endpoint.requests_with_status(429).len() <= 10 + 16);
 }

@@ -6,10 +6,10 @@ use raftlog_proto::{error, reason};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use super::server::{LARGE_BYTES, Trick};
-use super::{SHORT, Stage, assert_has};
+use super::server::{LARGE_BYTES, MockAppendFault};
+use super::{SHORT, SdkScenarioFixture, assert_has};
 
-/// Nothing was appended, and another attempt would not help.
+/// The reasons after which nothing was appended, and another attempt would not help.
 const FINAL: [(&str, Code); 9] = [
     (reason::DISK_FULL, Code::ResourceExhausted),
     (reason::INVALID_OPERATION, Code::InvalidArgument),
@@ -22,16 +22,16 @@ const FINAL: [(&str, Code); 9] = [
     (reason::IDEMPOTENCY_KEY_REUSED, Code::FailedPrecondition),
 ];
 
-pub(super) async fn play(stage: &Stage) {
+pub(super) async fn run_scenarios(stage: &SdkScenarioFixture) {
     fields_arrive(stage).await;
-    final_refusals(stage).await;
+    final_rejections(stage).await;
     other_reasons(stage).await;
     lost_responses(stage).await;
     sessions(stage).await;
     leader_changes(stage).await;
     executions(stage).await;
     shared_requests(stage).await;
-    callers_that_give_up(stage).await;
+    callers_that_stop_waiting(stage).await;
 }
 
 fn append(data: &str) -> Value {
@@ -46,11 +46,11 @@ fn failure(code: Code, reason: &str) -> Status {
     error::status(code, reason, format!("the scenario says {reason}"))
 }
 
-fn lost() -> Trick {
-    Trick::AppendAndFail(Status::unavailable("the connection broke"))
+fn lost() -> MockAppendFault {
+    MockAppendFault::AppendAndFail(Status::unavailable("the connection broke"))
 }
 
-async fn is_appended_once(stage: &Stage) {
+async fn is_appended_once(stage: &SdkScenarioFixture) {
     assert_has(
         &stage.call(append("a")).await,
         &json!({"first_index": 1, "error": null}),
@@ -58,7 +58,7 @@ async fn is_appended_once(stage: &Stage) {
     assert_eq!(stage.log(), ["a"]);
 }
 
-async fn fields_arrive(stage: &Stage) {
+async fn fields_arrive(stage: &SdkScenarioFixture) {
     drop(stage.begin("subjects, headers, conditions and results arrive"));
     let call = json!({
         "call": "append", "wait": true, "conditions": [{"subject": "größe/1", "unchanged_since": 0}],
@@ -75,12 +75,15 @@ async fn fields_arrive(stage: &Stage) {
     assert_eq!(stage.log(), ["a", "silent"]);
 }
 
-async fn final_refusals(stage: &Stage) {
+async fn final_rejections(stage: &SdkScenarioFixture) {
     for (reason, code) in FINAL {
-        for trick in [Trick::Refuse(reason), Trick::Fail(failure(code, reason))] {
+        for trick in [
+            MockAppendFault::Reject(reason),
+            MockAppendFault::Fail(failure(code, reason)),
+        ] {
             let is_of_submissions =
                 [reason::CONDITION_FAILED, reason::IDEMPOTENCY_KEY_REUSED].contains(&reason);
-            if is_of_submissions && matches!(trick, Trick::Fail(_)) {
+            if is_of_submissions && matches!(trick, MockAppendFault::Fail(_)) {
                 continue;
             }
             stage.begin(&format!("{trick:?} is final")).appends.always = Some(trick.clone());
@@ -91,20 +94,21 @@ async fn final_refusals(stage: &Stage) {
             // A client whose identity has changed may try a new session.
             assert!(stage.cluster.state().requests.len() <= 2);
 
-            // The leader finds a duplicate before it checks conditions and keys. Other refusals say nothing about an earlier attempt.
+            // The leader finds a duplicate before it checks conditions and keys. Other rejections say nothing about an earlier attempt.
             {
                 let mut state = stage.begin(&format!("{trick:?} after a lost response"));
                 state
                     .appends
                     .next
-                    .push_back(Trick::Fail(Status::unavailable("the connection broke")));
+                    .push_back(MockAppendFault::Fail(Status::unavailable("the connection broke")));
                 state.appends.always = Some(trick);
             }
             let appended = if is_of_submissions { "no" } else { "unknown" };
             assert_has(&stage.call(append("a")).await, &json!({"appended": appended}));
         }
     }
-    stage.begin("a node of version 0.1.0").appends.always = Some(Trick::Fail(Status::unimplemented("")));
+    stage.begin("a node of version 0.1.0").appends.always =
+        Some(MockAppendFault::Fail(Status::unimplemented("")));
     assert_has(
         &stage.call(append("a")).await,
         &json!({"error": "FEATURE_UNAVAILABLE", "appended": "no"}),
@@ -114,7 +118,7 @@ async fn final_refusals(stage: &Stage) {
         .begin("a forgotten sequence")
         .appends
         .next
-        .push_back(Trick::Refuse(reason::SEQUENCE_FORGOTTEN));
+        .push_back(MockAppendFault::Reject(reason::SEQUENCE_FORGOTTEN));
     assert_has(
         &stage.call(append("a")).await,
         &json!({"error": "SEQUENCE_FORGOTTEN", "appended": "unknown"}),
@@ -123,7 +127,7 @@ async fn final_refusals(stage: &Stage) {
 }
 
 /// Every other reason, also one of a later version, ends in a success or an error, with one copy at most.
-async fn other_reasons(stage: &Stage) {
+async fn other_reasons(stage: &SdkScenarioFixture) {
     const RETRIED: [&str; 8] = [
         reason::NO_LEADER,
         reason::NOT_APPENDED,
@@ -136,9 +140,12 @@ async fn other_reasons(stage: &Stage) {
     ];
     for reason in RETRIED {
         let status = failure(Code::Unavailable, reason);
-        let mut tricks = vec![Trick::Refuse(reason), Trick::Fail(status.clone())];
+        let mut tricks = vec![
+            MockAppendFault::Reject(reason),
+            MockAppendFault::Fail(status.clone()),
+        ];
         if !reason::NOTHING_APPENDED.contains(&reason) {
-            tricks.push(Trick::AppendAndFail(status));
+            tricks.push(MockAppendFault::AppendAndFail(status));
         }
         for trick in tricks {
             stage
@@ -158,20 +165,20 @@ async fn other_reasons(stage: &Stage) {
             .begin(&format!("{reason} is unexpected"))
             .appends
             .next
-            .push_back(Trick::Refuse(reason));
-        let answer = stage.call(append("a")).await;
-        let copies = usize::from(answer["error"].is_null());
-        assert_eq!(stage.log().len(), copies, "{answer}");
-        assert_ne!(answer["appended"], "yes", "{answer}");
+            .push_back(MockAppendFault::Reject(reason));
+        let response = stage.call(append("a")).await;
+        let copies = usize::from(response["error"].is_null());
+        assert_eq!(stage.log().len(), copies, "{response}");
+        assert_ne!(response["appended"], "yes", "{response}");
     }
 }
 
-async fn lost_responses(stage: &Stage) {
-    stage
-        .begin("responses are lost")
-        .appends
-        .next
-        .extend([lost(), Trick::Refuse(reason::NO_LEADER), lost()]);
+async fn lost_responses(stage: &SdkScenarioFixture) {
+    stage.begin("responses are lost").appends.next.extend([
+        lost(),
+        MockAppendFault::Reject(reason::NO_LEADER),
+        lost(),
+    ]);
     is_appended_once(stage).await;
 
     stage
@@ -184,30 +191,30 @@ async fn lost_responses(stage: &Stage) {
     });
     assert_has(&stage.call(call).await, &json!({"first_index": 1, "error": null}));
 
-    for trick in [lost(), Trick::AppendAndHang] {
+    for trick in [lost(), MockAppendFault::AppendAndHang] {
         {
             let mut state = stage.begin(&format!("the time ends after {trick:?}"));
             state.appends.next.push_back(trick);
-            state.appends.always = Some(Trick::Refuse(reason::NO_LEADER));
+            state.appends.always = Some(MockAppendFault::Reject(reason::NO_LEADER));
         }
         // On a busy host, the time can end before the first attempt.
         while stage.log().is_empty() {
-            let answer = stage.driver.call(append("a"), SHORT).await;
+            let response = stage.driver.call(append("a"), SHORT).await;
             assert!(
-                stage.log().is_empty() || answer["appended"] == "unknown",
-                "{answer}"
+                stage.log().is_empty() || response["appended"] == "unknown",
+                "{response}"
             );
         }
     }
 }
 
-async fn sessions(stage: &Stage) {
+async fn sessions(stage: &SdkScenarioFixture) {
     drop(stage.begin("a session is open"));
     is_appended_once(stage).await;
     stage.begin("the session has expired").sessions.clear();
     is_appended_once(stage).await;
 
-    let tricks = [lost(), Trick::Refuse(reason::SESSION_EXPIRED)];
+    let tricks = [lost(), MockAppendFault::Reject(reason::SESSION_EXPIRED)];
     stage
         .begin("the session expires after a lost response")
         .appends
@@ -219,7 +226,7 @@ async fn sessions(stage: &Stage) {
     assert_eq!(stage.log(), ["a", "b"]);
 }
 
-async fn leader_changes(stage: &Stage) {
+async fn leader_changes(stage: &SdkScenarioFixture) {
     for _ in 0..2 {
         let previous = stage.cluster.state().last_node;
         stage
@@ -230,12 +237,12 @@ async fn leader_changes(stage: &Stage) {
     }
 }
 
-async fn executions(stage: &Stage) {
+async fn executions(stage: &SdkScenarioFixture) {
     stage
         .begin("the execution is late")
         .appends
         .next
-        .push_back(Trick::NotExecuted(None));
+        .push_back(MockAppendFault::NotExecuted(None));
     assert_has(
         &stage.call(append_and_wait("a")).await,
         &json!({"first_index": 1, "results": ["did a"]}),
@@ -244,14 +251,14 @@ async fn executions(stage: &Stage) {
     let committed = json!({"error": "NOT_EXECUTED", "appended": "yes", "first_index": 1});
     for cause in ["skipped", "parked", "dropped"] {
         stage.begin(&format!("the operation is {cause}")).appends.always =
-            Some(Trick::NotExecuted(Some(cause)));
+            Some(MockAppendFault::NotExecuted(Some(cause)));
         assert_has(&stage.call(append_and_wait("a")).await, &committed);
         assert_eq!(stage.cluster.state().requests.len(), 1);
     }
 
     let tricks = [
-        Trick::NotExecuted(None),
-        Trick::Refuse(reason::SEQUENCE_FORGOTTEN),
+        MockAppendFault::NotExecuted(None),
+        MockAppendFault::Reject(reason::SEQUENCE_FORGOTTEN),
     ];
     stage
         .begin("a later failure does not undo a commit")
@@ -264,24 +271,24 @@ async fn executions(stage: &Stage) {
     );
 }
 
-/// Makes the calls while the server holds its answers back, until the client has had time to queue them.
-async fn together(stage: &Stage, calls: Vec<Value>) -> Vec<Value> {
+/// Makes the calls while the server holds its responses back, until the client has had time to queue them.
+async fn together(stage: &SdkScenarioFixture, calls: Vec<Value>) -> Vec<Value> {
     // After a failure in an earlier scenario, the client may be at the dead address, and would then send all calls by themselves.
     stage.call(json!({"call": "query", "query": "q"})).await;
     stage.cluster.held.send_replace(true);
-    let answers = join_all(calls.into_iter().map(|call| stage.call(call)));
+    let responses = join_all(calls.into_iter().map(|call| stage.call(call)));
     let release = async {
         // A driver takes calls in their order.
         stage.call(json!({"call": "query", "query": "q"})).await;
         stage.cluster.held.send_replace(false);
     };
-    futures::join!(answers, release).0
+    futures::join!(responses, release).0
 }
 
-async fn shared_requests(stage: &Stage) {
+async fn shared_requests(stage: &SdkScenarioFixture) {
     const CALLS: usize = 300;
     const MANY: usize = 10;
-    let tricks = [lost(), Trick::Refuse(reason::BACKPRESSURE), lost()];
+    let tricks = [lost(), MockAppendFault::Reject(reason::BACKPRESSURE), lost()];
     for (waits, tricks) in [(false, &[][..]), (true, &[]), (false, &tricks), (true, &tricks)] {
         stage
             .begin(&format!("concurrent calls, wait {waits}, {tricks:?}"))
@@ -290,7 +297,7 @@ async fn shared_requests(stage: &Stage) {
             .extend(tricks.to_vec());
         // The first requests may be small. If one of them failed, the client could turn to the dead address, and then send all waiting
         // calls by themselves.
-        stage.cluster.state().tricks_begin_above = Some(MANY);
+        stage.cluster.state().faults_begin_above = Some(MANY);
         let data: Vec<String> = (0..CALLS).map(|number| format!("n{number}")).collect();
         let calls = data.iter().map(|data| {
             if waits {
@@ -299,15 +306,15 @@ async fn shared_requests(stage: &Stage) {
                 append(data)
             }
         });
-        let answers = together(stage, calls.collect()).await;
+        let responses = together(stage, calls.collect()).await;
         let log = stage.log();
         assert_eq!(log.len(), CALLS);
-        for (data, answer) in data.iter().zip(answers) {
+        for (data, response) in data.iter().zip(responses) {
             let index = log.iter().position(|logged| logged == data).unwrap() + 1;
-            assert_has(&answer, &json!({"first_index": index}));
+            assert_has(&response, &json!({"first_index": index}));
             assert!(
-                !waits || answer["results"] == json!([format!("did {data}")]),
-                "{answer}"
+                !waits || response["results"] == json!([format!("did {data}")]),
+                "{response}"
             );
         }
         let state = stage.cluster.state();
@@ -321,34 +328,34 @@ async fn shared_requests(stage: &Stage) {
 
     drop(stage.begin("the results of concurrent calls exceed a response"));
     let calls = (0..150).map(|number| append_and_wait(&format!("large-{number}")));
-    for answer in together(stage, calls.collect()).await {
+    for response in together(stage, calls.collect()).await {
         assert_eq!(
-            answer["results"][0].as_str().map(str::len),
+            response["results"][0].as_str().map(str::len),
             Some(LARGE_BYTES),
             "{}",
-            answer["first_index"]
+            response["first_index"]
         );
     }
     assert_eq!(stage.log().len(), 150);
 }
 
-async fn callers_that_give_up(stage: &Stage) {
+async fn callers_that_stop_waiting(stage: &SdkScenarioFixture) {
     drop(stage.begin("an operation is not sent after its caller has given up"));
     stage.cluster.held.send_replace(true);
     let calls = (0..50).map(|number| async move {
         let data = format!("late-{number}");
         (stage.driver.call(append(&data), SHORT).await, data)
     });
-    let answers = join_all(calls).await;
+    let responses = join_all(calls).await;
     stage.cluster.held.send_replace(false);
     for _ in 0..3 {
         assert_has(&stage.call(append("next")).await, &json!({"error": null}));
     }
     let state = stage.cluster.state();
-    for (answer, data) in answers {
+    for (response, data) in responses {
         let submissions = state.requests.iter().flat_map(|request| &request.submissions);
         let sent = submissions.filter(|it| it.operations[0].data == data).count();
-        let is_truthful = answer["appended"] == "unknown" || (answer["appended"] == "no" && sent == 0);
-        assert!(is_truthful, "{data} was sent {sent} times: {answer}");
+        let is_truthful = response["appended"] == "unknown" || (response["appended"] == "no" && sent == 0);
+        assert!(is_truthful, "{data} was sent {sent} times: {response}");
     }
 }

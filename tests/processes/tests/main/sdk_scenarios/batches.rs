@@ -1,11 +1,11 @@
 //! A projection reads batches, and continues exactly after the one whose token it has stored.
 
-use processes::wait::PATIENCE;
+use processes::wait::WAIT_TIMEOUT;
 use serde_json::{Value, json};
 
-use super::workers::Stage;
+use super::workers::WorkerScenarioFixture;
 
-pub(super) async fn play(stage: &Stage) {
+pub(super) async fn run_scenarios(stage: &WorkerScenarioFixture) {
     stage.append("batches", "b").await;
     let progress = take(stage, &Value::Null, 0).await;
     assert_eq!(progress["batches"], json!([[]]));
@@ -14,19 +14,19 @@ pub(super) async fn play(stage: &Stage) {
     for _ in 0..2 {
         let (first, _) = stage.append("batches", &"ab".repeat(50)).await;
         let expected: Vec<_> = (first..first + 100).step_by(2).collect();
-        let answer = take(stage, &token, expected.len()).await;
-        let batches = answer["batches"].as_array().unwrap();
+        let response = take(stage, &token, expected.len()).await;
+        let batches = response["batches"].as_array().unwrap();
         let operations = batches.iter().flat_map(|batch| batch.as_array().unwrap());
         let indexes: Vec<_> = operations.map(|it| it["index"].as_u64().unwrap()).collect();
         assert_eq!(indexes, expected);
-        assert!(batches.len() < expected.len(), "{answer}");
-        token.clone_from(&answer["resume_token"]);
+        assert!(batches.len() < expected.len(), "{response}");
+        token.clone_from(&response["resume_token"]);
     }
 }
 
-async fn take(stage: &Stage, token: &Value, count: usize) -> Value {
+async fn take(stage: &WorkerScenarioFixture, token: &Value, count: usize) -> Value {
     let call = json!({"call": "batches", "subjects": ["batches/a"], "resume_token": token, "count": count});
-    let answer = stage.driver.call(call, PATIENCE).await;
-    assert!(answer["error"].is_null(), "{answer}");
-    answer
+    let response = stage.driver.call(call, WAIT_TIMEOUT).await;
+    assert!(response["error"].is_null(), "{response}");
+    response
 }

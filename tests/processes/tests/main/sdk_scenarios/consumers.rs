@@ -2,25 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use processes::cluster::{Cluster, Options};
-use processes::drivers::Built;
-use processes::wait::{PATIENCE, holds_for};
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::drivers::BuiltSdkDriver;
+use processes::wait::{WAIT_TIMEOUT, holds_for};
 use raftlog_client::consumer::{QueueState, Start};
 use raftlog_proto::reason;
 use serde_json::json;
 
 use super::assert_has;
-use super::workers::{LONG_LEASE, SHORT_LEASE, Stage, assert_warned, consume};
+use super::workers::{LONG_LEASE, SHORT_LEASE, WorkerScenarioFixture, assert_warned, consume};
 
-pub(super) async fn play(built: Built) {
-    play_with_node_flags(built, &[]).await;
+pub(super) async fn run_scenarios(built: BuiltSdkDriver) {
+    run_with_node_flags(built, &[]).await;
 }
 
-pub(super) async fn play_with_node_flags(built: Built, flags: &[&str]) {
+pub(super) async fn run_with_node_flags(built: BuiltSdkDriver, flags: &[&str]) {
     // An election that no scenario asks for would lose all leases.
-    let options = Options::with_timings("2s..3s", "200ms").of(3);
-    let mut cluster = Cluster::start(options.with_node_flags(flags)).await;
-    let stage = Stage::new(built, &cluster);
+    let options = TestClusterConfig::with_timings("2s..3s", "200ms").of(3);
+    let mut cluster = TestCluster::start(options.with_node_flags(flags)).await;
+    let stage = WorkerScenarioFixture::new(built, &cluster);
     competing_workers(&stage).await;
     failures(&stage).await;
     stop_releases(&stage).await;
@@ -29,7 +29,7 @@ pub(super) async fn play_with_node_flags(built: Built, flags: &[&str]) {
     outages(&stage, &mut cluster).await;
 }
 
-async fn competing_workers(stage: &Stage) {
+async fn competing_workers(stage: &WorkerScenarioFixture) {
     let (first, time) = stage.append("order", &"abcdef".repeat(8)).await;
     let workers = ["one", "two"].map(|worker| (worker, stage.start("order", worker, 2, LONG_LEASE)));
     let mut running = Vec::new();
@@ -70,8 +70,8 @@ async fn competing_workers(stage: &Stage) {
 
     let mut other = consume("order", "other", 1, LONG_LEASE);
     other["prefixes"] = json!(["other/"]);
-    let refused = stage.driver.call(other, PATIENCE).await;
-    assert_has(&refused, &json!({"error": reason::CONSUMER_DIFFERS}));
+    let rejected = stage.driver.call(other, WAIT_TIMEOUT).await;
+    assert_has(&rejected, &json!({"error": reason::CONSUMER_DIFFERS}));
     stage.client.delete_consumer("order").await.unwrap();
     for (worker, running) in workers {
         let ended = running.await.unwrap();
@@ -79,7 +79,7 @@ async fn competing_workers(stage: &Stage) {
     }
 }
 
-async fn failures(stage: &Stage) {
+async fn failures(stage: &WorkerScenarioFixture) {
     let (first, _) = stage.append("failing", "aaa").await;
     let running = stage.start("failing", "failing", 2, LONG_LEASE);
     stage.finish(&stage.expect(first, 1).await, "ack").await;
@@ -116,7 +116,7 @@ async fn failures(stage: &Stage) {
     assert_warned(&stage.stop("failing", running).await, "fail at once");
 }
 
-async fn stop_releases(stage: &Stage) {
+async fn stop_releases(stage: &WorkerScenarioFixture) {
     let (first, _) = stage.append("stop", "aaa").await;
     // The second slot has a pull that waits, and gets the queue that is released.
     let running = stage.start("stop", "stop", 2, LONG_LEASE);
@@ -133,7 +133,7 @@ async fn stop_releases(stage: &Stage) {
     assert_eq!(stage.pending("stop").await, 2);
 }
 
-async fn slow_and_lost_leases(stage: &Stage) {
+async fn slow_and_lost_leases(stage: &WorkerScenarioFixture) {
     let (first, _) = stage.append("slow", "aa").await;
     let running = stage.start("slow", "slow", 1, SHORT_LEASE);
     stage.finish(&stage.expect(first, 1).await, "ack").await;
@@ -155,7 +155,7 @@ async fn slow_and_lost_leases(stage: &Stage) {
     stage.stop("slow", running).await;
 }
 
-async fn planned_handover(stage: &Stage, cluster: &Cluster) {
+async fn planned_handover(stage: &WorkerScenarioFixture, cluster: &TestCluster) {
     let (first, _) = stage.append("handover", "a").await;
     let running = stage.start("handover", "handover", 2, LONG_LEASE);
     let before = stage.expect(first, 1).await;
@@ -169,7 +169,7 @@ async fn planned_handover(stage: &Stage, cluster: &Cluster) {
     stage.stop("handover", running).await;
 }
 
-async fn outages(stage: &Stage, cluster: &mut Cluster) {
+async fn outages(stage: &WorkerScenarioFixture, cluster: &mut TestCluster) {
     let (first, _) = stage.append("failover", "a").await;
     let running = stage.start("failover", "failover", 2, LONG_LEASE);
     let before = stage.expect(first, 1).await;

@@ -1,4 +1,4 @@
-//! A gateway in front of one node, for gRPC and HTTP alike. It can hold answers back, cut connections, be slow, and deny requests.
+//! A gateway in front of one node, for gRPC and HTTP alike. It can hold responses back, cut connections, be slow, and deny requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,41 +21,41 @@ const PIECE_BYTES: usize = 4 << 10;
 const SLOW_INTERVAL: Duration = Duration::from_millis(32);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum MockGatewayMode {
     #[default]
     Passes,
     Slow,
-    /// It answers each request with this status, and without a reason.
+    /// Each request gets this status, without a reason.
     Denies(StatusCode),
 }
 
 /// Connections are numbered in the order of their arrival.
 #[derive(Clone, Copy, Debug, Default)]
-struct State {
-    manner: Manner,
+struct MockGatewayState {
+    mode: MockGatewayMode,
     connections: u64,
     held_below: u64,
     cut_below: u64,
 }
 
 #[derive(Debug)]
-struct Shared {
-    state: watch::Sender<State>,
+struct SharedGatewayState {
+    state: watch::Sender<MockGatewayState>,
     downloaded: AtomicUsize,
     denied_pulls: AtomicUsize,
 }
 
-/// It ends when it is dropped.
-pub(super) struct Gateway {
+/// A running gateway, which stops when it is dropped.
+pub(super) struct MockGateway {
     pub(super) address: String,
-    shared: Arc<Shared>,
+    shared: Arc<SharedGatewayState>,
     _servers: JoinSet<()>,
 }
 
-impl Gateway {
+impl MockGateway {
     pub(super) async fn start(node: SocketAddr) -> Self {
-        let shared = Arc::new(Shared {
-            state: watch::Sender::new(State::default()),
+        let shared = Arc::new(SharedGatewayState {
+            state: watch::Sender::new(MockGatewayState::default()),
             downloaded: AtomicUsize::new(0),
             denied_pulls: AtomicUsize::new(0),
         });
@@ -77,10 +77,10 @@ impl Gateway {
         }
     }
 
-    /// Cuts all connections, and treats new ones in this manner.
-    pub(super) fn restart(&self, manner: Manner) {
+    /// Cuts all connections, and serves new ones in this mode.
+    pub(super) fn restart(&self, manner: MockGatewayMode) {
         self.shared.state.send_modify(|state| {
-            state.manner = manner;
+            state.mode = manner;
             state.cut_below = state.connections;
         });
     }
@@ -105,23 +105,33 @@ impl Gateway {
     }
 }
 
-async fn accept(listener: TcpListener, node: SocketAddr, denials: SocketAddr, shared: Arc<Shared>) {
+async fn accept(
+    listener: TcpListener,
+    node: SocketAddr,
+    denials: SocketAddr,
+    shared: Arc<SharedGatewayState>,
+) {
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
-        let mut before = State::default();
+        let mut before = MockGatewayState::default();
         shared.state.send_modify(|state| {
             before = *state;
             state.connections += 1;
         });
-        let far = match before.manner {
-            Manner::Denies(_) => denials,
-            Manner::Passes | Manner::Slow => node,
+        let far = match before.mode {
+            MockGatewayMode::Denies(_) => denials,
+            MockGatewayMode::Passes | MockGatewayMode::Slow => node,
         };
         connections.spawn(relay(near, far, before.connections, Arc::clone(&shared)));
     }
 }
 
-async fn relay(near: TcpStream, far: SocketAddr, number: u64, shared: Arc<Shared>) -> io::Result<()> {
+async fn relay(
+    near: TcpStream,
+    far: SocketAddr,
+    number: u64,
+    shared: Arc<SharedGatewayState>,
+) -> io::Result<()> {
     let far = TcpStream::connect(far).await?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
@@ -138,7 +148,7 @@ async fn download(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     number: u64,
-    shared: &Shared,
+    shared: &SharedGatewayState,
 ) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES];
     loop {
@@ -147,7 +157,7 @@ async fn download(
         if bytes == 0 {
             return Ok(());
         }
-        if state.manner == Manner::Slow {
+        if state.mode == MockGatewayMode::Slow {
             tokio::time::sleep(SLOW_INTERVAL).await;
         }
         shared.downloaded.fetch_add(bytes, Relaxed);
@@ -155,8 +165,8 @@ async fn download(
     }
 }
 
-impl Shared {
-    async fn until(&self, condition: impl FnMut(&State) -> bool) -> State {
+impl SharedGatewayState {
+    async fn until(&self, condition: impl FnMut(&MockGatewayState) -> bool) -> MockGatewayState {
         let mut changes = self.state.subscribe();
         *changes.wait_for(condition).await.unwrap()
     }
@@ -165,15 +175,15 @@ impl Shared {
         if uri.path().to_lowercase().ends_with("/pull") {
             self.denied_pulls.fetch_add(1, Relaxed);
         }
-        let manner = self.state.borrow().manner;
+        let manner = self.state.borrow().mode;
         match manner {
-            Manner::Denies(status) => status,
-            Manner::Passes | Manner::Slow => StatusCode::BAD_GATEWAY,
+            MockGatewayMode::Denies(status) => status,
+            MockGatewayMode::Passes | MockGatewayMode::Slow => StatusCode::BAD_GATEWAY,
         }
     }
 }
 
-async fn deny(listener: TcpListener, shared: Arc<Shared>) {
+async fn deny(listener: TcpListener, shared: Arc<SharedGatewayState>) {
     let handler = move |uri: Uri| std::future::ready(shared.denial(&uri));
     let routes = Routes::from(axum::Router::new().fallback(handler));
     let server = Server::builder().accept_http1(true).add_routes(routes);

@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use processes::cluster::{Cluster, Options};
-use processes::drivers::Built;
-use processes::released::Released;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::drivers::BuiltSdkDriver;
+use processes::released::ReleasedBinaries;
 use processes::wait::{eventually, holds_for};
 use raftlog_client::consumer::{ConsumerSettings, DeclareConsumerRequest, QueueState};
 use serde_json::json;
 
-use super::workers::{LONG_LEASE, SHORT_LEASE, Stage, assert_warned};
+use super::workers::{LONG_LEASE, SHORT_LEASE, WorkerScenarioFixture, assert_warned};
 use super::{batches, links, steering};
 
-/// Also plays the scenarios of [`links`], [`steering`] and [`batches`].
-pub(super) async fn play(built: Built) {
+/// Also runs the scenarios of [`links`], [`steering`] and [`batches`].
+pub(super) async fn run_scenarios(built: BuiltSdkDriver) {
     let mut cluster = links::start_cluster().await;
-    let stage = Stage::new(built, &cluster);
+    let stage = WorkerScenarioFixture::new(built, &cluster);
     rolling_deployment(&stage.only("deploy"), &mut cluster).await;
-    // These handlers would hold up the workers of the other scenarios.
+    // These handlers would block the workers of the other scenarios.
     blocking_handlers(&stage.only("block")).await;
     // These workers have to extend short leases in time, so their process has no other work meanwhile.
     tokio::join!(
@@ -26,19 +26,19 @@ pub(super) async fn play(built: Built) {
         Box::pin(hung_handler(stage.only("hung"))),
     );
     tokio::join!(
-        Box::pin(steering::play(&stage)),
-        Box::pin(batches::play(&stage)),
-        Box::pin(links::play_on(&stage, &cluster)),
+        Box::pin(steering::run_scenarios(&stage)),
+        Box::pin(batches::run_scenarios(&stage)),
+        Box::pin(links::run_on_cluster(&stage, &cluster)),
     );
 }
 
-pub(super) async fn play_with_release(built: Built, released: &Released) {
-    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+pub(super) async fn run_with_release(built: BuiltSdkDriver, released: &ReleasedBinaries) {
+    let mut cluster = TestCluster::prepare(TestClusterConfig::quick().of(1)).await;
     cluster.node(1).install_from(&released.path("raft-node"));
     let replicator = released.path("raft-replicator");
     cluster.replicator(1).install_from(&replicator);
     cluster.start_all();
-    let stage = Stage::new(built, &cluster);
+    let stage = WorkerScenarioFixture::new(built, &cluster);
     eventually("the feature level of consumers", async || {
         let listed = stage.client.list_consumers().await;
         listed.map(drop).map_err(|error| error.to_string())
@@ -46,17 +46,17 @@ pub(super) async fn play_with_release(built: Built, released: &Released) {
     .await;
 
     let (first, _) = stage.append("old", "a").await;
-    let refused = stage.start_with("old", "limited", &json!({"attempt_timeout_ms": 60_000}));
-    let refused = refused.await.unwrap();
-    assert!(refused["error"].is_string(), "{refused}");
+    let rejected = stage.start_with("old", "limited", &json!({"attempt_timeout_ms": 60_000}));
+    let rejected = rejected.await.unwrap();
+    assert!(rejected["error"].is_string(), "{rejected}");
     let running = stage.start("old", "old", 2, LONG_LEASE);
     stage.finish(&stage.expect(first, 1).await, "ack").await;
     stage.wait_until_done("old").await;
     stage.stop("old", running).await;
-    Box::pin(steering::play_with_release(&stage)).await;
+    Box::pin(steering::run_with_release(&stage)).await;
 }
 
-async fn rolling_deployment(stage: &Stage, cluster: &mut Cluster) {
+async fn rolling_deployment(stage: &WorkerScenarioFixture, cluster: &mut TestCluster) {
     let newer = json!({"prefixes": ["deploy/a", "deploy/b"], "update": true});
     let new = stage.start_with("deploy", "new", &newer);
     stage.wait_for_pulls("deploy", 1).await;
@@ -84,7 +84,7 @@ async fn rolling_deployment(stage: &Stage, cluster: &mut Cluster) {
 }
 
 /// Each handler blocks for a tenth of the lease, so together they take longer than it.
-async fn blocking_handlers(stage: &Stage) {
+async fn blocking_handlers(stage: &WorkerScenarioFixture) {
     let subjects = "abcdefghijkl";
     stage.append_data("block", subjects, "block").await;
     let running = stage.start("block", "block", 16, SHORT_LEASE);
@@ -108,7 +108,7 @@ async fn blocking_handlers(stage: &Stage) {
     }
 }
 
-async fn drain(stage: Stage) {
+async fn drain(stage: WorkerScenarioFixture) {
     let (first, _) = stage.append("drain", "aa").await;
     let patient =
         json!({"concurrency": 2, "lease_timeout_ms": SHORT_LEASE.as_millis(), "drain_ms": 3_600_000});
@@ -138,7 +138,7 @@ async fn drain(stage: Stage) {
     assert_eq!(stage.pending("drain").await, 2);
 }
 
-async fn hung_handler(stage: Stage) {
+async fn hung_handler(stage: WorkerScenarioFixture) {
     let (first, _) = stage.append("hung", "a").await;
     // The first extension is due after two seconds.
     let options =
@@ -153,13 +153,13 @@ async fn hung_handler(stage: Stage) {
     // On a busy host, the next attempt might time out too.
     remove_attempt_timeout(&stage).await;
     stage.finish(&hung, "fail").await;
-    // The queue is kept from this worker until it has answered the lost token.
+    // This worker is excluded from the queue until it has reported an outcome for the lost token.
     stage.finish(&stage.delivery_of(first).await, "ack").await;
     stage.wait_until_done("hung").await;
     assert_warned(&stage.stop("hung", running).await, "is lost");
 }
 
-async fn remove_attempt_timeout(stage: &Stage) {
+async fn remove_attempt_timeout(stage: &WorkerScenarioFixture) {
     let request = DeclareConsumerRequest {
         name: "hung".to_owned(),
         settings: Some(ConsumerSettings {
@@ -171,7 +171,7 @@ async fn remove_attempt_timeout(stage: &Stage) {
     stage.client.declare_consumer(request).await.unwrap();
 }
 
-async fn waits_for_worker(stage: &Stage) -> Result<(), String> {
+async fn waits_for_worker(stage: &WorkerScenarioFixture) -> Result<(), String> {
     match &stage.queues("hung").await[..] {
         [queue] if !queue.waits_for.is_empty() => Ok(()),
         other => Err(format!("{other:?}")),

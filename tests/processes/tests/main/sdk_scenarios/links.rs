@@ -1,38 +1,38 @@
-//! How a worker must behave behind a gateway or a slow link, and how much it may download. `raftctl deliver` plays these too.
+//! How a worker must behave behind a gateway or a slow link, and how much it may download. These scenarios also run with `raftctl deliver`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use processes::cluster::{Cluster, Options};
-use processes::drivers::Built;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::drivers::BuiltSdkDriver;
 use processes::wait::{eventually, poll};
 use raftlog_client::consumer::{QueueState, Start};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::gateway::{Gateway, Manner};
-use super::workers::{SHORT_LEASE, Stage};
+use super::gateway::{MockGateway, MockGatewayMode};
+use super::workers::{SHORT_LEASE, WorkerScenarioFixture};
 
 /// One member, whose own address is of no use to clients. So they stay with their gateway.
-pub(super) async fn start_cluster() -> Cluster {
+pub(super) async fn start_cluster() -> TestCluster {
     let unreachable = format!("127.0.0.1:{}", test_support::port::reserve());
-    let options = Options::with_timings("1s..2s", "200ms").of(1);
-    Cluster::start(options.with_node_flags(&["--advertise", &unreachable])).await
+    let options = TestClusterConfig::with_timings("1s..2s", "200ms").of(1);
+    TestCluster::start(options.with_node_flags(&["--advertise", &unreachable])).await
 }
 
-pub(super) async fn play(built: Built) {
+pub(super) async fn run_scenarios(built: BuiltSdkDriver) {
     let cluster = start_cluster().await;
-    play_on(&Stage::new(built, &cluster), &cluster).await;
+    run_on_cluster(&WorkerScenarioFixture::new(built, &cluster), &cluster).await;
 }
 
 /// The scenarios mostly wait, so they run at the same time.
-pub(super) async fn play_on(stage: &Stage, cluster: &Cluster) {
+pub(super) async fn run_on_cluster(stage: &WorkerScenarioFixture, cluster: &TestCluster) {
     let node = SocketAddr::from(cluster.address(1));
     tokio::join!(
-        Box::pin(lost_answer(stage.only("cut"), node)),
-        Box::pin(stop_before_the_answer(stage.only("stop"), node)),
-        Box::pin(stale_answer(stage.only("stale"), node)),
+        Box::pin(lost_response(stage.only("cut"), node)),
+        Box::pin(stop_before_the_response(stage.only("stop"), node)),
+        Box::pin(stale_response(stage.only("stale"), node)),
         Box::pin(denials(stage.only("denied"), node)),
         Box::pin(slow_handlers(stage.only("lazy"), node)),
         Box::pin(slow_link(stage.only("far"), node)),
@@ -40,7 +40,12 @@ pub(super) async fn play_on(stage: &Stage, cluster: &Cluster) {
 }
 
 /// Appends operations, and has the gateway hold their leases back from the worker whose pull waits. Returns the first index.
-async fn hold_answer(stage: &Stage, gateway: &Gateway, consumer: &str, letters: &str) -> u64 {
+async fn hold_response(
+    stage: &WorkerScenarioFixture,
+    gateway: &MockGateway,
+    consumer: &str,
+    letters: &str,
+) -> u64 {
     stage.wait_for_pulls(consumer, 1).await;
     gateway.hold();
     let (first, _) = stage.append(consumer, letters).await;
@@ -55,11 +60,11 @@ async fn hold_answer(stage: &Stage, gateway: &Gateway, consumer: &str, letters: 
 }
 
 /// The lease would last for an hour, so only the number of the next pull can release it.
-async fn lost_answer(stage: Stage, node: SocketAddr) {
-    let gateway = Gateway::start(node).await;
+async fn lost_response(stage: WorkerScenarioFixture, node: SocketAddr) {
+    let gateway = MockGateway::start(node).await;
     let running = stage.start_with("cut", "cut", &json!({"address": gateway.address}));
-    let first = hold_answer(&stage, &gateway, "cut", "a").await;
-    gateway.restart(Manner::Passes);
+    let first = hold_response(&stage, &gateway, "cut", "a").await;
+    gateway.restart(MockGatewayMode::Passes);
     let delivery = stage.delivery_of(first).await;
     let queue = stage.wait_for_queue("cut", first, QueueState::Leased).await;
     assert!(queue.attempts == 0 && !queue.worker.is_empty(), "{queue:?}");
@@ -67,11 +72,11 @@ async fn lost_answer(stage: Stage, node: SocketAddr) {
     stage.stop("cut", running).await;
 }
 
-async fn stop_before_the_answer(stage: Stage, node: SocketAddr) {
-    let gateway = Gateway::start(node).await;
+async fn stop_before_the_response(stage: WorkerScenarioFixture, node: SocketAddr) {
+    let gateway = MockGateway::start(node).await;
     let options = json!({"address": gateway.address, "concurrency": 3});
     let running = stage.start_with("stop", "stop", &options);
-    hold_answer(&stage, &gateway, "stop", "abc").await;
+    hold_response(&stage, &gateway, "stop", "abc").await;
     stage.stop("stop", running).await;
     // The closing pull may get one lease itself, and this gateway holds that back too.
     eventually("the release of the leases", async || {
@@ -88,12 +93,12 @@ async fn stop_before_the_answer(stage: Stage, node: SocketAddr) {
     .await;
 }
 
-/// To the worker, this is the same as being suspended with the answer in its socket.
-async fn stale_answer(stage: Stage, node: SocketAddr) {
-    let gateway = Gateway::start(node).await;
+/// To the worker, this is the same as being suspended with the response in its socket.
+async fn stale_response(stage: WorkerScenarioFixture, node: SocketAddr) {
+    let gateway = MockGateway::start(node).await;
     let options = json!({"address": gateway.address, "lease_timeout_ms": SHORT_LEASE.as_millis()});
     let running = stage.start_with("stale", "stale", &options);
-    hold_answer(&stage, &gateway, "stale", "a").await;
+    hold_response(&stage, &gateway, "stale", "a").await;
     stage.client.reset_consumer("stale", Start::New).await.unwrap();
     // The length of the suspension.
     sleep(SHORT_LEASE / 2).await;
@@ -105,13 +110,13 @@ async fn stale_answer(stage: Stage, node: SocketAddr) {
     stage.stop("stale", running).await;
 }
 
-async fn denials(stage: Stage, node: SocketAddr) {
-    let gateway = Gateway::start(node).await;
+async fn denials(stage: WorkerScenarioFixture, node: SocketAddr) {
+    let gateway = MockGateway::start(node).await;
     let running = stage.start_with("denied", "denied", &json!({"address": gateway.address}));
     stage.wait_for_pulls("denied", 1).await;
     for status in [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN] {
         let before = gateway.denied_pulls();
-        gateway.restart(Manner::Denies(status));
+        gateway.restart(MockGatewayMode::Denies(status));
         eventually("the worker to pull again after denials", async || {
             match gateway.denied_pulls() - before {
                 0..3 => Err(format!("too few pulls got {status}")),
@@ -120,16 +125,16 @@ async fn denials(stage: Stage, node: SocketAddr) {
         })
         .await;
     }
-    gateway.restart(Manner::Passes);
+    gateway.restart(MockGatewayMode::Passes);
     let (first, _) = stage.append("denied", "a").await;
     stage.finish(&stage.delivery_of(first).await, "ack").await;
     stage.stop("denied", running).await;
 }
 
-async fn slow_handlers(stage: Stage, node: SocketAddr) {
+async fn slow_handlers(stage: WorkerScenarioFixture, node: SocketAddr) {
     const OPERATION_BYTES: usize = 20_000;
     const HANDLER_TIME: Duration = Duration::from_millis(1_050);
-    let gateway = Gateway::start(node).await;
+    let gateway = MockGateway::start(node).await;
     let data = "x".repeat(OPERATION_BYTES);
     let (first, _) = stage.append_data("lazy", &"a".repeat(12), &data).await;
     let running = stage.start_with("lazy", "lazy", &json!({"address": gateway.address}));
@@ -147,10 +152,10 @@ async fn slow_handlers(stage: Stage, node: SocketAddr) {
     running.abort();
 }
 
-/// In one answer, these operations would take longer than a pull may.
-async fn slow_link(stage: Stage, node: SocketAddr) {
-    let gateway = Gateway::start(node).await;
-    gateway.restart(Manner::Slow);
+/// In one response, these operations would take longer than a pull may.
+async fn slow_link(stage: WorkerScenarioFixture, node: SocketAddr) {
+    let gateway = MockGateway::start(node).await;
+    gateway.restart(MockGatewayMode::Slow);
     let letters: String = ('a'..='z').chain('A'..='Z').collect();
     let data = "x".repeat(64 << 10);
     for letter in letters.chars() {

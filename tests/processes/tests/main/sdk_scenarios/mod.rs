@@ -1,6 +1,6 @@
-//! How a client must behave. A misbehaving server plays the same scenarios to the SDKs for Rust, Go and Python. Their workers
-//! also run against a real cluster, as do `raftctl deliver` and those for TypeScript. That SDK uses HTTP, so `sdk/typescript/test` has
-//! its misbehaving server.
+//! How a client must behave. The SDKs for Rust, Go and Python run the same scenarios against a misbehaving mock server. Their workers also
+//! run against a real cluster, as do `raftctl deliver` and those for TypeScript. That SDK uses HTTP, so `sdk/typescript/test` has its mock
+//! server.
 
 mod appends;
 mod batches;
@@ -18,12 +18,12 @@ mod workers;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use processes::drivers::{Built, Driver, Sdk};
-use processes::python::{Grpcio, Python};
-use processes::released::{Released, Version};
+use processes::drivers::{BuiltSdkDriver, SdkDriver, SdkLanguage};
+use processes::python::{GrpcioVersion, PythonInterpreter};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::{binaries, typescript};
 use serde_json::Value;
-use server::{Cluster, State};
+use server::{MockSdkCluster, MockSdkClusterState};
 use test_support::requirements;
 
 /// For calls that have to end for another reason than their timeout.
@@ -33,42 +33,50 @@ const SHORT: Duration = Duration::from_millis(700);
 
 #[test_support::test]
 async fn the_rust_sdk_follows_the_scenarios() {
-    play(Sdk::Rust.build()).await;
+    run_scenarios(SdkLanguage::Rust.build()).await;
 }
 
 #[test_support::test]
 async fn the_go_sdk_follows_the_scenarios() {
-    play(Sdk::Go.build()).await;
+    run_scenarios(SdkLanguage::Go.build()).await;
 }
 
 #[test_support::test]
 async fn the_python_sdk_follows_the_scenarios() {
-    play(Sdk::Python.build()).await;
+    run_scenarios(SdkLanguage::Python.build()).await;
 }
 
 #[test_support::test]
 async fn the_blocking_python_client_follows_the_scenarios_with_the_newest_grpcio() {
-    play(Built::python(&Python::with(Grpcio::Newest), &["--blocking"])).await;
+    run_scenarios(BuiltSdkDriver::python(
+        &PythonInterpreter::with(GrpcioVersion::Newest),
+        &["--blocking"],
+    ))
+    .await;
 }
 
 #[test_support::test]
 async fn rust_workers_follow_the_scenarios() {
-    consumers::play(Sdk::Rust.build()).await;
+    consumers::run_scenarios(SdkLanguage::Rust.build()).await;
 }
 
 #[test_support::test]
 async fn go_workers_follow_the_scenarios() {
-    consumers::play(Sdk::Go.build()).await;
+    consumers::run_scenarios(SdkLanguage::Go.build()).await;
 }
 
 #[test_support::test]
 async fn python_workers_follow_the_scenarios() {
-    consumers::play(Sdk::Python.build()).await;
+    consumers::run_scenarios(SdkLanguage::Python.build()).await;
 }
 
 #[test_support::test]
 async fn blocking_python_workers_follow_the_scenarios_with_the_newest_grpcio() {
-    consumers::play(Built::python(&Python::with(Grpcio::Newest), &["--blocking"])).await;
+    consumers::run_scenarios(BuiltSdkDriver::python(
+        &PythonInterpreter::with(GrpcioVersion::Newest),
+        &["--blocking"],
+    ))
+    .await;
 }
 
 #[test_support::test(Browser)]
@@ -88,7 +96,7 @@ fn the_typescript_sdk_follows_the_scenarios_in_node_and_in_a_browser() {
 
 #[test_support::test]
 async fn typescript_workers_follow_the_scenarios() {
-    consumers::play(Built::typescript(&[])).await;
+    consumers::run_scenarios(BuiltSdkDriver::typescript(&[])).await;
 }
 
 #[test_support::test(Browser)]
@@ -96,73 +104,77 @@ async fn typescript_workers_follow_the_scenarios_in_a_browser() {
     requirements::binary("chromium");
     let port = test_support::port::reserve().to_string();
     let origin = format!("http://127.0.0.1:{port}");
-    let built = Built::typescript(&["--browser", &port]);
-    consumers::play_with_node_flags(built, &["--cors-origin", &origin]).await;
+    let built = BuiltSdkDriver::typescript(&["--browser", &port]);
+    consumers::run_with_node_flags(built, &["--cors-origin", &origin]).await;
 }
 
 #[test_support::test]
 async fn rust_workers_cope_with_deployments_handlers_and_links() {
-    handlers::play(Sdk::Rust.build()).await;
+    handlers::run_scenarios(SdkLanguage::Rust.build()).await;
 }
 
 #[test_support::test]
 async fn go_workers_cope_with_deployments_handlers_and_links() {
-    handlers::play(Sdk::Go.build()).await;
+    handlers::run_scenarios(SdkLanguage::Go.build()).await;
 }
 
 #[test_support::test]
 async fn python_workers_cope_with_deployments_handlers_and_links() {
-    handlers::play(Sdk::Python.build()).await;
+    handlers::run_scenarios(SdkLanguage::Python.build()).await;
 }
 
 #[test_support::test]
 async fn blocking_python_workers_cope_with_deployments_handlers_and_links() {
-    handlers::play(Built::python(&Python::with(Grpcio::Newest), &["--blocking"])).await;
+    handlers::run_scenarios(BuiltSdkDriver::python(
+        &PythonInterpreter::with(GrpcioVersion::Newest),
+        &["--blocking"],
+    ))
+    .await;
 }
 
 #[test_support::test]
 async fn typescript_workers_cope_with_deployments_handlers_and_links() {
-    handlers::play(Built::typescript(&[])).await;
+    handlers::run_scenarios(BuiltSdkDriver::typescript(&[])).await;
 }
 
 #[test_support::test]
 async fn raftctl_deliver_copes_with_links() {
-    links::play(Built::deliver()).await;
+    links::run_scenarios(BuiltSdkDriver::deliver()).await;
 }
 
 #[test_support::test]
 async fn workers_of_all_sdks_work_with_version_0_3() {
-    let released = Released::unpack(Version::V0_3);
-    for built in Sdk::ALL
-        .map(Sdk::build)
+    let released = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
+    for built in SdkLanguage::ALL
+        .map(SdkLanguage::build)
         .into_iter()
-        .chain([Built::typescript(&[])])
+        .chain([BuiltSdkDriver::typescript(&[])])
     {
-        handlers::play_with_release(built, &released).await;
+        handlers::run_with_release(built, &released).await;
     }
 }
 
 /// One client lives through all scenarios, so none may leave it unusable. Its first address is dead.
-async fn play(built: Built) {
-    let (cluster, mut addresses) = Cluster::start().await;
+async fn run_scenarios(built: BuiltSdkDriver) {
+    let (cluster, mut addresses) = MockSdkCluster::start().await;
     addresses.insert(0, cluster.unreachable.clone());
-    let stage = Stage {
+    let stage = SdkScenarioFixture {
         driver: built.start(&addresses),
         cluster,
     };
-    appends::play(&stage).await;
-    reads::play(&stage).await;
-    refused_workers::play(&stage).await;
+    appends::run_scenarios(&stage).await;
+    reads::run_scenarios(&stage).await;
+    refused_workers::run_scenarios(&stage).await;
 }
 
-struct Stage {
-    driver: Driver,
-    cluster: Cluster,
+struct SdkScenarioFixture {
+    driver: SdkDriver,
+    cluster: MockSdkCluster,
 }
 
-impl Stage {
+impl SdkScenarioFixture {
     /// Begins a scenario with an empty log. The output of a failed test ends with its name.
-    fn begin(&self, name: &str) -> MutexGuard<'_, State> {
+    fn begin(&self, name: &str) -> MutexGuard<'_, MockSdkClusterState> {
         println!("{name}");
         let mut state = self.cluster.state();
         state.reset();
@@ -184,10 +196,10 @@ impl Stage {
     }
 }
 
-/// Checks that the answer has these fields. It may have others.
+/// Checks that the response has these fields. It may have others.
 #[track_caller]
-fn assert_has(answer: &Value, expected: &Value) {
+fn assert_has(response: &Value, expected: &Value) {
     for (name, value) in expected.as_object().unwrap() {
-        assert_eq!(&answer[name], value, "{name} in {answer}");
+        assert_eq!(&response[name], value, "{name} in {response}");
     }
 }

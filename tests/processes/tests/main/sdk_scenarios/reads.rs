@@ -5,17 +5,17 @@ use raftlog_proto::{error, reason};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use super::server::Break;
-use super::{SHORT, Stage, assert_has};
+use super::server::MockStreamFault;
+use super::{SHORT, SdkScenarioFixture, assert_has};
 
-pub(super) async fn play(stage: &Stage) {
+pub(super) async fn run_scenarios(stage: &SdkScenarioFixture) {
     broken_streams(stage).await;
     final_failures(stage).await;
     queries(stage).await;
 }
 
 /// Begins a scenario with ten operations, whose subjects are `odd/1` and `even/1` in turn.
-fn begin(stage: &Stage, name: &str, next: &[Break], always: Option<Break>) {
+fn begin(stage: &SdkScenarioFixture, name: &str, next: &[MockStreamFault], always: Option<MockStreamFault>) {
     let mut state = stage.begin(&format!("{name}: {next:?}, then {always:?}"));
     for subject in ["odd/1", "even/1"].repeat(5) {
         state.push(NewOperation {
@@ -28,26 +28,27 @@ fn begin(stage: &Stage, name: &str, next: &[Break], always: Option<Break>) {
     state.streams.always = always;
 }
 
-fn indexes(answer: &Value) -> Vec<u64> {
-    let operations = answer["operations"]
+fn indexes(response: &Value) -> Vec<u64> {
+    let operations = response["operations"]
         .as_array()
-        .unwrap_or_else(|| panic!("{answer}"));
+        .unwrap_or_else(|| panic!("{response}"));
     operations
         .iter()
         .map(|it| it["index"].as_u64().unwrap())
         .collect()
 }
 
-async fn broken_streams(stage: &Stage) {
-    let fails =
-        |count, code, reason| Break::FailAfter(count, error::status(code, reason, "the scenario says so"));
+async fn broken_streams(stage: &SdkScenarioFixture) {
+    let fails = |count, code, reason| {
+        MockStreamFault::FailAfter(count, error::status(code, reason, "the scenario says so"))
+    };
     let breaks = [
-        Break::FailAfter(1, Status::unavailable("the connection broke")),
+        MockStreamFault::FailAfter(1, Status::unavailable("the connection broke")),
         fails(0, Code::ResourceExhausted, reason::BACKPRESSURE),
         fails(1, Code::Unavailable, reason::STOPPING),
         fails(0, Code::Unavailable, reason::NO_REPLICATOR),
         fails(1, Code::Unavailable, reason::NO_LEADER),
-        Break::EndAfter(1),
+        MockStreamFault::EndAfter(1),
     ];
     for (filter, expected) in [
         (json!({"from": 4}), &[4, 5, 6, 7, 8, 9, 10][..]),
@@ -62,9 +63,9 @@ async fn broken_streams(stage: &Stage) {
         read["call"] = json!("read");
         // A read that ends without an error is complete.
         begin(stage, &read.to_string(), &breaks[..5], None);
-        let answer = stage.call(read).await;
-        assert_eq!(indexes(&answer), expected);
-        assert_has(&answer, &json!({"searched_through": 10}));
+        let response = stage.call(read).await;
+        assert_eq!(indexes(&response), expected);
+        assert_has(&response, &json!({"searched_through": 10}));
 
         watch["call"] = json!("watch");
         watch["count"] = json!(expected.len());
@@ -74,14 +75,15 @@ async fn broken_streams(stage: &Stage) {
     for node in 1..=2 {
         begin(stage, &format!("node {node} is cut off"), &[], None);
         stage.cluster.state().isolated.insert(node);
-        let answer = stage.call(json!({"call": "read", "subjects": ["none"]})).await;
-        assert_has(&answer, &json!({"operations": [], "searched_through": 10}));
+        let response = stage.call(json!({"call": "read", "subjects": ["none"]})).await;
+        assert_has(&response, &json!({"operations": [], "searched_through": 10}));
     }
 }
 
-async fn final_failures(stage: &Stage) {
-    let fails = |code, reason| Break::FailAfter(0, error::status(code, reason, "the scenario says so"));
-    let dropped = Break::FailAfter(0, error::no_longer_held(5, "the scenario says so"));
+async fn final_failures(stage: &SdkScenarioFixture) {
+    let fails =
+        |code, reason| MockStreamFault::FailAfter(0, error::status(code, reason, "the scenario says so"));
+    let dropped = MockStreamFault::FailAfter(0, error::no_longer_held(5, "the scenario says so"));
     for call in ["read", "watch"] {
         let filtered = json!({"call": call, "subjects": ["odd/1"], "count": 5});
         begin(
@@ -93,7 +95,7 @@ async fn final_failures(stage: &Stage) {
         assert_eq!(indexes(&stage.call(filtered.clone()).await), [1, 3, 5, 7, 9]);
 
         let restarting = fails(Code::Unavailable, reason::NO_REPLICATOR);
-        let breaks = [&dropped, &restarting, &dropped, &restarting].map(Break::clone);
+        let breaks = [&dropped, &restarting, &dropped, &restarting].map(MockStreamFault::clone);
         begin(stage, "the node with the operations restarts", &breaks, None);
         assert_eq!(indexes(&stage.call(filtered.clone()).await), [1, 3, 5, 7, 9]);
 
@@ -124,17 +126,17 @@ async fn final_failures(stage: &Stage) {
             assert_has(&stage.call(filtered.clone()).await, &json!({"error": reason}));
         }
         for (wrong, call) in [
-            (Break::Released, filtered),
-            (Break::Gap, json!({"call": call, "count": 9})),
+            (MockStreamFault::Released, filtered),
+            (MockStreamFault::Gap, json!({"call": call, "count": 9})),
         ] {
             begin(stage, &call.to_string(), &[], Some(wrong));
-            let answer = stage.driver.call(call, super::SHORT).await;
-            assert!(answer["error"].is_string(), "{answer}");
+            let response = stage.driver.call(call, super::SHORT).await;
+            assert!(response["error"].is_string(), "{response}");
         }
     }
 }
 
-async fn queries(stage: &Stage) {
+async fn queries(stage: &SdkScenarioFixture) {
     let query = || stage.call(json!({"call": "query", "query": "q"}));
     let failures = [
         error::status(Code::Unavailable, reason::NO_REPLICATOR, "the scenario says so"),
@@ -158,6 +160,6 @@ async fn queries(stage: &Stage) {
         .queries
         .next
         .push_back(invalid);
-    let answer = query().await;
-    assert!(answer["error"].is_string(), "{answer}");
+    let response = query().await;
+    assert!(response["error"].is_string(), "{response}");
 }

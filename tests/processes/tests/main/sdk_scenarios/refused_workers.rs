@@ -1,4 +1,4 @@
-//! A worker outlasts every failure that may pass, and ends at a refusal.
+//! A worker survives every transient failure, and ends at a rejection.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use raftlog_proto::{error, reason};
 use serde_json::json;
 use tonic::{Code, Request, Response, Status};
 
-use super::server::Node;
-use super::{Stage, assert_has, workers};
+use super::server::MockSdkNode;
+use super::{SdkScenarioFixture, assert_has, workers};
 
-pub(super) async fn play(stage: &Stage) {
+pub(super) async fn run_scenarios(stage: &SdkScenarioFixture) {
     let says = |code, reason| error::status(code, reason, "the scenario says so");
     let mut passing = vec![
         Status::unavailable("the connection broke"),
@@ -24,101 +24,110 @@ pub(super) async fn play(stage: &Stage) {
         Status::permission_denied(""),
         error::no_longer_held(5, "the scenario says so"),
     ];
-    for (refusal, reason) in [
+    for (rejection, reason) in [
         (says(Code::PermissionDenied, reason::FORBIDDEN), reason::FORBIDDEN),
         // A node of an earlier version.
         (Status::unimplemented(""), reason::FEATURE_UNAVAILABLE),
     ] {
-        let pulls = passing.drain(..).chain([refusal]);
+        let pulls = passing.drain(..).chain([rejection]);
         stage.begin(reason).pulls.extend(pulls);
         let call = workers::consume("refused", reason, 1, Duration::from_secs(30));
         assert_has(&stage.call(call).await, &json!({"error": reason}));
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type MockRpcResult<T> = Result<Response<T>, Status>;
 
-fn unused<T>() -> Answer<T> {
+fn unused<T>() -> MockRpcResult<T> {
     Err(Status::internal(
         "a worker without leases only declares and pulls",
     ))
 }
 
 #[tonic::async_trait]
-impl Consumers for Node {
+impl Consumers for MockSdkNode {
     async fn declare_consumer(
         &self,
         _: Request<v1::DeclareConsumerRequest>,
-    ) -> Answer<v1::DeclareConsumerResponse> {
+    ) -> MockRpcResult<v1::DeclareConsumerResponse> {
         Ok(Response::new(v1::DeclareConsumerResponse::default()))
     }
 
-    async fn pull(&self, _: Request<v1::PullRequest>) -> Answer<v1::PullResponse> {
-        let refusal = self.state()?.pulls.pop_front();
-        Err(refusal.unwrap_or_else(|| {
+    async fn pull(&self, _: Request<v1::PullRequest>) -> MockRpcResult<v1::PullResponse> {
+        let rejection = self.state()?.pulls.pop_front();
+        Err(rejection.unwrap_or_else(|| {
             error::status(Code::NotFound, reason::NO_SUCH_CONSUMER, "a pull after a refusal")
         }))
     }
 
-    async fn get_consumer(&self, _: Request<v1::GetConsumerRequest>) -> Answer<v1::GetConsumerResponse> {
+    async fn get_consumer(
+        &self,
+        _: Request<v1::GetConsumerRequest>,
+    ) -> MockRpcResult<v1::GetConsumerResponse> {
         unused()
     }
 
     async fn list_consumers(
         &self,
         _: Request<v1::ListConsumersRequest>,
-    ) -> Answer<v1::ListConsumersResponse> {
+    ) -> MockRpcResult<v1::ListConsumersResponse> {
         unused()
     }
 
     async fn delete_consumer(
         &self,
         _: Request<v1::DeleteConsumerRequest>,
-    ) -> Answer<v1::DeleteConsumerResponse> {
+    ) -> MockRpcResult<v1::DeleteConsumerResponse> {
         unused()
     }
 
-    async fn acknowledge(&self, _: Request<v1::AcknowledgeRequest>) -> Answer<v1::AcknowledgeResponse> {
+    async fn acknowledge(
+        &self,
+        _: Request<v1::AcknowledgeRequest>,
+    ) -> MockRpcResult<v1::AcknowledgeResponse> {
         unused()
     }
 
-    async fn list_queues(&self, _: Request<v1::ListQueuesRequest>) -> Answer<v1::ListQueuesResponse> {
+    async fn list_queues(&self, _: Request<v1::ListQueuesRequest>) -> MockRpcResult<v1::ListQueuesResponse> {
         unused()
     }
 
-    async fn retry_queues(&self, _: Request<v1::RetryQueuesRequest>) -> Answer<v1::RetryQueuesResponse> {
+    async fn retry_queues(
+        &self,
+        _: Request<v1::RetryQueuesRequest>,
+    ) -> MockRpcResult<v1::RetryQueuesResponse> {
         unused()
     }
 
     async fn drop_operations(
         &self,
         _: Request<v1::DropOperationsRequest>,
-    ) -> Answer<v1::DropOperationsResponse> {
+    ) -> MockRpcResult<v1::DropOperationsResponse> {
         unused()
     }
 
     async fn pause_consumer(
         &self,
         _: Request<v1::PauseConsumerRequest>,
-    ) -> Answer<v1::PauseConsumerResponse> {
+    ) -> MockRpcResult<v1::PauseConsumerResponse> {
         unused()
     }
 
     async fn resume_consumer(
         &self,
         _: Request<v1::ResumeConsumerRequest>,
-    ) -> Answer<v1::ResumeConsumerResponse> {
+    ) -> MockRpcResult<v1::ResumeConsumerResponse> {
         unused()
     }
 
-    async fn redeliver(&self, _: Request<v1::RedeliverRequest>) -> Answer<v1::RedeliverResponse> {
+    async fn redeliver(&self, _: Request<v1::RedeliverRequest>) -> MockRpcResult<v1::RedeliverResponse> {
         unused()
     }
 
     async fn reset_consumer(
         &self,
         _: Request<v1::ResetConsumerRequest>,
-    ) -> Answer<v1::ResetConsumerResponse> {
+    ) -> MockRpcResult<v1::ResetConsumerResponse> {
         unused()
     }
 }

@@ -22,24 +22,24 @@ pub(super) const LARGE_BYTES: usize = 60_000;
 /// As in a real node.
 const RESULT_BYTES_MAX: usize = 3 << 20;
 
-/// What a node does with an `Append` request.
+/// The fault that a node injects into an `Append` request.
 #[derive(Debug, Clone)]
-pub(super) enum Trick {
+pub(super) enum MockAppendFault {
     /// The call fails, and nothing is appended.
     Fail(Status),
-    /// Each submission is refused in its outcome, for this reason.
-    Refuse(&'static str),
+    /// Each submission is rejected in its outcome, for this reason.
+    Reject(&'static str),
     /// The submissions are appended, and the call fails.
     AppendAndFail(Status),
     /// The submissions are appended, and are `NOT_EXECUTED`, with this cause if any.
     NotExecuted(Option<&'static str>),
-    /// The submissions are appended, and the answer never comes.
+    /// The submissions are appended, and the response never comes.
     AppendAndHang,
 }
 
-/// What a node does with a read or a watch.
+/// The fault that a node injects into a read or a watch.
 #[derive(Debug, Clone)]
-pub(super) enum Break {
+pub(super) enum MockStreamFault {
     /// It fails after this many operations.
     FailAfter(usize, Status),
     /// It ends without an error after this many operations.
@@ -50,14 +50,14 @@ pub(super) enum Break {
     Released,
 }
 
-/// Tricks for the next calls, and for all calls after them.
+/// Faults for the next calls, and for all calls after them.
 #[derive(Debug)]
-pub(super) struct Script<T> {
+pub(super) struct FaultScript<T> {
     pub(super) next: VecDeque<T>,
     pub(super) always: Option<T>,
 }
 
-impl<T> Default for Script<T> {
+impl<T> Default for FaultScript<T> {
     fn default() -> Self {
         Self {
             next: VecDeque::new(),
@@ -66,26 +66,26 @@ impl<T> Default for Script<T> {
     }
 }
 
-impl<T: Clone> Script<T> {
+impl<T: Clone> FaultScript<T> {
     fn take(&mut self) -> Option<T> {
         self.next.pop_front().or_else(|| self.always.clone())
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct MockSdkClusterState {
     pub(super) log: Vec<LoggedOperation>,
     pub(super) requests: Vec<AppendRequest>,
-    pub(super) appends: Script<Trick>,
-    /// The tricks of `appends` begin at the first request with more submissions than this.
-    pub(super) tricks_begin_above: Option<usize>,
-    pub(super) streams: Script<Break>,
-    pub(super) queries: Script<Status>,
+    pub(super) appends: FaultScript<MockAppendFault>,
+    /// The faults of `appends` begin at the first request with more submissions than this.
+    pub(super) faults_begin_above: Option<usize>,
+    pub(super) streams: FaultScript<MockStreamFault>,
+    pub(super) queries: FaultScript<Status>,
     /// How the next pulls fail.
     pub(super) pulls: VecDeque<Status>,
     /// The nodes that have lost contact with the others.
     pub(super) isolated: BTreeSet<u32>,
-    /// The node that has answered the last append.
+    /// The node that has responded to the last append.
     pub(super) last_node: u32,
     /// For each open session, the index of each sequence.
     pub(super) sessions: BTreeMap<String, BTreeMap<u64, u64>>,
@@ -93,18 +93,18 @@ pub(super) struct State {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Cluster {
-    state: Arc<Mutex<State>>,
-    /// While this is true, appends are neither made nor answered.
+pub(super) struct MockSdkCluster {
+    state: Arc<Mutex<MockSdkClusterState>>,
+    /// While this is true, appends wait, without an effect or a response.
     pub(super) held: watch::Sender<bool>,
     /// An address at which nothing listens, as that of a leader behind a port-forward.
     pub(super) unreachable: String,
 }
 
 #[derive(Clone)]
-pub(super) struct Node(u32, Cluster);
+pub(super) struct MockSdkNode(u32, MockSdkCluster);
 
-impl Cluster {
+impl MockSdkCluster {
     /// Starts two nodes, and returns their addresses too.
     pub(super) async fn start() -> (Self, Vec<String>) {
         let cluster = Self {
@@ -116,7 +116,7 @@ impl Cluster {
         for number in 1..=2 {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             addresses.push(listener.local_addr().unwrap().to_string());
-            let node = Node(number, cluster.clone());
+            let node = MockSdkNode(number, cluster.clone());
             let server = Server::builder()
                 .add_service(OperationsServer::new(node.clone()))
                 .add_service(ConsumersServer::new(node.clone()))
@@ -126,12 +126,12 @@ impl Cluster {
         (cluster, addresses)
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, MockSdkClusterState> {
         self.state.lock().unwrap()
     }
 }
 
-fn refused(reason: &str, metadata: &[(&str, String)]) -> SubmissionOutcome {
+fn rejected(reason: &str, metadata: &[(&str, String)]) -> SubmissionOutcome {
     let metadata = metadata
         .iter()
         .map(|(key, value)| ((*key).to_owned(), value.clone()));
@@ -143,7 +143,7 @@ fn refused(reason: &str, metadata: &[(&str, String)]) -> SubmissionOutcome {
     }
 }
 
-impl State {
+impl MockSdkClusterState {
     /// Forgets everything but the sessions.
     pub(super) fn reset(&mut self) {
         *self = Self {
@@ -173,10 +173,10 @@ impl State {
             ..Default::default()
         };
         let Some(session) = self.sessions.get_mut(&request.client_id) else {
-            return refused(reason::SESSION_EXPIRED, &[]);
+            return rejected(reason::SESSION_EXPIRED, &[]);
         };
         if submission.sequence <= request.acknowledged_through {
-            return refused(reason::SEQUENCE_FORGOTTEN, &[]);
+            return rejected(reason::SEQUENCE_FORGOTTEN, &[]);
         }
         if let Some(&first_index) = session.get(&submission.sequence) {
             return committed(first_index);
@@ -188,7 +188,7 @@ impl State {
                     ("subject", last.subject.clone()),
                     ("index", last.index.to_string()),
                 ];
-                return refused(reason::CONDITION_FAILED, &metadata);
+                return rejected(reason::CONDITION_FAILED, &metadata);
             }
         }
         let first_index = self.log.len() as u64 + 1;
@@ -199,27 +199,31 @@ impl State {
         committed(first_index)
     }
 
-    fn outcomes(&mut self, request: &AppendRequest, trick: Option<&Trick>) -> Vec<SubmissionOutcome> {
+    fn outcomes(
+        &mut self,
+        request: &AppendRequest,
+        trick: Option<&MockAppendFault>,
+    ) -> Vec<SubmissionOutcome> {
         let mut room = RESULT_BYTES_MAX;
         let outcome = |submission: &v1::AppendSubmission| {
-            if let Some(Trick::Refuse(reason)) = trick {
+            if let Some(MockAppendFault::Reject(reason)) = trick {
                 let metadata = [
                     ("subject", "s".to_owned()),
                     ("index", "1".into()),
                     ("first_index", "1".into()),
                 ];
-                return refused(reason, &metadata);
+                return rejected(reason, &metadata);
             }
             let mut outcome = self.append(request, submission);
             if outcome.first_index == 0 || request.wait_for() != v1::WaitFor::Executed {
                 return outcome;
             }
-            if let Some(Trick::NotExecuted(cause)) = trick {
+            if let Some(MockAppendFault::NotExecuted(cause)) = trick {
                 let mut metadata = vec![("index", outcome.first_index.to_string())];
                 metadata.extend(cause.map(|cause| ("cause", cause.to_owned())));
                 return SubmissionOutcome {
                     first_index: outcome.first_index,
-                    ..refused(reason::NOT_EXECUTED, &metadata)
+                    ..rejected(reason::NOT_EXECUTED, &metadata)
                 };
             }
             let results = submission
@@ -253,10 +257,10 @@ fn result_of(data: &Bytes, room: &mut usize) -> v1::ExecutionResult {
 }
 
 /// An operation, if any, and how far the log was searched, if the node says so.
-type Message = (Option<LoggedOperation>, u64, Option<u64>);
+type MockReadMessage = (Option<LoggedOperation>, u64, Option<u64>);
 
-impl Node {
-    pub(super) fn state(&self) -> Result<MutexGuard<'_, State>, Status> {
+impl MockSdkNode {
+    pub(super) fn state(&self) -> Result<MutexGuard<'_, MockSdkClusterState>, Status> {
         let state = self.1.state();
         if state.isolated.contains(&self.0) {
             return Err(error::status(
@@ -274,10 +278,10 @@ impl Node {
         from: u64,
         filter: (&[String], &[String]),
         follows: bool,
-    ) -> Result<BoxStream<Message>, Status> {
+    ) -> Result<BoxStream<MockReadMessage>, Status> {
         let mut state = self.state()?;
         let broken = state.streams.take();
-        let is_released = matches!(broken, Some(Break::Released));
+        let is_released = matches!(broken, Some(MockStreamFault::Released));
         let (subjects, prefixes) = filter;
         let matches = |subject: &String| {
             let is_all = is_released || (subjects.is_empty() && prefixes.is_empty());
@@ -290,16 +294,16 @@ impl Node {
             .filter(|it| it.index >= from && matches(&it.subject));
         let mut messages: Vec<_> = found.map(|it| message(Some(it.clone()), it.index)).collect();
         messages.push(message(None, state.log.len() as u64));
-        let stays_open = follows && !matches!(broken, Some(Break::EndAfter(_)));
+        let stays_open = follows && !matches!(broken, Some(MockStreamFault::EndAfter(_)));
         match broken {
-            Some(Break::FailAfter(0, status)) => return Err(status),
-            Some(Break::FailAfter(count, status)) => {
+            Some(MockStreamFault::FailAfter(0, status)) => return Err(status),
+            Some(MockStreamFault::FailAfter(count, status)) => {
                 messages.truncate(count);
                 messages.push(Err(status));
             }
-            Some(Break::EndAfter(count)) => messages.truncate(count),
-            Some(Break::Gap) => drop(messages.remove(1)),
-            Some(Break::Released) | None => {}
+            Some(MockStreamFault::EndAfter(count)) => messages.truncate(count),
+            Some(MockStreamFault::Gap) => drop(messages.remove(1)),
+            Some(MockStreamFault::Released) | None => {}
         }
         let messages = futures::stream::iter(messages);
         Ok(if stays_open {
@@ -311,7 +315,7 @@ impl Node {
 }
 
 #[tonic::async_trait]
-impl Operations for Node {
+impl Operations for MockSdkNode {
     type SubmitStreamStream = BoxStream<v1::SubmitStreamResponse>;
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<v1::AppendResponse>, Status> {
@@ -327,18 +331,18 @@ impl Operations for Node {
             let mut state = self.state()?;
             state.last_node = self.0;
             let count = request.submissions.len();
-            state.tricks_begin_above.take_if(|above| count > *above);
-            let has_begun = state.tricks_begin_above.is_none();
+            state.faults_begin_above.take_if(|above| count > *above);
+            let has_begun = state.faults_begin_above.is_none();
             let trick = has_begun.then(|| state.appends.take()).flatten();
-            if let Some(Trick::Fail(status)) = trick {
+            if let Some(MockAppendFault::Fail(status)) = trick {
                 return Err(status);
             }
             let outcomes = state.outcomes(&request, trick.as_ref());
             (trick, outcomes)
         };
         match trick {
-            Some(Trick::AppendAndFail(status)) => Err(status),
-            Some(Trick::AppendAndHang) => std::future::pending().await,
+            Some(MockAppendFault::AppendAndFail(status)) => Err(status),
+            Some(MockAppendFault::AppendAndHang) => std::future::pending().await,
             _ => Ok(Response::new(v1::AppendResponse {
                 outcomes,
                 leader_node: 3,
@@ -397,7 +401,7 @@ impl Operations for Node {
 }
 
 #[tonic::async_trait]
-impl OperationLog for Node {
+impl OperationLog for MockSdkNode {
     type WatchStream = BoxStream<v1::WatchResponse>;
     type ReadStream = BoxStream<v1::ReadResponse>;
 
@@ -419,7 +423,7 @@ impl OperationLog for Node {
             (&request.subjects, &request.subject_prefixes),
             !request.until_current,
         )?;
-        let response = |(operation, through, searched_through): Message| v1::WatchResponse {
+        let response = |(operation, through, searched_through): MockReadMessage| v1::WatchResponse {
             operations: operation.into_iter().collect(),
             commit_index: through,
             resume_token: format!("after-{through}"),
@@ -440,7 +444,7 @@ impl OperationLog for Node {
             (&request.subjects, &request.subject_prefixes),
             false,
         )?;
-        let response = |(operation, commit_index, searched_through): Message| v1::ReadResponse {
+        let response = |(operation, commit_index, searched_through): MockReadMessage| v1::ReadResponse {
             operations: operation.into_iter().collect(),
             commit_index,
             searched_through,

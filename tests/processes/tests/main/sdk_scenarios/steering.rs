@@ -1,37 +1,37 @@
-//! A consumer's delay, its pause, a redelivery, and the answer about one subject.
+//! A consumer's delay, its pause, a redelivery, and the response about one subject.
 
 use std::time::Duration;
 
-use processes::wait::{PATIENCE, eventually};
+use processes::wait::{WAIT_TIMEOUT, eventually};
 use raftlog_proto::reason;
 use serde_json::{Value, json};
 
 use super::assert_has;
-use super::workers::Stage;
+use super::workers::WorkerScenarioFixture;
 
 /// Its milliseconds do not fit into 32 bits.
 const YEAR: Duration = Duration::from_hours(365 * 24);
 
-pub(super) async fn play(stage: &Stage) {
+pub(super) async fn run_scenarios(stage: &WorkerScenarioFixture) {
     long_delay(&stage.only("later")).await;
     pause_and_redelivery(&stage.only("steer")).await;
 }
 
 /// Version 0.3.0 knows none of this, and would deliver at once.
-pub(super) async fn play_with_release(stage: &Stage) {
+pub(super) async fn run_with_release(stage: &WorkerScenarioFixture) {
     let unavailable = json!({"error": reason::FEATURE_UNAVAILABLE});
     let (first, _) = stage.append("early", "a").await;
-    let refused = stage.start_with("early", "delayed", &json!({"delay_ms": 1}));
-    assert_has(&refused.await.unwrap(), &unavailable);
+    let rejected = stage.start_with("early", "delayed", &json!({"delay_ms": 1}));
+    assert_has(&rejected.await.unwrap(), &unavailable);
     let running = stage.start_with("early", "prompt", &json!({"delay_ms": 0}));
     assert_eq!(stage.expect(first, 1).await["worker"], "prompt");
     stage.stop("prompt", running).await;
     for call in ["pause", "resume", "redeliver", "explain"] {
-        assert_has(&ask(stage, call, "early", first).await, &unavailable);
+        assert_has(&call_consumer(stage, call, "early", first).await, &unavailable);
     }
 }
 
-async fn long_delay(stage: &Stage) {
+async fn long_delay(stage: &WorkerScenarioFixture) {
     let (first, _) = stage.append("later", "a").await;
     let long = stage.start_with("later", "long", &json!({"delay_ms": YEAR.as_millis()}));
     stage.wait_for_pulls("later", 1).await;
@@ -46,7 +46,7 @@ async fn long_delay(stage: &Stage) {
     stage.stop("long", long).await;
 }
 
-async fn pause_and_redelivery(stage: &Stage) {
+async fn pause_and_redelivery(stage: &WorkerScenarioFixture) {
     let progress =
         |state: &str, index: u64| json!([{"name": "steer", "state": state, "index": index, "scheduled": 0}]);
     let (first, _) = stage.append("steer", "a").await;
@@ -55,15 +55,15 @@ async fn pause_and_redelivery(stage: &Stage) {
     wait_for_progress(stage, "steer", &progress("done", 0)).await;
 
     assert_has(
-        &ask(stage, "pause", "steer", first).await,
+        &call_consumer(stage, "pause", "steer", first).await,
         &json!({"paused": true}),
     );
-    let redelivered = ask(stage, "redeliver", "steer", first).await;
+    let redelivered = call_consumer(stage, "redeliver", "steer", first).await;
     // The count is 0 after a repeated attempt.
     assert!(redelivered["queues"].is_u64(), "{redelivered}");
     wait_for_progress(stage, "steer", &progress("ready", first)).await;
     assert_has(
-        &ask(stage, "resume", "steer", first).await,
+        &call_consumer(stage, "resume", "steer", first).await,
         &json!({"paused": false}),
     );
     stage.delivery_of(first).await;
@@ -71,18 +71,18 @@ async fn pause_and_redelivery(stage: &Stage) {
 }
 
 /// Makes a call about a consumer and its subject `CONSUMER/a`. Only a redelivery uses `from`.
-async fn ask(stage: &Stage, call: &str, consumer: &str, from: u64) -> Value {
+async fn call_consumer(stage: &WorkerScenarioFixture, call: &str, consumer: &str, from: u64) -> Value {
     let call = json!({"call": call, "name": consumer, "subject": format!("{consumer}/a"), "from": from});
-    stage.driver.call(call, PATIENCE).await
+    stage.driver.call(call, WAIT_TIMEOUT).await
 }
 
-async fn wait_for_progress(stage: &Stage, consumer: &str, expected: &Value) {
+async fn wait_for_progress(stage: &WorkerScenarioFixture, consumer: &str, expected: &Value) {
     eventually(&expected.to_string(), async || {
-        let answer = ask(stage, "explain", consumer, 0).await;
-        if answer["consumers"] == *expected {
+        let response = call_consumer(stage, "explain", consumer, 0).await;
+        if response["consumers"] == *expected {
             Ok(())
         } else {
-            Err(answer.to_string())
+            Err(response.to_string())
         }
     })
     .await;

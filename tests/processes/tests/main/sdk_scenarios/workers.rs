@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use processes::cluster::Cluster;
-use processes::drivers::{Built, Driver};
-use processes::wait::{PATIENCE, eventually};
+use processes::cluster::TestCluster;
+use processes::drivers::{BuiltSdkDriver, SdkDriver};
+use processes::wait::{WAIT_TIMEOUT, eventually};
 use raftlog_client::consumer::{ListQueuesRequest, Queue, QueueState, RetryQueuesRequest};
 use raftlog_client::{Append, Client, NewOperation};
 use serde_json::{Value, json};
@@ -22,18 +22,18 @@ pub(super) const SHORT_LEASE: Duration = Duration::from_secs(3);
 const WHOLE_TEST: Duration = Duration::from_hours(1);
 
 #[derive(Clone)]
-pub(super) struct Stage {
-    pub(super) driver: Arc<Driver>,
+pub(super) struct WorkerScenarioFixture {
+    pub(super) driver: Arc<SdkDriver>,
     pub(super) client: Client,
-    /// Those that no scenario has taken yet.
+    /// The deliveries that no scenario has taken yet.
     deliveries: watch::Sender<Vec<Value>>,
-    /// It takes only the deliveries whose subject begins with this.
+    /// This fixture takes only the deliveries whose subject begins with this prefix.
     prefix: String,
     _collector: Arc<JoinSet<()>>,
 }
 
-impl Stage {
-    pub(super) fn new(built: Built, cluster: &Cluster) -> Self {
+impl WorkerScenarioFixture {
+    pub(super) fn new(built: BuiltSdkDriver, cluster: &TestCluster) -> Self {
         let addresses: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
         let driver = Arc::new(built.start(&addresses));
         let deliveries = watch::Sender::new(Vec::new());
@@ -42,7 +42,7 @@ impl Stage {
         Self {
             driver,
             client: cluster.client(raftlog_client::Options {
-                timeout: PATIENCE,
+                timeout: WAIT_TIMEOUT,
                 ..Default::default()
             }),
             deliveries,
@@ -93,14 +93,14 @@ impl Stage {
 
     fn spawn(&self, call: Value) -> JoinHandle<Value> {
         let driver = Arc::clone(&self.driver);
-        tokio::spawn(async move { driver.call(call, 3 * PATIENCE).await })
+        tokio::spawn(async move { driver.call(call, 3 * WAIT_TIMEOUT).await })
     }
 
     pub(super) async fn call(&self, call: Value) -> Value {
         self.driver.call(call, Duration::ZERO).await
     }
 
-    /// Returns the answer of the worker.
+    /// Returns the response of the worker.
     pub(super) async fn stop(&self, worker: &str, running: JoinHandle<Value>) -> Value {
         self.call(json!({"call": "stop", "worker": worker})).await;
         let ended = running.await.unwrap();
@@ -115,7 +115,7 @@ impl Stage {
     pub(super) async fn delivery(&self) -> Value {
         let mut changes = self.deliveries.subscribe();
         let arrival = changes.wait_for(|all| all.iter().any(|it| self.is_own(it)));
-        let has_arrived = timeout(PATIENCE, arrival).await.is_ok();
+        let has_arrived = timeout(WAIT_TIMEOUT, arrival).await.is_ok();
         assert!(has_arrived, "no delivery of {}*", self.prefix);
         let mut delivery = Value::Null;
         self.deliveries.send_modify(|all| {
@@ -226,7 +226,7 @@ pub(super) fn consume(consumer: &str, worker: &str, concurrency: u32, lease: Dur
     })
 }
 
-async fn collect(driver: Arc<Driver>, deliveries: watch::Sender<Vec<Value>>) {
+async fn collect(driver: Arc<SdkDriver>, deliveries: watch::Sender<Vec<Value>>) {
     loop {
         let delivery = driver.call(json!({"call": "delivery"}), WHOLE_TEST).await;
         deliveries.send_modify(|all| all.push(delivery));

@@ -1,7 +1,7 @@
 //! Connections that do not complete a handshake, and more connections than a port allows.
 
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Host, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{NamespaceHost, TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -21,7 +21,7 @@ const CLOSED_WITHIN: Duration = Duration::from_secs(20);
 
 /// The beginnings of connections that never complete a handshake: nothing, a part of a record, a record without a handshake, and a greeting
 /// that is followed by garbage.
-fn beginnings() -> [Vec<u8>; 4] {
+fn incomplete_handshakes() -> [Vec<u8>; 4] {
     let mut greeting = vec![22, 3, 1, 0, 47, 1, 0, 0, 43, 3, 3];
     greeting.extend([7; 32]);
     // No session, one cipher suite, no compression.
@@ -31,14 +31,14 @@ fn beginnings() -> [Vec<u8>; 4] {
 }
 
 /// Opens connections to these nodes by turns. None of them completes a handshake.
-async fn stall(cluster: &Cluster, nodes: &[u32]) -> Vec<TcpStream> {
+async fn stall(cluster: &TestCluster, nodes: &[u32]) -> Vec<TcpStream> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
         maximum: limit.maximum,
     };
     setrlimit(Resource::Nofile, raised).expect("the soft limit may be raised");
-    let beginnings = beginnings();
+    let beginnings = incomplete_handshakes();
     let mut stalled = Vec::new();
     for number in 0..STALLED {
         let at = SocketAddr::from(cluster.address(nodes[number % nodes.len()]));
@@ -97,18 +97,18 @@ async fn a_thousand_stalled_handshakes_displace_no_member() {
 async fn stalled_handshakes_stay_within_the_limit_of_a_port() {
     let prlimit = requirements::binary("prlimit");
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(&directory.path().join("certificates"));
-    let mut options = Options::quick().of(3);
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
+    let mut options = TestClusterConfig::quick().of(3);
     options.node_flags.extend(certificates.flags());
     let modes = ["--tls-peers", "require", "--tls-clients", "allow"];
     options.node_flags.extend(modes.map(str::to_owned));
-    let host = Host {
+    let host = NamespaceHost {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,
         launcher: vec![prlimit.display().to_string(), "--nofile=256:256".to_owned()],
     };
     options.hosts = (1..=3).map(|node| (node, host.clone())).collect();
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let load = cluster.load("steady", 2, 1);
     load.wait_for_acknowledgements(50).await;
     let before = cluster.leader_among(&cluster.numbers()).await;

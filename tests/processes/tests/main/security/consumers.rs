@@ -3,16 +3,16 @@
 use std::time::SystemTime;
 
 use futures::future::join_all;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_proto::v1::{PullRequest, consumers_client::ConsumersClient};
 use serde_json::{Value, json};
 use tonic::Code;
 
 use super::channel;
-use super::tokens::Issuer;
-use crate::consumers::Consumer;
-use crate::http_api::client::Http;
+use super::tokens::MockTokenIssuer;
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::TestHttpClient;
 
 const RULES: &str = "
 peers: require
@@ -31,14 +31,14 @@ const NONE: Value = Value::Null;
 #[test_support::test]
 async fn consumers_are_for_their_owners_while_they_have_the_permission() {
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", RULES);
-    let mut options = Options::with_timings("3s..4s", "100ms").of(3);
+    let mut options = TestClusterConfig::with_timings("3s..4s", "100ms").of(3);
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.node_flags.extend(["--access".to_owned(), access]);
-    let mut cluster = Cluster::prepare(options).await;
-    let issuer = Issuer::create();
+    let mut cluster = TestCluster::prepare(options).await;
+    let issuer = MockTokenIssuer::create();
     for node in cluster.numbers() {
         let data = cluster.node(node).directory().to_owned();
         std::fs::create_dir_all(&data).unwrap();
@@ -51,10 +51,10 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
     let at = cluster.address(follower);
     let client = |name| certificates.client(name, SystemTime::now());
     let [mail, bill, blind, viewer, ops] =
-        ["mail", "bill", "blind", "viewer", "ops"].map(|name| Http::at(at).with_tls(&client(name)));
+        ["mail", "bill", "blind", "viewer", "ops"].map(|name| TestHttpClient::at(at).with_tls(&client(name)));
     let new = || json!({"start": "new"});
 
-    let own = Consumer::new(&mail, "mail").create(new()).await;
+    let own = ConsumerHttpClient::new(&mail, "mail").create(new()).await;
     assert_eq!(own.status().await["owner"], "cn:mail");
     let uses = [
         ("PUT", json!({"order": "log"})),
@@ -70,13 +70,13 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
     ];
     for (line, body) in uses {
         for other in [&bill, &blind, &viewer] {
-            Consumer::new(other, "mail")
-                .ask(line, body.clone())
+            ConsumerHttpClient::new(other, "mail")
+                .request(line, body.clone())
                 .await
                 .problem(403, "FORBIDDEN");
         }
-        Consumer::at(&cluster, follower, "mail")
-            .ask(line, body)
+        ConsumerHttpClient::at(&cluster, follower, "mail")
+            .request(line, body)
             .await
             .problem(401, "UNAUTHENTICATED");
     }
@@ -96,8 +96,8 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
         (&mail, "shop.m", new()),
         (&mail, "m", foreign.clone()),
     ] {
-        Consumer::new(http, name)
-            .ask("PUT", settings)
+        ConsumerHttpClient::new(http, name)
+            .request("PUT", settings)
             .await
             .problem(403, "FORBIDDEN");
     }
@@ -105,30 +105,30 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
         "Bearer {}",
         issuer.token(&json!({"sub": "system:serviceaccount:shop:mail"}))
     );
-    let anonymous = Http::at(at).with_tls(&certificates.anonymous());
+    let anonymous = TestHttpClient::at(at).with_tls(&certificates.anonymous());
     for (name, status) in [("shop.mail", 201), ("bank.mail", 403)] {
         let line = format!("PUT /v1/consumers/{name}");
         anonymous
-            .ask(&line, &[("authorization", &token)], new().to_string())
+            .request(&line, &[("authorization", &token)], new().to_string())
             .await
             .json(status);
     }
-    Consumer::new(&ops, "given").create(foreign).await;
+    ConsumerHttpClient::new(&ops, "given").create(foreign).await;
     let bill = bill.with_http2().await;
     let more: Vec<_> = (0..32)
-        .map(|number| Consumer::new(&bill, &format!("bill-{number}")))
+        .map(|number| ConsumerHttpClient::new(&bill, &format!("bill-{number}")))
         .collect();
-    let answers = join_all(more.iter().map(|consumer| consumer.ask("PUT", new()))).await;
-    let refused: Vec<_> = answers
+    let responses = join_all(more.iter().map(|consumer| consumer.request("PUT", new()))).await;
+    let rejected: Vec<_> = responses
         .iter()
-        .map(|answer| answer.status)
+        .map(|response| response.status)
         .filter(|status| *status != 201)
         .collect();
-    assert_eq!(refused, [409], "an owner has 32 consumers");
+    assert_eq!(rejected, [409], "an owner has 32 consumers");
 
     // Pulls that wait end with their permissions: one of HTTP, one of gRPC, and one of an admin that keeps consume and read.
     let by_http = own.waiting_pull().await;
-    let by_admin = Consumer::new(&ops, "shop.mail").waiting_pull().await;
+    let by_admin = ConsumerHttpClient::new(&ops, "shop.mail").waiting_pull().await;
     let mut grpc = ConsumersClient::new(channel(cluster.address(leader), &client("bill")).await);
     let request = PullRequest {
         name: "given".into(),
@@ -136,7 +136,7 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
         ..Default::default()
     };
     let by_grpc = tokio::spawn(async move { grpc.pull(request).await });
-    Consumer::new(&viewer, "given")
+    ConsumerHttpClient::new(&viewer, "given")
         .wait_for(json!({"waiting_pulls": 1}))
         .await;
     let narrowed = RULES
@@ -146,11 +146,11 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
     by_http.await.unwrap().problem(403, "FORBIDDEN");
     assert_eq!(by_grpc.await.unwrap().unwrap_err().code(), Code::PermissionDenied);
     by_admin.await.unwrap().problem(403, "FORBIDDEN");
-    Consumer::new(&ops, "shop.mail")
-        .ask("POST /pull", NONE)
+    ConsumerHttpClient::new(&ops, "shop.mail")
+        .request("POST /pull", NONE)
         .await
         .problem(403, "FORBIDDEN");
-    Consumer::new(&viewer, "mail")
+    ConsumerHttpClient::new(&viewer, "mail")
         .wait_for(json!({"waiting_pulls": 0}))
         .await;
 

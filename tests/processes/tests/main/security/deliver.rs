@@ -1,17 +1,17 @@
 //! `raftctl deliver` as the pod of a `RaftConsumer` runs it: with a token and a CA in files that change.
 
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_client::{Client, Credentials, Endpoint, NewOperation};
 use serde_json::json;
 
-use super::tokens::Issuer;
+use super::tokens::MockTokenIssuer;
 use crate::raftctl_deliver::{deliver, stop, wait_for_status};
 
 #[test_support::test]
 async fn deliver_says_what_it_lacks_and_follows_its_files() {
     let directory = tempfile::tempdir().unwrap();
-    let mut certificates = Certificates::create(&directory.path().join("certificates"));
+    let mut certificates = TestCertificates::create(&directory.path().join("certificates"));
     let rules = |may: &str| {
         format!(
             "{{peers: require, clients: allow, anonymous: [submit], tokens: {{audience: raftlog.io/shop/orders}}, \
@@ -19,13 +19,13 @@ async fn deliver_says_what_it_lacks_and_follows_its_files() {
         )
     };
     certificates.write("access.yaml", &rules("read"));
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     options.node_flags.extend(certificates.flags());
     let [access, ca, token] =
         ["access.yaml", "peer-ca.crt", "token"].map(|name| certificates.path(name).display().to_string());
     options.node_flags.extend(["--access".to_owned(), access]);
-    let mut cluster = Cluster::prepare(options).await;
-    let issuer = Issuer::create();
+    let mut cluster = TestCluster::prepare(options).await;
+    let issuer = MockTokenIssuer::create();
     let data = cluster.node(1).directory().to_owned();
     std::fs::create_dir_all(&data).unwrap();
     std::fs::write(data.join("token-keys.json"), &issuer.published).unwrap();
@@ -56,7 +56,7 @@ async fn deliver_says_what_it_lacks_and_follows_its_files() {
     cluster.node(1).kill().await;
     certificates.replace_authority();
     certificates.issue_for_members();
-    certificates.trust_only_the_new();
+    certificates.trust_only_new_ca();
     cluster.start_all();
     cluster.wait_until_ready().await;
     let nodes = Endpoint::parse_list(&cluster.address(1).to_string()).unwrap();

@@ -4,11 +4,11 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use processes::address::Address;
+use processes::address::ServiceAddress;
 use processes::api;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
-use processes::wait::PATIENCE;
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::wait::WAIT_TIMEOUT;
 use raftlog_client::{Credentials, Endpoint, OperationLog};
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -24,8 +24,8 @@ use tokio_stream::StreamExt as _;
 use tonic::{Code, Streaming};
 
 use super::channel;
-use super::tokens::{Issuer, with_token};
-use crate::http_api::client::{EVENTS, Http};
+use super::tokens::{MockTokenIssuer, with_token};
+use crate::http_api::client::{EVENTS, TestHttpClient};
 
 const RULES: &str = "
 clients: allow
@@ -42,15 +42,15 @@ const LIFETIME: Duration = Duration::from_secs(6);
 const TOKEN_LEEWAY: Duration = Duration::from_secs(30);
 
 /// One member, whose node and replicator both accept the certificates and tokens.
-async fn start(certificates: &Certificates, issuer: &Issuer) -> Cluster {
+async fn start(certificates: &TestCertificates, issuer: &MockTokenIssuer) -> TestCluster {
     certificates.write("access.yaml", RULES);
     let access = certificates.path("access.yaml").display().to_string();
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     for flags in [&mut options.node_flags, &mut options.replicator_flags] {
         flags.extend(certificates.flags());
         flags.extend(["--access".to_owned(), access.clone()]);
     }
-    let mut cluster = Cluster::prepare(options).await;
+    let mut cluster = TestCluster::prepare(options).await;
     let of_node = cluster.node(1).directory().to_owned();
     let of_replicator = cluster.replicator(1).directory().to_owned();
     for data in [of_node, of_replicator] {
@@ -71,21 +71,21 @@ async fn expect_expiry<T>(mut stream: Streaming<T>, reason: &str) {
             }
         }
     };
-    let status = timeout(PATIENCE, ending).await.expect("the stream ends");
+    let status = timeout(WAIT_TIMEOUT, ending).await.expect("the stream ends");
     assert_eq!(status.code(), Code::Unavailable, "{status:?}");
     assert_eq!(reason_of(&status).as_deref(), Some(reason), "{status:?}");
     assert!(status.message().contains("has expired"), "{status:?}");
 }
 
 /// Sends bytes on a new connection, and returns all that arrives until the server closes it.
-async fn until_closed(at: Address, client: TlsClient, sent: &[u8]) -> String {
+async fn until_closed(at: ServiceAddress, client: TlsClient, sent: &[u8]) -> String {
     let stream = TcpStream::connect(SocketAddr::from(at)).await.unwrap();
     let mut stream = client.connect("127.0.0.1", stream).await.unwrap();
     stream.write_all(sent).await.unwrap();
     stream.flush().await.unwrap();
     let mut received = Vec::new();
     // An abrupt end is an error of TLS.
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut received))
+    let _ = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut received))
         .await
         .expect("the server closes the connection");
     String::from_utf8_lossy(&received).into_owned()
@@ -94,15 +94,15 @@ async fn until_closed(at: Address, client: TlsClient, sent: &[u8]) -> String {
 #[test_support::test]
 async fn open_calls_end_with_their_credentials_and_go_on_with_renewed_ones() {
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(directory.path());
-    let issuer = Issuer::create();
+    let certificates = TestCertificates::create(directory.path());
+    let issuer = MockTokenIssuer::create();
     let cluster = start(&certificates, &issuer).await;
     let node = cluster.address(1);
     let replicator = cluster.replicator_address(1);
     api::submit(node, "early").await.unwrap();
-    let owner = Http::at(node).with_tls(&certificates.client("guest", SystemTime::now()));
+    let owner = TestHttpClient::at(node).with_tls(&certificates.client("guest", SystemTime::now()));
     let settings = r#"{"start": "first", "prefixes": ["none/"]}"#;
-    let declared = owner.ask("PUT /v1/consumers/mail", &[], settings).await;
+    let declared = owner.request("PUT /v1/consumers/mail", &[], settings).await;
     assert!(declared.status < 300, "{declared:?}");
 
     let expiry = SystemTime::now() + LIFETIME;
@@ -137,11 +137,11 @@ async fn open_calls_end_with_their_credentials_and_go_on_with_renewed_ones() {
 
     let get = b"GET /v1/operations HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let idle = tokio::spawn(until_closed(node, guest.clone(), get));
-    let by_token = Http::at(node).with_tls(&anonymous).with_http2().await;
+    let by_token = TestHttpClient::at(node).with_tls(&anonymous).with_http2().await;
     let bearer = format!("Bearer {token}");
     let headers = [EVENTS, ("authorization", &*bearer)];
     let mut events = by_token.open("GET /v1/operations", &headers, "").await;
-    let by_certificate = Http::at(node).with_tls(&guest);
+    let by_certificate = TestHttpClient::at(node).with_tls(&guest);
     let mut lines = by_certificate
         .open("GET /v1/operations?follow=true&from=2", &[], "")
         .await;
@@ -152,7 +152,7 @@ async fn open_calls_end_with_their_credentials_and_go_on_with_renewed_ones() {
             ["crt", "key"].map(|kind| certificates.path(&format!("client-{name}.{kind}")));
         trust.clone().with_certificate(certificate, key)
     };
-    let sdk_watch = async |at: Address, credentials: Credentials| {
+    let sdk_watch = async |at: ServiceAddress, credentials: Credentials| {
         let endpoints = Endpoint::parse_list(&at.to_string()).unwrap();
         let options = raftlog_client::Options::default();
         let log = OperationLog::with_credentials(endpoints, options, credentials).unwrap();
@@ -173,7 +173,7 @@ async fn open_calls_end_with_their_credentials_and_go_on_with_renewed_ones() {
     certificates.write("token", &issuer.token(&json!({})));
 
     let pulled = by_certificate
-        .ask("POST /v1/consumers/mail/pull?wait=20s", &[], "")
+        .request("POST /v1/consumers/mail/pull?wait=20s", &[], "")
         .await;
     pulled.problem(503, reason::NOT_APPENDED);
     assert!(SystemTime::now() >= expiry, "the pull has ended early");
@@ -188,7 +188,7 @@ async fn open_calls_end_with_their_credentials_and_go_on_with_renewed_ones() {
     expect_expiry(submissions.into_inner(), reason::TIMED_OUT).await;
     assert!(events.last_message().await.contains("event: reconnect"));
     by_token
-        .ask("GET /v1/operations", &headers, "")
+        .request("GET /v1/operations", &headers, "")
         .await
         .problem(401, reason::UNAUTHENTICATED);
     assert!(lines.until("\n").await.is_err());
@@ -202,7 +202,7 @@ async fn open_calls_end_with_their_credentials_and_go_on_with_renewed_ones() {
     }
     for mut watch in not_renewed {
         let error = watch.next().await.expect_err("the certificate has expired");
-        let is_refused = matches!(&error, raftlog_client::Error::Refused { reason, .. } if reason == reason::UNAUTHENTICATED);
-        assert!(is_refused, "{error}");
+        let is_rejected = matches!(&error, raftlog_client::Error::Refused { reason, .. } if reason == reason::UNAUTHENTICATED);
+        assert!(is_rejected, "{error}");
     }
 }

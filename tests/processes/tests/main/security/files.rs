@@ -2,8 +2,8 @@
 
 use axum::http::HeaderMap;
 use processes::binaries;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::process;
 use processes::wait::eventually;
@@ -70,14 +70,17 @@ async fn files_of_openssl_and_windows_are_read_or_refused_with_the_cause() {
             &encrypted,
         ];
         process::run(&openssl, &flags, b"").await.expect(0, &[]);
-        let refused = submit(&["--cert", &certificate, "--key", &encrypted]).await;
+        let rejected = submit(&["--cert", &certificate, "--key", &encrypted]).await;
         assert!(
-            refused.stderr.concat().contains("protected.key is encrypted"),
-            "{refused:?}"
+            rejected.stderr.concat().contains("protected.key is encrypted"),
+            "{rejected:?}"
         );
     }
-    let refused = submit(&["--cert", &path("version-1.crt"), "--key", &key]).await;
-    assert!(refused.stderr.concat().contains("X.509 version 1"), "{refused:?}");
+    let rejected = submit(&["--cert", &path("version-1.crt"), "--key", &key]).await;
+    assert!(
+        rejected.stderr.concat().contains("X.509 version 1"),
+        "{rejected:?}"
+    );
 }
 
 /// OpenSSL before 3.2 makes these by `openssl x509 -req`.
@@ -94,8 +97,8 @@ bELWDkSEgkZDk64kFoEtCFMdEjO41CjL4OIH
 async fn tls_1_2_needs_its_flag_and_failed_handshakes_are_logged_and_counted() {
     let openssl = requirements::binary("openssl");
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(directory.path());
-    let mut options = Options::quick().of(1);
+    let certificates = TestCertificates::create(directory.path());
+    let mut options = TestClusterConfig::quick().of(1);
     let flags = [
         "--tls-peers=allow",
         "--tls-clients=allow",
@@ -108,7 +111,7 @@ async fn tls_1_2_needs_its_flag_and_failed_handshakes_are_logged_and_counted() {
     options
         .replicator_flags
         .extend(certificates.flags().into_iter().chain(flags));
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let node = cluster.address(1).to_string();
     let replicator = cluster.replicator_address(1).to_string();
     let connect = async |at: &str| {
@@ -161,7 +164,7 @@ async fn http_needs_no_system_ca_and_sends_a_token_without_its_byte_order_mark()
         ("SSL_CERT_DIR", "/no/such/directory"),
     ];
 
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     let flags = [
         "--executor",
         "http",
@@ -172,13 +175,13 @@ async fn http_needs_no_system_ca_and_sends_a_token_without_its_byte_order_mark()
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
     let settings = without.map(|(name, value)| format!("{name}={value}"));
-    let host = processes::cluster::Host {
+    let host = processes::cluster::NamespaceHost {
         address: std::net::Ipv4Addr::LOCALHOST,
         peer_address: std::net::Ipv4Addr::LOCALHOST,
         launcher: std::iter::once("env".to_owned()).chain(settings).collect(),
     };
     options.hosts.insert(1, host);
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     cluster.raftctl(&["submit", "a"]).await.expect(0, &[]);
     let sent = eventually("a request", async || {
         received.try_recv().map_err(|error| error.to_string())

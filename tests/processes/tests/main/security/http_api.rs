@@ -5,14 +5,14 @@ use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::process;
 use serde_json::json;
 use test_support::requirements;
 
-use super::tokens::Issuer;
-use crate::http_api::client::{EVENTS, Http};
+use super::tokens::MockTokenIssuer;
+use crate::http_api::client::{EVENTS, TestHttpClient};
 
 const RULES: &str = "
 peers: require
@@ -46,14 +46,14 @@ const REQUESTS: [(&str, &str, Option<&str>); 9] = [
 async fn http_requests_need_the_permissions_of_their_rpcs() {
     let curl = requirements::binary("curl");
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", RULES);
-    let mut options = Options::with_timings("2s..3s", "100ms").of(2);
+    let mut options = TestClusterConfig::with_timings("2s..3s", "100ms").of(2);
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.node_flags.extend(["--access".to_owned(), access]);
-    let mut cluster = Cluster::prepare(options).await;
-    let issuer = Issuer::create();
+    let mut cluster = TestCluster::prepare(options).await;
+    let issuer = MockTokenIssuer::create();
     for node in cluster.numbers() {
         let data = cluster.node(node).directory().to_owned();
         fs::create_dir_all(&data).unwrap();
@@ -61,20 +61,21 @@ async fn http_requests_need_the_permissions_of_their_rpcs() {
     }
     cluster.start_all();
     cluster.wait_until_ready().await;
-    let plaintext = Http::at(cluster.address(1));
+    let plaintext = TestHttpClient::at(cluster.address(1));
     let anonymous = plaintext.clone().with_tls(&certificates.anonymous());
     let leads = anonymous.get("/v1/status").await.json(200)["role"] == "leader";
     let at = cluster.address(if leads { 2 } else { 1 });
 
-    let anonymous = Http::at(at).with_tls(&certificates.anonymous());
-    let by_certificate = |name| Http::at(at).with_tls(&certificates.client(name, SystemTime::now()));
+    let anonymous = TestHttpClient::at(at).with_tls(&certificates.anonymous());
+    let by_certificate =
+        |name| TestHttpClient::at(at).with_tls(&certificates.client(name, SystemTime::now()));
     let token = |name| {
         format!(
             "Bearer {}",
             issuer.token(&json!({"sub": format!("system:serviceaccount:shop:{name}")}))
         )
     };
-    // What a member would send for a client with every permission.
+    // The identity header that a member would forward for a client with every permission.
     let forged = STANDARD_NO_PAD.encode(r#""member""#);
     for has in ["submit", "read"] {
         let token = token(has);
@@ -88,31 +89,33 @@ async fn http_requests_need_the_permissions_of_their_rpcs() {
                 ("raftlog-identity-bin", &forged),
             ];
             for (line, body, needs) in REQUESTS {
-                let answer = http.ask(line, &headers, body).await;
+                let response = http.request(line, &headers, body).await;
                 if needs.is_none_or(|needs| needs == has) {
-                    assert_eq!(answer.status, 200, "{has}: {line}: {answer:?}");
+                    assert_eq!(response.status, 200, "{has}: {line}: {response:?}");
                 } else {
-                    answer.problem(403, "FORBIDDEN");
+                    response.problem(403, "FORBIDDEN");
                 }
             }
         }
     }
     for (line, body, needs) in REQUESTS {
-        let answer = anonymous.ask(line, &[], body).await;
-        assert_eq!(answer.status, needs.map_or(200, |_| 401), "{line}");
-        assert_eq!(answer.headers.contains_key("www-authenticate"), needs.is_some());
+        let response = anonymous.request(line, &[], body).await;
+        assert_eq!(response.status, needs.map_or(200, |_| 401), "{line}");
+        assert_eq!(response.headers.contains_key("www-authenticate"), needs.is_some());
         // Not even as a member that forwards.
-        let refused = plaintext.ask(line, &[("raftlog-forwarded-by", "1")], body).await;
-        refused.problem(401, "UNAUTHENTICATED");
+        let rejected = plaintext
+            .request(line, &[("raftlog-forwarded-by", "1")], body)
+            .await;
+        rejected.problem(401, "UNAUTHENTICATED");
     }
     anonymous
-        .ask("GET /v1/operations", &[EVENTS], "")
+        .request("GET /v1/operations", &[EVENTS], "")
         .await
         .problem(401, "UNAUTHENTICATED");
     let reader = by_certificate("read");
     // With TLS, any host name is safe.
     let operations = reader
-        .ask("GET /v1/operations", &[("host", "log.example")], "")
+        .request("GET /v1/operations", &[("host", "log.example")], "")
         .await
         .lines();
     assert_eq!(
@@ -128,11 +131,11 @@ async fn http_requests_need_the_permissions_of_their_rpcs() {
     let ca = certificates.path("peer-ca.crt").display().to_string();
     let url = format!("https://{at}/");
     let arguments = ["-sS", "--noproxy", "*", "--http1.1", "--cacert", &ca, &url];
-    let answer = process::run(&curl, &arguments, b"").await;
+    let response = process::run(&curl, &arguments, b"").await;
     assert!(
-        answer.text().contains("/v1/operations"),
+        response.text().contains("/v1/operations"),
         "ALPN offers HTTP/1.1: {:?}",
-        answer.stderr
+        response.stderr
     );
 
     let mut events = reader.events("", None).await;

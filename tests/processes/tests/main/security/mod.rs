@@ -14,10 +14,10 @@ mod tenants;
 mod tokens;
 mod tools;
 
-use processes::address::Address;
+use processes::address::ServiceAddress;
 use processes::api;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::http;
 use processes::wait::eventually;
 use raftlog_net::dns::DnsCache;
@@ -48,18 +48,18 @@ rules:
 ";
 
 /// Three nodes with certificates and an access file.
-async fn start(rules: &str) -> (Cluster, Certificates, TempDir) {
+async fn start(rules: &str) -> (TestCluster, TestCertificates, TempDir) {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", rules);
     let access = certificates.path("access.yaml").display().to_string();
-    let mut options = Options::quick().of(3);
+    let mut options = TestClusterConfig::quick().of(3);
     options.node_flags.extend(certificates.flags());
     options.node_flags.extend(["--access".to_owned(), access]);
-    (Cluster::start(options).await, certificates, directory)
+    (TestCluster::start(options).await, certificates, directory)
 }
 
-async fn channel(at: Address, client: &TlsClient) -> Channel {
+async fn channel(at: ServiceAddress, client: &TlsClient) -> Channel {
     let url = format!("http://{at}");
     let connecting =
         DnsCache::of_process().connect(&url, Some(client.clone()), Duration::from_secs(5), |endpoint| {
@@ -68,7 +68,7 @@ async fn channel(at: Address, client: &TlsClient) -> Channel {
     connecting.await.expect("a connection with TLS").channel
 }
 
-async fn submit(at: Address, client: &TlsClient, session: &str, sequence: u64) -> Result<u64, Status> {
+async fn submit(at: ServiceAddress, client: &TlsClient, session: &str, sequence: u64) -> Result<u64, Status> {
     let mut operations = OperationsClient::new(channel(at, client).await);
     let request = SubmitClientRequestRequest {
         operation: "paid".into(),
@@ -83,8 +83,8 @@ async fn submit(at: Address, client: &TlsClient, session: &str, sequence: u64) -
         .index)
 }
 
-fn is_refused(answer: &Result<u64, Status>, code: Code, words: &str) {
-    let status = answer.as_ref().expect_err(words);
+fn is_rejected(response: &Result<u64, Status>, code: Code, words: &str) {
+    let status = response.as_ref().expect_err(words);
     assert_eq!(status.code(), code, "{status:?}");
     assert!(status.message().contains(words), "{words}: {status:?}");
     let expected = if code == Code::PermissionDenied {
@@ -118,29 +118,29 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
     let other = certificates.client("other", now);
     for at in [leader, follower] {
         let anonymous = submit(at, &certificates.anonymous(), "", 0).await;
-        is_refused(&anonymous, Code::Unauthenticated, "anonymous: [submit]");
-        is_refused(
-            &submit(at, &certificates.stranger(), "", 0).await,
+        is_rejected(&anonymous, Code::Unauthenticated, "anonymous: [submit]");
+        is_rejected(
+            &submit(at, &certificates.untrusted_client(), "", 0).await,
             Code::Unauthenticated,
             "no CA that this server trusts",
         );
-        is_refused(
+        is_rejected(
             &submit(at, &expired, "", 0).await,
             Code::Unauthenticated,
             "has expired",
         );
-        is_refused(
+        is_rejected(
             &submit(at, &early, "", 0).await,
             Code::Unauthenticated,
             "not valid yet",
         );
-        is_refused(
+        is_rejected(
             &submit(at, &other, "", 0).await,
             Code::PermissionDenied,
             "{who: {commonName: other}, may: [submit]}",
         );
-        let plaintext = api::submit(at, "paid").await.map(|answer| answer.index);
-        is_refused(&plaintext, Code::Unauthenticated, "anonymous: [submit]");
+        let plaintext = api::submit(at, "paid").await.map(|response| response.index);
+        is_rejected(&plaintext, Code::Unauthenticated, "anonymous: [submit]");
     }
 
     // An identity counts only if a member reports it.
@@ -153,7 +153,7 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
     let forged = OperationsClient::new(channel(leader, &other).await)
         .submit_client_request(forged)
         .await;
-    is_refused(
+    is_rejected(
         &forged.map(|_| 0),
         Code::Unauthenticated,
         "only members of the cluster",
@@ -166,12 +166,12 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
         .metadata_mut()
         .insert("authorization", "Bearer x".parse().expect("ASCII"));
     let with_token = api::operations(leader).submit_client_request(with_token).await;
-    is_refused(&with_token.map(|_| 0), Code::Unauthenticated, "over TLS");
+    is_rejected(&with_token.map(|_| 0), Code::Unauthenticated, "over TLS");
 
     let as_member = RaftClient::new(channel(leader, &ops).await)
         .timeout_now(TimeoutNowRequest::default())
         .await;
-    is_refused(
+    is_rejected(
         &as_member.map(|_| 0),
         Code::Unauthenticated,
         "for members of the cluster",
@@ -179,7 +179,7 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
     let transfer = ClusterClient::new(channel(leader, &shop).await)
         .transfer_leadership(TransferLeadershipRequest::default())
         .await;
-    is_refused(&transfer.map(|_| 0), Code::PermissionDenied, "may: [admin]");
+    is_rejected(&transfer.map(|_| 0), Code::PermissionDenied, "may: [admin]");
 
     let status = cluster
         .status(cluster.leader().await)
@@ -209,7 +209,7 @@ async fn session_belongs_to_its_first_client() {
         .expect("a may submit")
         .into_inner()
         .client_id;
-    let is_foreign = |answer| is_refused(&answer, Code::PermissionDenied, "belongs to another client");
+    let is_foreign = |response| is_rejected(&response, Code::PermissionDenied, "belongs to another client");
     is_foreign(submit(at, &second, &opened, 1).await);
     let sessions = [(opened.as_str(), 1), ("chosen", 2)];
     for (session, index) in sessions {
@@ -218,7 +218,7 @@ async fn session_belongs_to_its_first_client() {
             index
         );
     }
-    let check = async |cluster: &Cluster| {
+    let check = async |cluster: &TestCluster| {
         for at in cluster.addresses() {
             for (session, index) in sessions {
                 is_foreign(submit(at, &second, session, 1).await);
@@ -269,8 +269,8 @@ async fn a_removed_rule_ends_calls_that_hold_back_their_request() {
         has_begun.await.expect("the call begins");
         certificates.write("access.yaml", "peers: require\nclients: allow\nrules:\n");
     };
-    let (answer, ()) = tokio::join!(tokio::time::timeout(processes::wait::PATIENCE, call), revoke);
-    let status = answer.expect("the call ends").expect_err("it has no request");
+    let (response, ()) = tokio::join!(tokio::time::timeout(processes::wait::WAIT_TIMEOUT, call), revoke);
+    let status = response.expect("the call ends").expect_err("it has no request");
     assert!(status.message().contains("lost its permission"), "{status:?}");
 }
 
@@ -278,9 +278,9 @@ async fn a_removed_rule_ends_calls_that_hold_back_their_request() {
 async fn a_removed_rule_ends_open_streams() {
     let rules = "{clients: allow, anonymous: [submit], rules: [{who: {commonName: shop}, may: [read]}]}";
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", rules);
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     options.replicator_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.replicator_flags.extend([
@@ -289,7 +289,7 @@ async fn a_removed_rule_ends_open_streams() {
         "--access".to_owned(),
         access,
     ]);
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     api::submit(cluster.address(1), "first")
         .await
         .expect("the node has no access rules");
@@ -315,11 +315,11 @@ async fn a_removed_rule_ends_open_streams() {
         }
     });
     let status = ended.await.expect("the stream ends within 10 s");
-    is_refused(&Err(status), Code::PermissionDenied, "may: [read]");
+    is_rejected(&Err(status), Code::PermissionDenied, "may: [read]");
 }
 
 /// The number of connections to other members that a node has made.
-async fn connects(cluster: &Cluster, node: u32) -> u64 {
+async fn connects(cluster: &TestCluster, node: u32) -> u64 {
     let metrics = http::get(cluster.http_port(node), "/metrics")
         .await
         .expect("metrics");
@@ -371,7 +371,7 @@ async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
     }
     let leader = cluster.leader().await;
     let before = connects(&cluster, leader).await;
-    certificates.trust_only_the_new();
+    certificates.trust_only_new_ca();
     cluster
         .wait_for_all("trust in the new CA", |status| {
             status.trusted_authorities.len() == 1

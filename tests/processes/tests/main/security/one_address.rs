@@ -3,23 +3,23 @@
 use std::time::{Duration, SystemTime};
 
 use processes::api;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::{GetLogStatusRequest, ReadRequest, WatchRequest};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
-use super::{channel, is_refused};
+use super::{channel, is_rejected};
 
 const RULES: &str = "{clients: allow, anonymous: [submit], rules: [{who: {commonName: shop}, may: [read]}]}";
 
 #[test_support::test]
 async fn a_node_checks_readers_and_ends_their_streams_with_their_permission() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(&directory.path().join("certificates"));
-    let mut options = Options::quick().of(1);
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
+    let mut options = TestClusterConfig::quick().of(1);
     for (flags, file) in [
         (&mut options.node_flags, "node.yaml"),
         (&mut options.replicator_flags, "replicator.yaml"),
@@ -31,7 +31,7 @@ async fn a_node_checks_readers_and_ends_their_streams_with_their_permission() {
             certificates.path(file).display().to_string(),
         ]);
     }
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let at = cluster.address(1);
     api::submit(at, "first").await.expect("everyone may submit");
     let [shop, other] = ["shop", "other"].map(|name| certificates.client(name, SystemTime::now()));
@@ -41,9 +41,9 @@ async fn a_node_checks_readers_and_ends_their_streams_with_their_permission() {
         (&mut stranger, Code::PermissionDenied),
         (&mut api::operation_log(at), Code::Unauthenticated),
     ] {
-        is_refused(&log.watch(WatchRequest::default()).await.map(|_| 0), code, "read");
-        is_refused(&log.read(ReadRequest::default()).await.map(|_| 0), code, "read");
-        is_refused(
+        is_rejected(&log.watch(WatchRequest::default()).await.map(|_| 0), code, "read");
+        is_rejected(&log.read(ReadRequest::default()).await.map(|_| 0), code, "read");
+        is_rejected(
             &log.get_log_status(GetLogStatusRequest::default())
                 .await
                 .map(|_| 0),
@@ -58,7 +58,7 @@ async fn a_node_checks_readers_and_ends_their_streams_with_their_permission() {
     let relayed = relay
         .unary(Request::new(()), path, ProstCodec::<(), ()>::default())
         .await;
-    is_refused(
+    is_rejected(
         &relayed.map(|_| 0),
         Code::Unauthenticated,
         "for members of the cluster",
@@ -79,21 +79,21 @@ async fn a_node_checks_readers_and_ends_their_streams_with_their_permission() {
     certificates.write("node.yaml", &RULES.replace("shop", "other"));
     let ended = tokio::time::timeout(Duration::from_secs(10), watch.message()).await;
     let ended = ended.expect("the stream ends within 10 s");
-    is_refused(&ended.map(|_| 0), Code::PermissionDenied, "may: [read]");
+    is_rejected(&ended.map(|_| 0), Code::PermissionDenied, "may: [read]");
 
     // A node without rules does not open what its replicator restricts.
     certificates.write("node.yaml", "{clients: allow}");
-    let refused = processes::wait::eventually("the node to have no rules", async || {
-        let refused = plaintext
+    let rejected = processes::wait::eventually("the node to have no rules", async || {
+        let rejected = plaintext
             .read(ReadRequest::default())
             .await
             .expect_err("the replicator has rules");
-        if refused.code() == Code::PermissionDenied {
-            Ok(refused)
+        if rejected.code() == Code::PermissionDenied {
+            Ok(rejected)
         } else {
-            Err(refused.to_string())
+            Err(rejected.to_string())
         }
     })
     .await;
-    is_refused(&Err(refused), Code::PermissionDenied, "the same --access");
+    is_rejected(&Err(rejected), Code::PermissionDenied, "the same --access");
 }

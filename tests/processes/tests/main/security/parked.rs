@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
-use processes::certificates::Certificates;
-use processes::cluster::Cluster;
+use processes::certificates::TestCertificates;
+use processes::cluster::TestCluster;
 use processes::wait::eventually;
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::control_execution_request::Command;
@@ -13,7 +13,7 @@ use raftlog_proto::v1::{
 };
 use tonic::Code;
 
-use super::{channel, is_refused};
+use super::{channel, is_rejected};
 
 const RULES: &str = "
 peers: require
@@ -27,13 +27,13 @@ rules:
 #[test_support::test]
 async fn listing_needs_read_and_commands_need_admin_also_through_a_follower() {
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", RULES);
     let mut options = crate::parked::options(3, directory.path(), "leader");
     options.node_flags.extend(certificates.flags());
     let access = format!("--access={}", certificates.path("access.yaml").display());
     options.node_flags.push(access);
-    let cluster = Cluster::start(options).await;
+    let cluster = TestCluster::start(options).await;
     let leader = cluster.leader().await;
     let follower = cluster.address(cluster.others(&[leader])[0]);
     let leader = cluster.address(leader);
@@ -72,19 +72,19 @@ async fn listing_needs_read_and_commands_need_admin_also_through_a_follower() {
     .await;
     let anonymous = certificates.anonymous();
     for at in [leader, follower] {
-        is_refused(
+        is_rejected(
             &list(at, &anonymous).await,
             Code::Unauthenticated,
             "anonymous: [read]",
         );
-        is_refused(&list(at, &shop).await, Code::PermissionDenied, "may: [read]");
-        is_refused(
+        is_rejected(&list(at, &shop).await, Code::PermissionDenied, "may: [read]");
+        is_rejected(
             &drop_all(at, &anonymous).await,
             Code::Unauthenticated,
             "anonymous: [admin]",
         );
         for client in [&shop, &reader] {
-            is_refused(
+            is_rejected(
                 &drop_all(at, client).await,
                 Code::PermissionDenied,
                 "may: [admin]",

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use processes::address::Address;
+use processes::address::ServiceAddress;
 use processes::events::{self, request, submission};
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -15,7 +15,7 @@ use raftlog_tls::TlsClient;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
-use super::{channel, is_refused, start, submit};
+use super::{channel, is_rejected, start, submit};
 
 /// Always with the same key and content.
 fn keyed() -> Request<AppendRequest> {
@@ -25,7 +25,11 @@ fn keyed() -> Request<AppendRequest> {
     }]))
 }
 
-async fn append(at: Address, client: &TlsClient, request: Request<AppendRequest>) -> Result<u64, Status> {
+async fn append(
+    at: ServiceAddress,
+    client: &TlsClient,
+    request: Request<AppendRequest>,
+) -> Result<u64, Status> {
     let response = OperationsClient::new(channel(at, client).await)
         .append(request)
         .await?;
@@ -77,7 +81,7 @@ async fn operations_record_their_client_also_through_a_follower() {
         client_id: "till".to_owned(),
         ..request([submission(&[("", "paid")], &[])])
     };
-    is_refused(
+    is_rejected(
         &append(follower, &other, Request::new(foreign)).await,
         Code::PermissionDenied,
         "belongs to another client",
@@ -88,7 +92,7 @@ async fn operations_record_their_client_also_through_a_follower() {
     named
         .metadata_mut()
         .insert_bin("raftlog-identity-bin", MetadataValue::from_bytes(br#""member""#));
-    is_refused(
+    is_rejected(
         &append(leader, &other, named).await,
         Code::Unauthenticated,
         "only members of the cluster",
@@ -96,7 +100,7 @@ async fn operations_record_their_client_also_through_a_follower() {
     let raised = ClusterClient::new(channel(follower, &shop).await)
         .raise_feature_level(RaiseFeatureLevelRequest {})
         .await;
-    is_refused(&raised.map(|_| 0), Code::PermissionDenied, "may: [admin]");
+    is_rejected(&raised.map(|_| 0), Code::PermissionDenied, "may: [admin]");
 
     let log = events::log(cluster.replicator_address(1)).await;
     let submitters: Vec<_> = log.iter().map(|operation| &*operation.submitter).collect();
@@ -113,13 +117,13 @@ async fn operations_record_their_client_also_through_a_follower() {
         })
         .await;
     let leader = cluster.leader().await;
-    let refused = append(cluster.address(cluster.others(&[leader])[0]), &shop, keyed())
+    let rejected = append(cluster.address(cluster.others(&[leader])[0]), &shop, keyed())
         .await
         .unwrap_err();
-    assert_eq!(reason_of(&refused).as_deref(), Some(reason::NO_LEADER));
+    assert_eq!(reason_of(&rejected).as_deref(), Some(reason::NO_LEADER));
     assert!(
-        refused.message().contains(&cluster.address(leader).to_string()),
-        "{refused:?}"
+        rejected.message().contains(&cluster.address(leader).to_string()),
+        "{rejected:?}"
     );
     assert_eq!(append(cluster.address(leader), &shop, keyed()).await.unwrap(), 1);
 }

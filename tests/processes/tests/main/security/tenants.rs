@@ -1,15 +1,15 @@
 //! Tenants whose certificates have the same common name, and tenants that leave responses unread.
 
 use futures::future::join_all;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
-use processes::released::{Released, Version};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
 use raftlog_proto::v1::{RaiseFeatureLevelRequest, cluster_client::ClusterClient};
 use serde_json::{Value, json};
 
-use crate::consumers::Consumer;
-use crate::http_api::client::{Http, metric};
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::{TestHttpClient, metric};
 
 const RULES: &str = "
 peers: require
@@ -21,18 +21,18 @@ rules:
   - {who: {dnsName: ops.example}, may: [admin]}
 ";
 
-fn options(certificates: &Certificates) -> Options {
+fn options(certificates: &TestCertificates) -> TestClusterConfig {
     certificates.write("access.yaml", RULES);
-    let mut options = Options::quick().of(1);
+    let mut options = TestClusterConfig::quick().of(1);
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.node_flags.extend(["--access".to_owned(), access]);
     options
 }
 
-fn tenant(cluster: &Cluster, certificates: &Certificates, name: &str) -> Http {
+fn tenant(cluster: &TestCluster, certificates: &TestCertificates, name: &str) -> TestHttpClient {
     let client = certificates.client_with_dns_name("workload", &format!("{name}.example"));
-    Http::at(cluster.address(1)).with_tls(&client)
+    TestHttpClient::at(cluster.address(1)).with_tls(&client)
 }
 
 fn orders() -> Value {
@@ -41,13 +41,13 @@ fn orders() -> Value {
 
 #[test_support::test]
 async fn rules_tell_owners_apart_from_level_5_on_and_earlier_consumers_keep_working() {
-    let release = Released::unpack(Version::V0_3);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_3);
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(directory.path());
+    let certificates = TestCertificates::create(directory.path());
     let mut cluster = release.start_upgraded(options(&certificates)).await;
     let [billing, mailer, ops] =
         ["billing", "mailer", "ops"].map(|name| tenant(&cluster, &certificates, name));
-    let early = Consumer::new(&billing, "early").create(orders()).await;
+    let early = ConsumerHttpClient::new(&billing, "early").create(orders()).await;
     assert_eq!(early.status().await["owner"], "cn:workload");
 
     let administrator = certificates.client_with_dns_name("workload", "ops.example");
@@ -55,15 +55,15 @@ async fn rules_tell_owners_apart_from_level_5_on_and_earlier_consumers_keep_work
     api.raise_feature_level(RaiseFeatureLevelRequest {})
         .await
         .unwrap();
-    let late = Consumer::new(&billing, "late").create(orders()).await;
+    let late = ConsumerHttpClient::new(&billing, "late").create(orders()).await;
     assert_eq!(
         late.status().await["owner"],
         "certificate:cn:workload,dns:billing.example"
     );
     let index = billing.append("orders/1", "placed").await;
     assert_eq!(early.consume(1).await, [index]);
-    Consumer::new(&ops, "early")
-        .ask("PUT", json!({"owner": "dns:billing.example"}))
+    ConsumerHttpClient::new(&ops, "early")
+        .request("PUT", json!({"owner": "dns:billing.example"}))
         .await
         .json(200);
 
@@ -71,7 +71,7 @@ async fn rules_tell_owners_apart_from_level_5_on_and_earlier_consumers_keep_work
     cluster.start_all();
     cluster.wait_until_ready().await;
     assert_eq!(late.consume(1).await, [index]);
-    early.ask("PUT", orders()).await.json(200);
+    early.request("PUT", orders()).await.json(200);
     for name in ["early", "late"] {
         for (line, body) in [
             ("PUT", orders()),
@@ -79,8 +79,8 @@ async fn rules_tell_owners_apart_from_level_5_on_and_earlier_consumers_keep_work
             ("POST /pull?wait=0s", Value::Null),
             ("DELETE", Value::Null),
         ] {
-            let problem = Consumer::new(&mailer, name)
-                .ask(line, body)
+            let problem = ConsumerHttpClient::new(&mailer, name)
+                .request(line, body)
                 .await
                 .problem(403, "FORBIDDEN");
             assert!(!problem.to_string().contains("{who:"), "{problem}");
@@ -102,8 +102,8 @@ async fn pages_of_subjects_do_not_wait_behind_all_unread_pages_of_another_client
     const UNREAD: usize = 60;
     const LONG: &str = "/v1/subjects?prefix=orders/long/&data=true";
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(directory.path());
-    let cluster = Cluster::start(options(&certificates)).await;
+    let certificates = TestCertificates::create(directory.path());
+    let cluster = TestCluster::start(options(&certificates)).await;
     let [billing, mailer] = ["billing", "mailer"].map(|name| tenant(&cluster, &certificates, name));
     for number in 0..4 {
         billing
@@ -137,7 +137,7 @@ async fn pages_of_subjects_do_not_wait_behind_all_unread_pages_of_another_client
         // On a busy host, this page may move so slowly that the replicator takes it for unread too.
         let long = eventually("the page of the other client", async || {
             match mailer.get(LONG).await {
-                refused if refused.status == 503 => Err(format!("{refused:?}")),
+                rejected if rejected.status == 503 => Err(format!("{rejected:?}")),
                 page => Ok(page.json(200)),
             }
         })

@@ -4,8 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use processes::api;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::{SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest};
 use raftlog_tls::TlsClient;
@@ -16,8 +16,8 @@ use std::time::{Duration, SystemTime};
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Request, Status};
 
-use super::{channel, is_refused};
-use processes::address::Address;
+use super::{channel, is_rejected};
+use processes::address::ServiceAddress;
 
 const RULES: &str = "
 peers: require
@@ -27,13 +27,13 @@ rules: [{who: {serviceAccount: shop/checkout}, may: [submit]}]
 ";
 
 /// The issuer of a Kubernetes cluster.
-pub(super) struct Issuer {
+pub(super) struct MockTokenIssuer {
     key: EncodingKey,
     /// The file in which a node keeps the issuer's keys.
     pub(super) published: String,
 }
 
-impl Issuer {
+impl MockTokenIssuer {
     pub(super) fn create() -> Self {
         let random = ring::rand::SystemRandom::new();
         let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
@@ -83,25 +83,25 @@ fn operation() -> SubmitClientRequestRequest {
     }
 }
 
-async fn submit(at: Address, client: &TlsClient, token: &str) -> Result<u64, Status> {
+async fn submit(at: ServiceAddress, client: &TlsClient, token: &str) -> Result<u64, Status> {
     let mut operations = OperationsClient::new(channel(at, client).await);
-    let answer = operations
+    let response = operations
         .submit_client_request(with_token(operation(), token))
         .await?;
-    Ok(answer.into_inner().index)
+    Ok(response.into_inner().index)
 }
 
 /// Three nodes that accept the tokens of an issuer.
-async fn start(rules: &str) -> (Cluster, Certificates, Issuer, tempfile::TempDir) {
+async fn start(rules: &str) -> (TestCluster, TestCertificates, MockTokenIssuer, tempfile::TempDir) {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", rules);
-    let mut options = Options::quick().of(3);
+    let mut options = TestClusterConfig::quick().of(3);
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.node_flags.extend(["--access".to_owned(), access]);
-    let mut cluster = Cluster::prepare(options).await;
-    let issuer = Issuer::create();
+    let mut cluster = TestCluster::prepare(options).await;
+    let issuer = MockTokenIssuer::create();
     for node in cluster.numbers() {
         let data = cluster.node(node).directory().to_owned();
         fs::create_dir_all(&data).expect("a data directory");
@@ -114,7 +114,7 @@ async fn start(rules: &str) -> (Cluster, Certificates, Issuer, tempfile::TempDir
 
 #[test_support::test]
 async fn the_python_sdk_follows_its_certificate_and_token_files() {
-    let python = processes::python::Python::find();
+    let python = processes::python::PythonInterpreter::find();
     let who = [
         "serviceAccount: shop/checkout",
         "serviceAccount: shop/billing",
@@ -155,7 +155,7 @@ async fn only_valid_tokens_show_an_identity() {
     assert_eq!(submit(follower, &client, &valid).await.expect("a valid token"), 1);
     assert_eq!(submit(leader, &client, &valid).await.expect("a valid token"), 2);
 
-    let refused = [
+    let rejected = [
         (json!({"aud": ["raftlog.io/shop/other"]}), "not for this cluster"),
         (json!({"aud": null}), "no audience"),
         (json!({"exp": 1_000_000}), "has expired"),
@@ -164,25 +164,25 @@ async fn only_valid_tokens_show_an_identity() {
         (json!({"sub": "system:node:a"}), "ServiceAccount"),
     ];
     for at in [leader, follower] {
-        for (change, words) in &refused {
-            let answer = submit(at, &client, &issuer.token(change)).await;
-            is_refused(&answer, Code::Unauthenticated, words);
+        for (change, words) in &rejected {
+            let response = submit(at, &client, &issuer.token(change)).await;
+            is_rejected(&response, Code::Unauthenticated, words);
         }
-        let forged = Issuer::create().token(&json!({}));
-        is_refused(
+        let forged = MockTokenIssuer::create().token(&json!({}));
+        is_rejected(
             &submit(at, &client, &forged).await,
             Code::Unauthenticated,
             "signature",
         );
         let other = issuer.token(&json!({"sub": "system:serviceaccount:shop:other"}));
-        is_refused(
+        is_rejected(
             &submit(at, &client, &other).await,
             Code::PermissionDenied,
             "{who: {serviceAccount: shop/other}, may: [submit]}",
         );
         let mut in_plaintext = api::operations(at);
-        let answer = in_plaintext.submit_client_request(with_token(operation(), &valid));
-        is_refused(&answer.await.map(|_| 0), Code::Unauthenticated, "over TLS");
+        let response = in_plaintext.submit_client_request(with_token(operation(), &valid));
+        is_rejected(&response.await.map(|_| 0), Code::Unauthenticated, "over TLS");
     }
     let status = cluster.status(cluster.leader().await).await.expect("a status");
     assert_eq!(status.last_index, 2, "nothing was appended");
@@ -196,22 +196,22 @@ async fn only_valid_tokens_show_an_identity() {
     let requests = tokio_stream::once(first).chain(tokio_stream::pending());
     let mut operations = OperationsClient::new(channel(leader, &client).await);
     let opened = operations.submit_stream(with_token(requests, &valid)).await;
-    let mut answers = opened.expect("a valid token").into_inner();
-    answers.message().await.expect("an answer").expect("an answer");
+    let mut responses = opened.expect("a valid token").into_inner();
+    responses.message().await.expect("an answer").expect("an answer");
     certificates.write(
         "access.yaml",
         &RULES.replace("tokens: {audience: raftlog.io/shop/orders}\n", ""),
     );
     let ended = tokio::time::timeout(Duration::from_secs(10), async {
         loop {
-            if let Err(status) = answers.message().await {
+            if let Err(status) = responses.message().await {
                 return status;
             }
         }
     });
     let status = ended.await.expect("the stream ends within 10 s");
-    is_refused(&Err(status), Code::Unauthenticated, "not accepted any more");
-    is_refused(
+    is_rejected(&Err(status), Code::Unauthenticated, "not accepted any more");
+    is_rejected(
         &submit(leader, &client, &valid).await,
         Code::Unauthenticated,
         "tokens is missing in the access rules",

@@ -1,8 +1,8 @@
 //! Other tools as clients: openssl, Python, grpcurl, and raftctl.
 
 use processes::binaries;
-use processes::ledger::Python;
-use processes::process::{self, Finished};
+use processes::ledger::PythonInterpreter;
+use processes::process::{self, FinishedProcess};
 use processes::wait::eventually;
 use raftlog_tls::ca::VALIDITY;
 use std::fs;
@@ -13,7 +13,7 @@ use test_support::requirements;
 use super::{RULES, start};
 
 /// Checks the exit code and the messages of a command, which may take several lines.
-fn expect(finished: &Finished, code: i32, words: &str) {
+fn expect(finished: &FinishedProcess, code: i32, words: &str) {
     let text = finished.stderr.join("\n");
     assert_eq!(finished.code, code, "{text}");
     assert!(text.contains(words), "{words}: {text}");
@@ -22,7 +22,7 @@ fn expect(finished: &Finished, code: i32, words: &str) {
 #[test_support::test]
 async fn openssl_and_python_connect_with_certificates() {
     let openssl = requirements::binary("openssl");
-    let python = Python::find();
+    let python = PythonInterpreter::find();
     let (mut cluster, certificates, directory) =
         start(&RULES.replace("clients: allow", "clients: require")).await;
     let _ = certificates.client("shop", SystemTime::now());
@@ -125,9 +125,9 @@ async fn grpcurl_submits_and_shows_why_a_call_is_refused() {
     ] {
         let _ = certificates.client(name, at);
     }
-    let _ = certificates.stranger();
+    let _ = certificates.untrusted_client();
     let at = cluster.address(1).to_string();
-    let submit = async |ca: &str, client: Option<&str>, flags: &[&str]| -> Finished {
+    let submit = async |ca: &str, client: Option<&str>, flags: &[&str]| -> FinishedProcess {
         let path = |name: String| certificates.path(&name).display().to_string();
         let mut arguments = vec!["-cacert".to_owned(), path(ca.to_owned())];
         if let Some(client) = client {

@@ -1,6 +1,6 @@
 //! `raftctl state-machine test` passes correct state machines, and names the mistake of broken ones.
 
-use processes::python::Python;
+use processes::python::PythonInterpreter;
 use processes::wait::eventually;
 use processes::{binaries, process};
 use rustix::process::Signal;
@@ -33,7 +33,7 @@ fn rules<'a>(report: &'a Value, status: &str) -> Vec<&'a str> {
 }
 
 /// Expects that `machine.py` with these arguments breaks exactly one rule, or none if that is empty.
-async fn expect(python: &Python, arguments: &str, rule: &str) {
+async fn expect(python: &PythonInterpreter, arguments: &str, rule: &str) {
     let mut command = python.command("tests/processes/tests/main/state_machine_test/machine.py");
     command.extend(arguments.split_whitespace().map(str::to_owned));
     let kills = if rule == "position" { "24" } else { "3" };
@@ -46,7 +46,7 @@ async fn expect(python: &Python, arguments: &str, rule: &str) {
 }
 
 async fn expect_all(cases: &[(&str, &str)]) {
-    let python = Python::find();
+    let python = PythonInterpreter::find();
     for pair in cases.chunks(2) {
         let expect = async |case: Option<&(&str, &str)>| {
             if let Some((arguments, rule)) = case {
@@ -106,7 +106,8 @@ async fn mistakes_in_outputs_are_named() {
 
 #[test_support::test]
 async fn upgrade_needs_the_same_results_and_outputs_also_from_an_old_snapshot() {
-    let machine = Python::find().command("tests/processes/tests/main/state_machine_test/machine.py");
+    let machine =
+        PythonInterpreter::find().command("tests/processes/tests/main/state_machine_test/machine.py");
     let previous: String = machine.iter().map(|word| format!("'{word}' ")).collect();
     for (argument, evidence) in [
         ("stamped", None),
@@ -172,7 +173,7 @@ async fn the_example_in_go_passes() {
 
 #[test_support::test]
 async fn the_examples_in_python_pass() {
-    let python = Python::find();
+    let python = PythonInterpreter::find();
     let seats = python.command("sdk/examples/seats/python/seats.py");
     let operations = example("ledger/operations.txt");
     let ledger = python.command("sdk/examples/ledger/ledger.py");
@@ -212,7 +213,7 @@ async fn no_process_of_the_command_is_left_behind() {
     let id = directory.path().join("id");
     fs::write(&operations, "a").unwrap();
     let script = format!("sleep 600 & echo $! > {}; wait", id.display());
-    let ports = processes::ports::Ports::claim_with(&[1_000, 3_000, 4_000]);
+    let ports = processes::ports::ReservedPorts::claim_with(&[1_000, 3_000, 4_000]);
     let operations = operations.display().to_string();
     let port = ports.at(1).to_string();
     let test = ["state-machine", "test", "--operations", &operations];
@@ -224,7 +225,8 @@ async fn no_process_of_the_command_is_left_behind() {
             let arguments = [arguments, &["--", "sh", "-c", &script]].concat();
             let raftctl = binaries::path("raftctl");
             let stdin = std::process::Stdio::null();
-            let mut raftctl = process::Process::spawn_with("raftctl", raftctl, &arguments, &temporary, stdin);
+            let mut raftctl =
+                process::TestProcess::spawn_with("raftctl", raftctl, &arguments, &temporary, stdin);
             let sleeper: u32 = eventually("the command to start", async || {
                 let has_guard = test_support::process::children(raftctl.id()).len() >= 2;
                 let text = fs::read_to_string(&id)

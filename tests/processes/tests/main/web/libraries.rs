@@ -1,7 +1,7 @@
 //! Libraries that read event streams and lines, each in its own way.
 
 use super::run_in;
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use std::fs;
 use test_support::requirements;
 
@@ -9,7 +9,7 @@ use test_support::requirements;
 async fn event_sources_of_npm_miss_nothing_if_they_reconnect_before_the_first_operation() {
     let node = requirements::binary("node");
     let modules = requirements::installed("http_libraries/node_modules");
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();
     std::os::unix::fs::symlink(modules, directory.join("node_modules")).unwrap();
@@ -21,7 +21,7 @@ async fn event_sources_of_npm_miss_nothing_if_they_reconnect_before_the_first_op
 #[test_support::test]
 async fn python_reads_any_text_as_it_was_sent() {
     let python = requirements::installed("http_libraries/python/bin/python");
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let node = format!("http://{}", cluster.address(1));
     run_in(
         &std::env::temp_dir(),

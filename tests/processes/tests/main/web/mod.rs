@@ -6,8 +6,8 @@ mod nginx;
 mod openapi;
 mod pages;
 
-use processes::cluster::Cluster;
-use processes::process::{self, Finished};
+use processes::cluster::TestCluster;
+use processes::process::{self, FinishedProcess};
 use processes::{events, manual};
 use std::path::Path;
 
@@ -22,7 +22,7 @@ fn example(language: &str, word: &str) -> String {
 }
 
 /// Runs a tool in a directory, and checks that it succeeds.
-async fn run_in(directory: &Path, tool: &Path, arguments: &[&str]) -> Finished {
+async fn run_in(directory: &Path, tool: &Path, arguments: &[&str]) -> FinishedProcess {
     let [directory, tool] = [directory, tool].map(|path| path.to_str().unwrap());
     let all = [&["-c", r#"cd "$0" && exec "$@""#, directory, tool], arguments].concat();
     let finished = process::run_tool(Path::new("/bin/sh"), &all).await;
@@ -37,7 +37,7 @@ async fn run_in(directory: &Path, tool: &Path, arguments: &[&str]) -> Finished {
 }
 
 /// The data of all operations, read by gRPC.
-async fn log(cluster: &Cluster) -> Vec<String> {
+async fn log(cluster: &TestCluster) -> Vec<String> {
     let log = events::log(cluster.replicator_address(1)).await;
     log.iter()
         .map(|operation| String::from_utf8_lossy(&operation.data).into_owned())

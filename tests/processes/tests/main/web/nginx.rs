@@ -2,14 +2,14 @@
 
 use super::example;
 use processes::http;
-use processes::process::Process;
+use processes::process::TestProcess;
 use processes::wait::eventually;
 use std::fs;
 use tempfile::TempDir;
 use test_support::requirements;
 
-/// It writes nothing outside its directory, and is a single process.
-const AROUND: &str = "
+/// With this configuration, nginx writes nothing outside its directory, and is a single process.
+const OUTER_CONFIG: &str = "
     daemon off; master_process off; pid nginx.pid; error_log stderr;
     events {}
     http {
@@ -20,13 +20,13 @@ const AROUND: &str = "
     }";
 
 /// A proxy that also serves an empty page.
-pub(super) struct Nginx {
-    process: Option<Process>,
+pub(super) struct NginxProxy {
+    process: Option<TestProcess>,
     directory: TempDir,
     port: u16,
 }
 
-impl Nginx {
+impl NginxProxy {
     /// Starts it in front of three nodes, or skips the test.
     pub(super) async fn start(port: u16, nodes: [u16; 3]) -> Self {
         let directory = tempfile::tempdir().unwrap();
@@ -34,7 +34,7 @@ impl Nginx {
         for (usual, node) in (5001..).zip(nodes) {
             example = example.replace(&format!(":{usual} "), &format!(":{node} "));
         }
-        let configuration = AROUND.replace("EXAMPLE", &example.replace("/srv/www", "."));
+        let configuration = OUTER_CONFIG.replace("EXAMPLE", &example.replace("/srv/www", "."));
         fs::write(directory.path().join("nginx.conf"), configuration).unwrap();
         fs::write(
             directory.path().join("index.html"),
@@ -53,7 +53,7 @@ impl Nginx {
     pub(super) async fn start_again(&mut self) {
         let prefix = self.directory.path().to_str().unwrap();
         let arguments = ["-p", prefix, "-c", "nginx.conf", "-e", "stderr"];
-        let process = Process::spawn("nginx", &requirements::binary("nginx"), &arguments);
+        let process = TestProcess::spawn("nginx", &requirements::binary("nginx"), &arguments);
         let process = self.process.insert(process);
         eventually("nginx to listen", async || {
             assert!(process.is_running(), "nginx ended");
@@ -68,7 +68,7 @@ impl Nginx {
 
     /// Whether it has failed to reach any node for a request.
     pub(super) fn has_found_no_node(&self, nodes: [u16; 3]) -> bool {
-        let errors = self.process.as_ref().map(Process::stderr).unwrap_or_default();
+        let errors = self.process.as_ref().map(TestProcess::stderr).unwrap_or_default();
         let has_failed = |node| {
             errors
                 .iter()

@@ -1,7 +1,7 @@
 //! Tools that know only the OpenAPI document.
 
 use super::{NODE, example, log, run_in};
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::{http, seed};
 use serde_json::{Value, json};
 use std::fs;
@@ -10,16 +10,16 @@ use test_support::requirements;
 
 /// The number of random requests for each operation of the API, next to the boundary cases. Each run has another seed.
 const EXAMPLES: &str = "20";
-/// What `generated.go` and `Generated.java` print.
+/// The expected output of `generated.go` and `Generated.java`.
 const PRINTED: &str = "appended 1 2 2\nCONDITION_FAILED 2\n1 true true\n2 false false\ncommitted 2\n";
 /// Saves most of the time of a short run of Java.
 const QUICK_START: &str = "-XX:TieredStopAtLevel=1";
 
 /// Generates a client into `client`, from the document of a new cluster. Returns the cluster and its URL.
-async fn generate(directory: &Path, language: &str, flags: &[&str]) -> (Cluster, String) {
+async fn generate(directory: &Path, language: &str, flags: &[&str]) -> (TestCluster, String) {
     let java = requirements::binary("java");
     let generator = requirements::installed("openapi_generator/openapi-generator-cli.jar");
-    let cluster = Cluster::start(Options::with_default_timings().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(1)).await;
     let document = http::get(cluster.port(1), "/openapi.json").await.unwrap();
     fs::write(directory.join("openapi.json"), document.body).unwrap();
     let start = [QUICK_START, "-jar", generator.to_str().unwrap(), "generate"];
@@ -124,7 +124,7 @@ fn spell_out(document: &mut Value) {
 async fn schemathesis_finds_no_departure_from_the_document() {
     let schemathesis = requirements::binary("schemathesis");
     let (seed, _) = seed::announce("web::openapi::schemathesis_finds_no_departure_from_the_document");
-    let cluster = Cluster::start(Options::with_default_timings().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::with_default_timings().of(1)).await;
     let directory = tempfile::tempdir().unwrap();
     fs::write(
         directory.path().join("schemathesis.toml"),
@@ -159,7 +159,7 @@ async fn a_generated_typescript_client_submits_and_reads() {
         .find(|path| path.join("openapi-fetch").is_dir());
     let modules =
         modules.unwrap_or_else(|| requirements::skip("openapi-fetch is not next to openapi-typescript"));
-    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();
     std::os::unix::fs::symlink(modules, directory.join("node_modules")).unwrap();

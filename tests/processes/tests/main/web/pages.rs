@@ -1,10 +1,10 @@
 //! Web pages in Chromium.
 
-use super::nginx::Nginx;
+use super::nginx::NginxProxy;
 use super::{NODE, example, log};
-use processes::browser::Browser;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::browser::HeadlessBrowser;
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
 use processes::{events, process};
 use raftlog_client::{Append, Client, NewOperation};
@@ -18,7 +18,7 @@ const SUBMIT: &str = "/raftlog.v1.Operations/SubmitClientRequest";
 /// A gRPC frame of that call, with the operation `grpc`.
 const FRAME: &[u8] = b"\0\0\0\0\x06\x0a\x04grpc";
 
-async fn open(browser: &mut Browser, origin: &str) {
+async fn open(browser: &mut HeadlessBrowser, origin: &str) {
     browser.evaluate("window.isOld = true").await.unwrap();
     browser.open(origin, "").await;
     eventually("the page to load", async || {
@@ -31,7 +31,7 @@ async fn open(browser: &mut Browser, origin: &str) {
 }
 
 /// Runs the scripts of the guide, with another address of the cluster.
-async fn run_examples(browser: &mut Browser, cluster: &str) {
+async fn run_examples(browser: &mut HeadlessBrowser, cluster: &str) {
     for word in ["fetch(", "new EventSource("] {
         let script = example("js", word).replace(NODE, cluster);
         browser.evaluate(&script).await.unwrap();
@@ -39,7 +39,7 @@ async fn run_examples(browser: &mut Browser, cluster: &str) {
 }
 
 /// Waits until the page shows a line, and returns all lines.
-async fn shown_with(browser: &mut Browser, line: &str) -> Vec<String> {
+async fn shown_with(browser: &mut HeadlessBrowser, line: &str) -> Vec<String> {
     eventually(&format!("the page to show '{line}'"), async || {
         let state = browser.evaluate("events.readyState").await?;
         assert_ne!(state, 2, "the browser has given up");
@@ -76,17 +76,17 @@ async fn chat(client: Client, stop: Arc<AtomicBool>) {
 #[test_support::test(Browser)]
 async fn an_event_source_behind_nginx_misses_and_repeats_nothing() {
     requirements::binary("nginx");
-    let mut browser = Browser::start().await;
+    let mut browser = HeadlessBrowser::start().await;
     let port = port::reserve();
     let origin = format!("http://localhost:{port}");
-    let options = Options::quick()
+    let options = TestClusterConfig::quick()
         .of(3)
         .with_node_flags(&["--cors-origin", &origin]);
-    let mut cluster = Cluster::start(options).await;
+    let mut cluster = TestCluster::start(options).await;
     let nodes = [1, 2, 3].map(|node| cluster.port(node));
-    let mut nginx = Nginx::start(port, nodes).await;
+    let mut nginx = NginxProxy::start(port, nodes).await;
     let client = cluster.client(raftlog_client::Options {
-        timeout: processes::wait::PATIENCE,
+        timeout: processes::wait::WAIT_TIMEOUT,
         ..Default::default()
     });
     let stop = Arc::new(AtomicBool::new(false));
@@ -134,7 +134,7 @@ async fn an_event_source_behind_nginx_misses_and_repeats_nothing() {
 }
 
 /// Runs `foreign.js` against a node, and returns what it could read.
-async fn try_everything(browser: &mut Browser, node: &str) -> Value {
+async fn try_everything(browser: &mut HeadlessBrowser, node: &str) -> Value {
     let arguments = json!({"node": node, "method": SUBMIT, "frame": FRAME});
     let script = format!("({})({arguments})", include_str!("foreign.js"));
     browser.evaluate(&script).await.unwrap()
@@ -145,21 +145,21 @@ async fn try_everything(browser: &mut Browser, node: &str) -> Value {
 async fn only_a_page_of_a_listed_origin_submits_and_reads() {
     requirements::binary("nginx");
     let curl = requirements::binary("curl");
-    let mut browser = Browser::start().await;
+    let mut browser = HeadlessBrowser::start().await;
     browser.accept_any_certificate().await;
     let directory = tempfile::tempdir().unwrap();
     let [listed_port, other_port] = [port::reserve(), port::reserve()];
     let listed = format!("http://localhost:{listed_port}");
     let flags = ["--cors-origin", &listed, "--tls-clients", "allow"];
-    let mut options = Options::quick().of(1).with_node_flags(&flags);
+    let mut options = TestClusterConfig::quick().of(1).with_node_flags(&flags);
     options
         .node_flags
-        .extend(Certificates::create(directory.path()).flags());
-    let cluster = Cluster::start(options).await;
+        .extend(TestCertificates::create(directory.path()).flags());
+    let cluster = TestCluster::start(options).await;
     let port = cluster.port(1);
     let _servers = [
-        Nginx::start(listed_port, [port; 3]).await,
-        Nginx::start(other_port, [port; 3]).await,
+        NginxProxy::start(listed_port, [port; 3]).await,
+        NginxProxy::start(other_port, [port; 3]).await,
     ];
     let nodes = ["http", "https"].map(|scheme| format!("{scheme}://localhost:{port}"));
 
@@ -205,8 +205,8 @@ async fn only_a_page_of_a_listed_origin_submits_and_reads() {
         let read =
             format!("fetch('{node}/v1/operations').then((it) => it.headers.get('Raftlog-Searched-Through'))");
         assert_eq!(browser.evaluate(&read).await.unwrap(), said.to_string());
-        let refused = browser.evaluate("say('').catch((error) => error.name)").await;
-        assert_eq!(refused.unwrap(), "Error", "the page can read why it was refused");
+        let rejected = browser.evaluate("say('').catch((error) => error.name)").await;
+        assert_eq!(rejected.unwrap(), "Error", "the page can read why it was refused");
     }
     assert_eq!(log(&cluster).await, expected);
 

@@ -1,12 +1,12 @@
 //! Checks the calls of a service's handlers against the log.
 
-use super::Service;
+use super::ConsumingService;
 use raftlog_client::LoggedOperation;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A call of a handler.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct RecordedHandlerCall {
     pub(super) worker: u32,
     pub(super) operation: LoggedOperation,
     pub(super) has_succeeded: bool,
@@ -14,7 +14,7 @@ pub(super) struct Call {
 
 /// A rule that was broken for the operation at an index.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Violation {
+pub(super) enum DeliveryViolation {
     /// It is not in the log, or does not match the filter.
     Foreign(u64),
     /// It came before an earlier operation of its queue had succeeded.
@@ -25,11 +25,11 @@ pub(super) enum Violation {
 
 /// Checks the order of the calls, and that all operations up to `last` have succeeded. Returns the number of repeats.
 pub(super) fn check_calls(
-    service: Service,
-    calls: &[Call],
+    service: ConsumingService,
+    calls: &[RecordedHandlerCall],
     log: &[LoggedOperation],
     last: u64,
-) -> Result<u32, Violation> {
+) -> Result<u32, DeliveryViolation> {
     let mut open: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for operation in log {
         if let Some(queue) = service.queue(&operation.subject) {
@@ -45,14 +45,14 @@ pub(super) fn check_calls(
             .queue(&call.operation.subject)
             .and_then(|queue| open.get_mut(queue));
         let queue = queue.filter(|_| logged.contains(&content(&call.operation)));
-        let queue = queue.ok_or(Violation::Foreign(index))?;
+        let queue = queue.ok_or(DeliveryViolation::Foreign(index))?;
         if queue.first().is_some_and(|first| *first < index) {
-            return Err(Violation::Early(index));
+            return Err(DeliveryViolation::Early(index));
         }
         repeats += u32::from(call.has_succeeded && !queue.remove(&index));
     }
     match open.values().flat_map(|queue| queue.range(..=last)).min() {
-        Some(index) => Err(Violation::Missing(*index)),
+        Some(index) => Err(DeliveryViolation::Missing(*index)),
         None => Ok(repeats),
     }
 }
@@ -68,14 +68,26 @@ fn finds_each_violation() {
     let log: Vec<_> = operations.collect();
     // A negative index stands for a call that has failed.
     for (service, indexes, expected) in [
-        (Service::Mailer, &[2_i8, -1, 1, 3, 1][..], Ok(1)),
-        (Service::Mailer, &[3, 1, 2], Err(Violation::Early(3))),
-        (Service::Mailer, &[-1, 3], Err(Violation::Early(3))),
-        (Service::Mailer, &[1, 2, -3], Err(Violation::Missing(3))),
-        (Service::Mailer, &[4], Err(Violation::Foreign(4))),
-        (Service::Dead, &[2, 1], Err(Violation::Early(2))),
+        (ConsumingService::Mailer, &[2_i8, -1, 1, 3, 1][..], Ok(1)),
+        (
+            ConsumingService::Mailer,
+            &[3, 1, 2],
+            Err(DeliveryViolation::Early(3)),
+        ),
+        (
+            ConsumingService::Mailer,
+            &[-1, 3],
+            Err(DeliveryViolation::Early(3)),
+        ),
+        (
+            ConsumingService::Mailer,
+            &[1, 2, -3],
+            Err(DeliveryViolation::Missing(3)),
+        ),
+        (ConsumingService::Mailer, &[4], Err(DeliveryViolation::Foreign(4))),
+        (ConsumingService::Dead, &[2, 1], Err(DeliveryViolation::Early(2))),
     ] {
-        let calls = indexes.iter().map(|index| Call {
+        let calls = indexes.iter().map(|index| RecordedHandlerCall {
             worker: 1,
             operation: log[usize::from(index.unsigned_abs()) - 1].clone(),
             has_succeeded: *index > 0,

@@ -3,13 +3,13 @@
 
 mod check;
 
-use crate::replacement::Replacement;
+use crate::replacement::LostPodReplacement;
 use crate::run::wipe;
-use check::{Call, check_calls};
-use processes::address::Address;
-use processes::cluster::{Cluster, Options};
-use processes::links::Losses;
-use processes::network::Network;
+use check::{RecordedHandlerCall, check_calls};
+use processes::address::ServiceAddress;
+use processes::cluster::{TestCluster, TestClusterConfig};
+use processes::links::LinkPacketLosses;
+use processes::network::NamespaceNetwork;
 use processes::wait::eventually;
 use processes::{api, events};
 use raftlog_client::consumer::{ConsumerOrder, Delivery, HandlerError, Start, Worker};
@@ -39,7 +39,7 @@ const REASONS_OF_FAULTS: [&str; 5] = [
 
 /// A consumer, and the application behind it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Service {
+enum ConsumingService {
     /// Gets all subjects.
     Billing,
     /// Gets the orders, and fails on one of them.
@@ -48,7 +48,7 @@ enum Service {
     Dead,
 }
 
-impl Service {
+impl ConsumingService {
     const ALL: [Self; 3] = [Self::Billing, Self::Mailer, Self::Dead];
 
     fn name(self) -> String {
@@ -80,29 +80,29 @@ impl Service {
 
 /// The submissions and calls that the writer and the workers have seen.
 #[derive(Debug, Default)]
-struct Seen {
+struct ConsumerObservations {
     /// The subjects and data of acknowledged operations, by index.
     acknowledged: BTreeMap<u64, (&'static str, String)>,
     /// The numbers of failed submissions, by reason.
     failures: BTreeMap<String, u64>,
     /// In the order of their beginning.
-    calls: BTreeMap<Service, Vec<Call>>,
+    calls: BTreeMap<ConsumingService, Vec<RecordedHandlerCall>>,
     is_mailer_repaired: bool,
 }
 
-type Shared = Arc<Mutex<Seen>>;
+type SharedConsumerObservations = Arc<Mutex<ConsumerObservations>>;
 
 /// Field order is drop order: processes end before their network does.
-struct Run {
+struct ConsumerNemesisRun {
     tasks: JoinSet<Result<(), Error>>,
-    cluster: Cluster,
-    network: Network,
-    seen: Shared,
+    cluster: TestCluster,
+    network: NamespaceNetwork,
+    seen: SharedConsumerObservations,
     stop_workers: watch::Sender<()>,
 }
 
-pub(crate) async fn run(network: Network) {
-    let mut run = Run::start(network).await;
+pub(crate) async fn run(network: NamespaceNetwork) {
+    let mut run = ConsumerNemesisRun::start(network).await;
     let (stop_writer, stopped) = watch::channel(());
     let writer = tokio::spawn(write(run.cluster.addresses(), Arc::clone(&run.seen), stopped));
     run.wait_for_progress("the start").await;
@@ -116,15 +116,15 @@ pub(crate) async fn run(network: Network) {
     run.finish().await;
 }
 
-impl Run {
-    async fn start(mut network: Network) -> Self {
+impl ConsumerNemesisRun {
+    async fn start(mut network: NamespaceNetwork) -> Self {
         // Without `--retain-all`, each new member would start from a snapshot.
         let flags = ["--retain-all", "--snapshot-every-operations", "100"];
-        let mut cluster = Cluster::prepare(Options {
+        let mut cluster = TestCluster::prepare(TestClusterConfig {
             replicator_flags: ["--retain-all", "--executor", "none"].map(str::to_owned).to_vec(),
             hosts: network.hosts(),
             volumes: network.disks(),
-            ..Options::with_timings("600ms..1200ms", "150ms")
+            ..TestClusterConfig::with_timings("600ms..1200ms", "150ms")
                 .of(NODES)
                 .with_node_flags(&flags)
         })
@@ -137,20 +137,20 @@ impl Run {
             tasks: JoinSet::new(),
             cluster,
             network,
-            seen: Shared::default(),
+            seen: SharedConsumerObservations::default(),
             stop_workers: watch::Sender::new(()),
         };
         // This worker declares its consumer, pulls nothing, and dies.
         let client = run.client();
-        let idle = Service::Dead.worker().concurrency(0);
+        let idle = ConsumingService::Dead.worker().concurrency(0);
         let declared = eventually("the dead consumer to exist", async || {
-            let consumer = client.get_consumer(Service::Dead.name()).await;
+            let consumer = client.get_consumer(ConsumingService::Dead.name()).await;
             consumer.map_err(|error| error.to_string())
         });
         let consumed = client.consume(idle, declared, |_| async { Ok(()) }).await;
         consumed.unwrap();
-        run.start_workers(Service::Billing);
-        run.start_workers(Service::Mailer);
+        run.start_workers(ConsumingService::Billing);
+        run.start_workers(ConsumingService::Mailer);
         run
     }
 
@@ -159,14 +159,15 @@ impl Run {
     }
 
     /// Starts two workers, each with its own connections.
-    fn start_workers(&mut self, service: Service) {
+    fn start_workers(&mut self, service: ConsumingService) {
         for worker in 1..=2 {
             let seen = Arc::clone(&self.seen);
             let handler = move |Delivery { operation, .. }| {
                 let mut seen = seen.lock().unwrap();
-                let has_succeeded =
-                    service != Service::Mailer || operation.subject != FAILING || seen.is_mailer_repaired;
-                seen.calls.entry(service).or_default().push(Call {
+                let has_succeeded = service != ConsumingService::Mailer
+                    || operation.subject != FAILING
+                    || seen.is_mailer_repaired;
+                seen.calls.entry(service).or_default().push(RecordedHandlerCall {
                     worker,
                     operation,
                     has_succeeded,
@@ -191,11 +192,11 @@ impl Run {
             let ended = self.tasks.try_join_next();
             assert!(ended.is_none(), "a worker has ended after {after}: {ended:?}");
             let seen = self.seen.lock().unwrap();
-            for service in [Service::Billing, Service::Mailer] {
+            for service in [ConsumingService::Billing, ConsumingService::Mailer] {
                 let calls = seen.calls.get(&service).into_iter().flatten();
                 let delivered: BTreeSet<u64> = calls.map(|call| call.operation.index).collect();
                 for (index, &(subject, _)) in seen.acknowledged.range(..=last) {
-                    let is_stuck = (service, subject) == (Service::Mailer, FAILING);
+                    let is_stuck = (service, subject) == (ConsumingService::Mailer, FAILING);
                     if service.queue(subject).is_some() && !is_stuck && !delivered.contains(index) {
                         return Err(format!("{service:?} lacks operation {index} of {subject}"));
                     }
@@ -244,7 +245,7 @@ impl Run {
     /// Workers still reach the old leader, which takes acknowledgements that it can never commit.
     async fn partition(&mut self) {
         let leader = self.cluster.leader().await;
-        let mut losses = Losses::default();
+        let mut losses = LinkPacketLosses::default();
         for other in self.cluster.others(&[leader]) {
             losses.lose((leader, other), 100);
             losses.lose((other, leader), 100);
@@ -252,7 +253,7 @@ impl Run {
         self.network.set_losses(&losses);
         self.wait_for_progress("the start of the partition").await;
         assert!(self.network.dropped() > 0, "no packet was lost");
-        self.network.set_losses(&Losses::default());
+        self.network.set_losses(&LinkPacketLosses::default());
         self.cluster.make_leader(leader).await;
         self.wait_for_progress("the return of the old leader").await;
     }
@@ -265,7 +266,7 @@ impl Run {
         wipe(&self.network, node, self.cluster.node(node));
         wipe(&self.network, node, self.cluster.replicator(node));
         self.cluster.start_all();
-        let mut replacement = Replacement::of(node);
+        let mut replacement = LostPodReplacement::of(node);
         eventually(&format!("node {node} to be replaced"), async || {
             let is_complete = replacement.is_complete(&mut self.cluster).await;
             is_complete.then_some(()).ok_or(format!("{replacement:?}"))
@@ -279,11 +280,11 @@ impl Run {
     /// Repairs the mailer and revives the dead service, which both need operations from before the first fault. Checks everything.
     async fn finish(mut self) {
         self.seen.lock().unwrap().is_mailer_repaired = true;
-        self.start_workers(Service::Dead);
+        self.start_workers(ConsumingService::Dead);
         let log = events::log(self.cluster.replicator_address(1)).await;
         let client = self.client();
         let last = log.last().unwrap().index;
-        for service in Service::ALL {
+        for service in ConsumingService::ALL {
             eventually(&format!("{service:?} to have nothing pending"), async || {
                 let consumer = client.get_consumer(service.name()).await;
                 let status = consumer.map_err(|error| error.to_string())?.status.unwrap();
@@ -300,29 +301,29 @@ impl Run {
         let all = events::log(self.cluster.replicator_address(1)).await;
         let seen = self.seen.lock().unwrap();
         check_writer(&seen, &log);
-        for service in Service::ALL {
+        for service in ConsumingService::ALL {
             let checked = check_calls(service, &seen.calls[&service], &all, last);
             let repeats = checked.unwrap_or_else(|violation| panic!("{service:?}: {violation:?}"));
             println!("{service:?} got {repeats} repeats");
         }
-        let failed = seen.calls[&Service::Mailer].iter();
+        let failed = seen.calls[&ConsumingService::Mailer].iter();
         assert!(failed.filter(|call| !call.has_succeeded).count() > 1);
-        let billing = seen.calls[&Service::Billing].iter();
+        let billing = seen.calls[&ConsumingService::Billing].iter();
         let workers: BTreeSet<u32> = billing.map(|call| call.worker).collect();
         assert_eq!(workers.len(), 2, "the workers have not competed");
     }
 }
 
-/// Appends to all subjects, at each node in turn. It does not use the SDK, which would hide a refusal by a retry.
-async fn write(nodes: Vec<Address>, seen: Shared, stop: watch::Receiver<()>) {
+/// Appends to all subjects, at each node in turn. It does not use the SDK, which would hide a rejection by a retry.
+async fn write(nodes: Vec<ServiceAddress>, seen: SharedConsumerObservations, stop: watch::Receiver<()>) {
     for (number, &node) in nodes.iter().cycle().enumerate() {
         if stop.has_changed().unwrap_or(true) {
             return;
         }
         let data = number.to_string();
         let submission = events::submission(&SUBJECTS.map(|subject| (subject, data.as_str())), &[]);
-        let answer = api::call(api::operations(node).append(events::request([submission]))).await;
-        let outcome = match answer.map(|mut answer| answer.outcomes.remove(0)) {
+        let response = api::call(api::operations(node).append(events::request([submission]))).await;
+        let outcome = match response.map(|mut response| response.outcomes.remove(0)) {
             Ok(outcome) if outcome.error_reason.is_empty() => Ok(outcome.first_index),
             Ok(outcome) => Err(outcome.error_reason),
             Err(status) => Err(error::reason_of(&status).unwrap_or_default()),
@@ -338,7 +339,7 @@ async fn write(nodes: Vec<Address>, seen: Shared, stop: watch::Receiver<()>) {
     }
 }
 
-fn check_writer(seen: &Seen, log: &[LoggedOperation]) {
+fn check_writer(seen: &ConsumerObservations, log: &[LoggedOperation]) {
     println!(
         "{} operations; failed submissions: {:?}",
         log.len(),

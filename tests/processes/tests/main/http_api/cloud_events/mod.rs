@@ -1,21 +1,21 @@
 //! The official senders of `CloudEvents` append events.
 //!
 //! A sender gets a URL. In each of the modes `binary` and `structured`, it sends the events `MODE-json`, `MODE-text`, `MODE-bytes` and
-//! `MODE-none` twice, with its language as their source. It fails unless every answer is 200.
+//! `MODE-none` twice, with its language as their source. It fails unless every response is 200.
 
 use std::path::Path;
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::{binaries, go, process};
 use serde_json::{Value, json};
 use test_support::requirements;
 
-use super::client::Http;
+use super::client::TestHttpClient;
 
 const DIRECTORY: &str = "tests/processes/tests/main/http_api/cloud_events";
 
 async fn send(
-    http: &Http,
+    http: &TestHttpClient,
     url: &str,
     language: &str,
     program: &Path,
@@ -81,8 +81,8 @@ async fn events_of_the_official_senders_are_appended_once_in_both_modes() {
     let built = tempfile::tempdir().unwrap();
     let sender = built.path().join("sender");
     go::build(DIRECTORY, ".", &sender).unwrap();
-    let cluster = Cluster::start(Options::quick().of(1)).await;
-    let http = Http::at(cluster.address(1));
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let http = TestHttpClient::at(cluster.address(1));
     let url = format!("http://{}/v1/cloudevents", cluster.address(1));
     send(&http, &url, "go", &sender, None, &[]).await;
     send(
@@ -112,18 +112,18 @@ async fn events_of_the_official_senders_are_appended_once_in_both_modes() {
         (("origin", "https://other.example"), 403, "FORBIDDEN"),
         (("host", "other.example"), 403, "FORBIDDEN"),
     ] {
-        let answer = http
-            .ask("POST /v1/cloudevents", &[structured, header], event.clone())
+        let response = http
+            .request("POST /v1/cloudevents", &[structured, header], event.clone())
             .await;
-        let problem: Value = answer.problem(status, reason);
+        let problem: Value = response.problem(status, reason);
         assert_eq!(problem["appended"], "no");
     }
 }
 
 #[test_support::test]
 async fn a_broker_of_knative_gets_no_body_and_may_repeat_an_event() {
-    let cluster = Cluster::start(Options::quick().of(1)).await;
-    let http = Http::at(cluster.address(1));
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let http = TestHttpClient::at(cluster.address(1));
     for arrival in ["2026-01-31T12:00:00Z", "2026-01-31T12:00:05Z"] {
         let headers = [
             ("prefer", "reply"),
@@ -133,9 +133,9 @@ async fn a_broker_of_knative_gets_no_body_and_may_repeat_an_event() {
             ("ce-type", "paid"),
             ("ce-knativearrivaltime", arrival),
         ];
-        let answer = http.ask("POST /v1/cloudevents", &headers, "7").await;
-        assert!(answer.status == 200 && answer.body.is_empty(), "{answer:?}");
-        assert_eq!(answer.headers["raftlog-index"], "1");
+        let response = http.request("POST /v1/cloudevents", &headers, "7").await;
+        assert!(response.status == 200 && response.body.is_empty(), "{response:?}");
+        assert_eq!(response.headers["raftlog-index"], "1");
     }
 
     // Dead letters of that event come without `Prefer: reply`. The last repeats the first.
@@ -156,7 +156,7 @@ async fn a_broker_of_knative_gets_no_body_and_may_repeat_an_event() {
             ("ce-knativeerrorcode", code),
             ("ce-knativeerrordata", ""),
         ];
-        let answer = http.ask("POST /v1/cloudevents", &headers, "7").await;
-        assert_eq!(answer.json(200)["index"], index);
+        let response = http.request("POST /v1/cloudevents", &headers, "7").await;
+        assert_eq!(response.json(200)["index"], index);
     }
 }

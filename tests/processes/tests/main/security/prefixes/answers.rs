@@ -1,14 +1,14 @@
-//! The property: whatever a limited client asks, no answer has another's subject, data, header, submitter or hash.
+//! The property: whatever a limited client requests, no response has another tenant's subject, data, header, submitter or hash.
 //!
-//! Everything that belongs to others contains a marker. The client makes random calls of every row of the table, and all answers are
-//! searched in the end. The same calls by an administrator show that the search finds what it is after.
+//! Everything that belongs to others contains a marker. The client makes random calls of every row of the table, and all responses are
+//! searched in the end. The same calls by an administrator show that the search can find the markers.
 
 use std::fmt::Debug;
 use std::time::SystemTime;
 
-use processes::address::Address;
-use processes::certificates::Certificates;
-use processes::cluster::Cluster;
+use processes::address::ServiceAddress;
+use processes::certificates::TestCertificates;
+use processes::cluster::TestCluster;
 use processes::events::{self, request, submission};
 use raftlog_access::{LimitedClientAccess, MethodAccessRow, TABLE};
 use raftlog_proto::v1::consumers_client::ConsumersClient;
@@ -24,8 +24,8 @@ use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
 use super::{append, channel};
-use crate::consumers::Consumer;
-use crate::http_api::client::Http;
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::TestHttpClient;
 
 const MARKERS: [&str; 4] = ["/hush-", "hush-data", "hush-header", "cn:globex"];
 const OWN: [&str; 3] = ["acme/1", "acme/2/a", "shared/acme/1"];
@@ -47,19 +47,19 @@ const ROUNDS: usize = 8;
 const FILLED: u64 = 24;
 
 /// A client at the ports of one member.
-struct Caller {
+struct TenantProbeClient {
     is_limited: bool,
     node: Channel,
     replicator: Channel,
-    http: Http,
+    http: TestHttpClient,
     members: Vec<u64>,
     /// A session of the other tenant.
     session: String,
     random: ChaCha8Rng,
-    answers: Vec<String>,
+    responses: Vec<String>,
 }
 
-pub(super) async fn reveal_nothing_of_others(cluster: &Cluster, certificates: &Certificates) {
+pub(super) async fn reveal_nothing_of_others(cluster: &TestCluster, certificates: &TestCertificates) {
     let (_, mut random) = processes::seed::announce("security::prefixes::tenants_share_a_log");
     let [acme, globex, ops] =
         ["acme", "globex", "ops"].map(|name| certificates.client(name, SystemTime::now()));
@@ -85,7 +85,7 @@ pub(super) async fn reveal_nothing_of_others(cluster: &Cluster, certificates: &C
         .await
         .unwrap();
     let settings = json!({"start": "first", "subjects": FOREIGN});
-    let theirs = Consumer::new(&Http::at(at).with_tls(&globex), "theirs")
+    let theirs = ConsumerHttpClient::new(&TestHttpClient::at(at).with_tls(&globex), "theirs")
         .create(settings)
         .await;
     assert!(
@@ -105,24 +105,24 @@ pub(super) async fn reveal_nothing_of_others(cluster: &Cluster, certificates: &C
         .iter()
         .map(|it| it.member_id)
         .collect();
-    let mut answers = [Vec::new(), Vec::new()];
-    for (answers, (client, rounds)) in answers.iter_mut().zip([(&acme, ROUNDS), (&ops, 1)]) {
+    let mut responses = [Vec::new(), Vec::new()];
+    for (responses, (client, rounds)) in responses.iter_mut().zip([(&acme, ROUNDS), (&ops, 1)]) {
         for node in cluster.numbers() {
-            let mut caller = Caller {
+            let mut caller = TenantProbeClient {
                 is_limited: rounds == ROUNDS,
                 node: channel(cluster.address(node), client).await,
                 replicator: channel(cluster.replicator_address(node), client).await,
-                http: Http::at(cluster.address(node))
+                http: TestHttpClient::at(cluster.address(node))
                     .with_tls(client)
                     .with_http2()
                     .await,
                 members: members.clone(),
                 session: session.clone(),
                 random: rand::SeedableRng::seed_from_u64(random.random()),
-                answers: Vec::new(),
+                responses: Vec::new(),
             };
             caller.run(rounds).await;
-            answers.extend(caller.answers);
+            responses.extend(caller.responses);
         }
     }
 
@@ -134,13 +134,13 @@ pub(super) async fn reveal_nothing_of_others(cluster: &Cluster, certificates: &C
     let hashes: Vec<String> = hashes
         .flat_map(|hash| [hash.to_string(), format!("{hash:016x}")])
         .collect();
-    let [limited, unlimited] = answers;
+    let [limited, unlimited] = responses;
     let kinds = MARKERS
         .map(|marker| vec![marker.to_owned()])
         .into_iter()
         .chain([hashes]);
     for secrets in kinds {
-        let reveals = |answer: &&String| secrets.iter().any(|secret| answer.contains(secret));
+        let reveals = |response: &&String| secrets.iter().any(|secret| response.contains(secret));
         assert_eq!(limited.iter().find(reveals), None, "{}", secrets[0]);
         assert!(
             unlimited.iter().any(|it| reveals(&it)),
@@ -148,24 +148,24 @@ pub(super) async fn reveal_nothing_of_others(cluster: &Cluster, certificates: &C
             secrets[0]
         );
     }
-    one_operation_is_given_or_refused_alike(at, &acme, &log).await;
+    one_operation_is_given_or_rejected_alike(at, &acme, &log).await;
 }
 
-/// The refusal is the same for every operation of others.
-async fn one_operation_is_given_or_refused_alike(
-    at: Address,
+/// The rejection is the same for every operation of others.
+async fn one_operation_is_given_or_rejected_alike(
+    at: ServiceAddress,
     client: &raftlog_tls::TlsClient,
     log: &[v1::LoggedOperation],
 ) {
-    let http = Http::at(at).with_tls(client).with_http2().await;
-    let mut refusal = None;
+    let http = TestHttpClient::at(at).with_tls(client).with_http2().await;
+    let mut rejection = None;
     for operation in log {
-        let answer = http.get(&format!("/v1/operations/{}", operation.index)).await;
+        let response = http.get(&format!("/v1/operations/{}", operation.index)).await;
         if is_readable(&operation.subject) {
-            assert_eq!((answer.status, &answer.body), (200, &operation.data));
+            assert_eq!((response.status, &response.body), (200, &operation.data));
         } else {
-            let problem = answer.problem(403, "FORBIDDEN");
-            assert_eq!(*refusal.get_or_insert(problem.clone()), problem);
+            let problem = response.problem(403, "FORBIDDEN");
+            assert_eq!(*rejection.get_or_insert(problem.clone()), problem);
         }
     }
 }
@@ -174,21 +174,23 @@ fn is_readable(text: &str) -> bool {
     READABLE.iter().any(|prefix| text.starts_with(prefix))
 }
 
-impl Caller {
+impl TenantProbeClient {
     async fn run(&mut self, rounds: usize) {
         let is_limited = self.is_limited;
         for row in TABLE
             .iter()
             .filter(|row| row.limited_access == LimitedClientAccess::Nothing && is_limited)
         {
-            self.is_refused(row).await;
+            self.is_rejected(row).await;
         }
         for _ in 0..rounds {
             // Other calls may have deleted or emptied it.
-            let own = Consumer::new(&self.http, if is_limited { "own" } else { "admin" });
-            own.ask("PUT", json!({"start": "first", "prefixes": ["acme/"]}))
+            let own = ConsumerHttpClient::new(&self.http, if is_limited { "own" } else { "admin" });
+            own.request("PUT", json!({"start": "first", "prefixes": ["acme/"]}))
                 .await;
-            own.ask("POST /reset", json!({"start": "first"})).await.json(200);
+            own.request("POST /reset", json!({"start": "first"}))
+                .await
+                .json(200);
             let pull = v1::PullRequest {
                 name: if is_limited { "own" } else { "admin" }.to_owned(),
                 ..Default::default()
@@ -199,9 +201,9 @@ impl Caller {
                 .unwrap()
                 .into_inner();
             assert!(!pulled.leases.is_empty());
-            self.note("Pull", &pulled);
+            self.record_response("Pull", &pulled);
             let all = self.http.get("/v1/operations").await;
-            self.note("everything", &all);
+            self.record_response("everything", &all);
             for row in TABLE
                 .iter()
                 .filter(|row| row.limited_access != LimitedClientAccess::Nothing)
@@ -212,36 +214,39 @@ impl Caller {
                     .iter()
                     .filter(|route| is_limited || route.starts_with("GET"))
                 {
-                    self.ask(route).await;
+                    self.request_route(route).await;
                 }
             }
         }
     }
 
-    fn note(&mut self, call: &str, answer: &impl Debug) {
-        self.answers.push(format!("{call}: {answer:?}"));
+    fn record_response(&mut self, call: &str, response: &impl Debug) {
+        self.responses.push(format!("{call}: {response:?}"));
     }
 
-    async fn is_refused(&mut self, row: &MethodAccessRow) {
+    async fn is_rejected(&mut self, row: &MethodAccessRow) {
         for port in [self.node.clone(), self.replicator.clone()] {
             let mut grpc = tonic::client::Grpc::new(port);
             grpc.ready().await.unwrap();
             let path = format!("/raftlog.v1.{}", row.rpc).parse().unwrap();
-            let refusal = grpc
+            let rejection = grpc
                 .unary(Request::new(()), path, ProstCodec::<(), ()>::default())
                 .await
                 .expect_err(row.rpc);
-            let shows_rule = refusal.code() == Code::PermissionDenied
-                && refusal.message().contains("{who: {commonName: acme}");
+            let shows_rule = rejection.code() == Code::PermissionDenied
+                && rejection.message().contains("{who: {commonName: acme}");
             assert!(
-                shows_rule || refusal.message().contains("for members"),
-                "{}: {refusal}",
+                shows_rule || rejection.message().contains("for members"),
+                "{}: {rejection}",
                 row.rpc
             );
-            self.note(row.rpc, &refusal);
+            self.record_response(row.rpc, &rejection);
         }
         for route in row.routes {
-            self.http.ask(route, &[], "last").await.problem(403, "FORBIDDEN");
+            self.http
+                .request(route, &[], "last")
+                .await
+                .problem(403, "FORBIDDEN");
         }
     }
 
@@ -266,7 +271,7 @@ impl Caller {
         )
     }
 
-    /// A filter is refused as a whole, or not at all.
+    /// A filter is rejected as a whole, or not at all.
     fn may_read(&self, subjects: &[String], prefixes: &[String]) -> bool {
         let texts = [subjects, prefixes].concat();
         !self.is_limited || !texts.is_empty() && texts.iter().all(|text| is_readable(text))
@@ -287,10 +292,10 @@ impl Caller {
                     append.client_id = self.session.clone();
                     append.submissions[0].sequence = 1;
                 }
-                self.note(row.rpc, &operations.append(append).await);
+                self.record_response(row.rpc, &operations.append(append).await);
             }
             "Operations/OpenSession" => {
-                self.note(
+                self.record_response(
                     row.rpc,
                     &operations.open_session(v1::OpenSessionRequest {}).await.unwrap(),
                 );
@@ -309,9 +314,9 @@ impl Caller {
                     .status
                     .unwrap();
                 assert_eq!(status.running_hash == 0, self.is_limited);
-                self.note(row.rpc, &status);
+                self.record_response(row.rpc, &status);
             }
-            // The routes make the same calls, and have all their answers but the hashes of a pull.
+            // The routes make the same calls, and have all their responses but the hashes of a pull.
             _ if row.limited_access == LimitedClientAccess::OwnConsumers => assert!(!row.routes.is_empty()),
             _ => {
                 for port in [self.node.clone(), self.replicator.clone()] {
@@ -332,7 +337,7 @@ impl Caller {
                     to_index: from_index,
                     ..Default::default()
                 };
-                self.note(rpc, &events::read(&mut log, one).await);
+                self.record_response(rpc, &events::read(&mut log, one).await);
                 let request = v1::ReadRequest {
                     subjects,
                     subject_prefixes,
@@ -340,9 +345,9 @@ impl Caller {
                     since_micros: self.random.random_range(0..2),
                     ..Default::default()
                 };
-                let answer = events::read(&mut log, request).await;
-                assert_eq!(answer.is_ok(), is_allowed, "{answer:?}");
-                self.note(rpc, &answer);
+                let response = events::read(&mut log, request).await;
+                assert_eq!(response.is_ok(), is_allowed, "{response:?}");
+                self.record_response(rpc, &response);
             }
             "OperationLog/Watch" => {
                 let request = v1::WatchRequest {
@@ -352,11 +357,11 @@ impl Caller {
                     keep_alive: true,
                     ..Default::default()
                 };
-                let answer = log.watch(request).await;
-                assert_eq!(answer.is_ok(), is_allowed, "{answer:?}");
-                match answer {
+                let response = log.watch(request).await;
+                assert_eq!(response.is_ok(), is_allowed, "{response:?}");
+                match response {
                     Ok(watch) => self.follow(watch.into_inner()).await,
-                    Err(refusal) => self.note(rpc, &refusal),
+                    Err(rejection) => self.record_response(rpc, &rejection),
                 }
             }
             "OperationLog/ListSubjects" => {
@@ -367,16 +372,16 @@ impl Caller {
                     with_operations: true,
                     ..Default::default()
                 };
-                let answer = log.list_subjects(request).await;
+                let response = log.list_subjects(request).await;
                 assert_eq!(
-                    answer.is_ok(),
+                    response.is_ok(),
                     self.may_read(&[], &subject_prefixes),
-                    "{answer:?}"
+                    "{response:?}"
                 );
-                self.note(rpc, &answer);
+                self.record_response(rpc, &response);
             }
             "OperationLog/GetLogStatus" => {
-                self.note(
+                self.record_response(
                     rpc,
                     &log.get_log_status(v1::GetLogStatusRequest::default())
                         .await
@@ -390,14 +395,14 @@ impl Caller {
     /// Reads the history, and then an operation from the end of the log if the filter has it.
     async fn follow(&mut self, mut watch: tonic::Streaming<v1::WatchResponse>) {
         let first = watch.message().await.unwrap().unwrap();
-        self.note("Watch", &first);
+        self.record_response("Watch", &first);
         let Some(own) = first.operations.iter().find(|it| OWN.contains(&&*it.subject)) else {
             return;
         };
         let index = self.http.append(&own.subject, "own").await;
         loop {
             let message = watch.message().await.unwrap().unwrap();
-            self.note("Watch", &message);
+            self.record_response("Watch", &message);
             if message.searched_through >= Some(index) {
                 return;
             }
@@ -405,7 +410,7 @@ impl Caller {
     }
 
     /// Makes a random request of this route.
-    async fn ask(&mut self, route: &str) {
+    async fn request_route(&mut self, route: &str) {
         let subject = self.subject();
         let other = self.subject();
         let (subjects, prefixes) = self.filter();
@@ -478,9 +483,9 @@ impl Caller {
         } else {
             body.to_string()
         };
-        let answer = self
+        let response = self
             .http
-            .ask(
+            .request(
                 format!("{path}?{parameters}").trim_end_matches('?'),
                 &headers,
                 body,
@@ -496,16 +501,16 @@ impl Caller {
             &[200, 201, 204, 403, 404, 412, 422]
         };
         assert!(
-            expected.contains(&answer.status),
-            "{path}?{parameters}: {answer:?}"
+            expected.contains(&response.status),
+            "{path}?{parameters}: {response:?}"
         );
         if is_of_others {
             // Every rule that would allow this also opens the operations of other tenants.
             assert!(
-                !String::from_utf8_lossy(&answer.body).contains("{who:"),
-                "{path}: {answer:?}"
+                !String::from_utf8_lossy(&response.body).contains("{who:"),
+                "{path}: {response:?}"
             );
         }
-        self.note(&path, &answer);
+        self.record_response(&path, &response);
     }
 }

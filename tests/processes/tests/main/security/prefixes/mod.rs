@@ -5,9 +5,9 @@ mod versions;
 
 use std::time::{Duration, SystemTime};
 
-use processes::address::Address;
-use processes::certificates::Certificates;
-use processes::cluster::{Cluster, Options};
+use processes::address::ServiceAddress;
+use processes::certificates::TestCertificates;
+use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::events::{request, submission};
 use processes::{binaries, http, process};
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
@@ -19,10 +19,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tonic::{Code, Status, Streaming};
 
-use super::tokens::Issuer;
-use super::{channel, is_refused};
-use crate::consumers::Consumer;
-use crate::http_api::client::Http;
+use super::tokens::MockTokenIssuer;
+use super::{channel, is_rejected};
+use crate::consumers::ConsumerHttpClient;
+use crate::http_api::client::TestHttpClient;
 
 const RULES: &str = "
 peers: require
@@ -39,21 +39,21 @@ rules:
 ";
 
 /// A cluster whose nodes and replicators have the file `access.yaml`. It is not started.
-async fn prepare(members: u32, rules: &str) -> (Cluster, Certificates, TempDir) {
+async fn prepare(members: u32, rules: &str) -> (TestCluster, TestCertificates, TempDir) {
     let directory = tempfile::tempdir().unwrap();
-    let certificates = Certificates::create(&directory.path().join("certificates"));
+    let certificates = TestCertificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", rules);
-    let mut options = Options::with_timings("3s..4s", "100ms").of(members);
+    let mut options = TestClusterConfig::with_timings("3s..4s", "100ms").of(members);
     for flags in [&mut options.node_flags, &mut options.replicator_flags] {
         flags.extend(certificates.flags());
         let access = certificates.path("access.yaml").display().to_string();
         flags.extend(["--access".to_owned(), access]);
     }
-    (Cluster::prepare(options).await, certificates, directory)
+    (TestCluster::prepare(options).await, certificates, directory)
 }
 
 async fn append(
-    at: Address,
+    at: ServiceAddress,
     client: &TlsClient,
     request: AppendRequest,
 ) -> Result<Vec<SubmissionOutcome>, Status> {
@@ -62,13 +62,13 @@ async fn append(
 }
 
 /// Appends one operation, and returns its index.
-async fn append_one(at: Address, client: &TlsClient, subject: &str) -> Result<u64, Status> {
+async fn append_one(at: ServiceAddress, client: &TlsClient, subject: &str) -> Result<u64, Status> {
     let outcomes = append(at, client, request([submission(&[(subject, "paid")], &[])])).await?;
     Ok(outcomes[0].first_index)
 }
 
 async fn watch(
-    at: Address,
+    at: ServiceAddress,
     client: &TlsClient,
     prefix: &str,
     token: &str,
@@ -102,7 +102,7 @@ async fn end_of(mut watch: Streaming<WatchResponse>) -> Status {
 }
 
 /// The flags with which `raftctl` reaches a node, and the rest of its arguments.
-fn raftctl_arguments(at: Address, certificates: &Certificates, rest: &str) -> Vec<String> {
+fn raftctl_arguments(at: ServiceAddress, certificates: &TestCertificates, rest: &str) -> Vec<String> {
     let directory = certificates.path("").display().to_string();
     let all = format!("--endpoints=https://{at} --cacert=DIR/peer-ca.crt {rest}");
     all.split(' ').map(|it| it.replace("DIR/", &directory)).collect()
@@ -111,7 +111,7 @@ fn raftctl_arguments(at: Address, certificates: &Certificates, rest: &str) -> Ve
 #[test_support::test]
 async fn tenants_share_a_log() {
     let (mut cluster, certificates, _directory) = prepare(3, RULES).await;
-    let issuer = Issuer::create();
+    let issuer = MockTokenIssuer::create();
     for node in cluster.numbers() {
         for data in [
             cluster.node(node).directory().to_owned(),
@@ -159,7 +159,7 @@ async fn tenants_share_a_log() {
     tenant_continues_an_import(cluster.address(follower), &certificates).await;
 }
 
-async fn tenant_continues_an_import(at: Address, certificates: &Certificates) {
+async fn tenant_continues_an_import(at: ServiceAddress, certificates: &TestCertificates) {
     let command = "--cert=DIR/client-acme.crt --key=DIR/client-acme.key import -";
     let arguments = raftctl_arguments(at, certificates, command);
     for (lines, counts) in [(2, ", 0 already"), (4, ", 2 already")] {
@@ -178,7 +178,7 @@ async fn tenant_continues_an_import(at: Address, certificates: &Certificates) {
     }
 }
 
-async fn submissions_are_checked_one_by_one(at: Address, certificates: &Certificates) {
+async fn submissions_are_checked_one_by_one(at: ServiceAddress, certificates: &TestCertificates) {
     let [acme, globex] = ["acme", "globex"].map(|name| certificates.client(name, SystemTime::now()));
     let mixed = request([
         submission(&[("acme/1", "a"), ("shared/globex/1", "b")], &[]),
@@ -202,17 +202,17 @@ async fn submissions_are_checked_one_by_one(at: Address, certificates: &Certific
     let outcomes = append(at, &acme, mixed).await.unwrap();
     assert_eq!(outcomes.len(), expected.len());
     for (outcome, (index, rule)) in outcomes.iter().zip(expected) {
-        let is_refused = outcome.error_reason == reason::FORBIDDEN && outcome.error_message.contains(rule);
+        let is_rejected = outcome.error_reason == reason::FORBIDDEN && outcome.error_message.contains(rule);
         assert!(
-            outcome.first_index == index && is_refused == (index == 0),
+            outcome.first_index == index && is_rejected == (index == 0),
             "{outcome:?}"
         );
     }
     let mut waiting = request([submission(&[("acme/1", "h")], &[])]);
     waiting.set_wait_for(WaitFor::Executed);
     let waiting = append(at, &acme, waiting).await.map(|_| 0);
-    is_refused(&waiting, Code::PermissionDenied, "waiting for execution");
-    is_refused(
+    is_rejected(&waiting, Code::PermissionDenied, "waiting for execution");
+    is_rejected(
         &append_one(at, &acme, "acme").await,
         Code::PermissionDenied,
         "prefixes: [acme]}",
@@ -231,23 +231,23 @@ async fn submissions_are_checked_one_by_one(at: Address, certificates: &Certific
             index
         );
     }
-    let http = Http::at(at).with_tls(&acme);
+    let http = TestHttpClient::at(at).with_tls(&acme);
     assert_eq!(http.get("/v1/operations/1").await.body, "c");
     http.get("/v1/operations/5").await.problem(404, "OUT_OF_RANGE");
     let filter = json!({"start": "new", "prefixes": ["acme/", "prices/"]});
-    let refused = Consumer::new(&http, "prices")
-        .ask("PUT", filter)
+    let rejected = ConsumerHttpClient::new(&http, "prices")
+        .request("PUT", filter)
         .await
         .problem(403, "FORBIDDEN");
     assert!(
-        refused
+        rejected
             .to_string()
             .contains("may: [consume, read], prefixes: [prices/]}"),
-        "{refused}"
+        "{rejected}"
     );
 }
 
-async fn tokens_have_times_instead_of_hashes(cluster: &Cluster, certificates: &Certificates) {
+async fn tokens_have_times_instead_of_hashes(cluster: &TestCluster, certificates: &TestCertificates) {
     let [acme, ops] = ["acme", "ops"].map(|name| certificates.client(name, SystemTime::now()));
     let node = cluster.address(1);
     let replicator = cluster.replicator_address(2);
@@ -256,7 +256,7 @@ async fn tokens_have_times_instead_of_hashes(cluster: &Cluster, certificates: &C
     let with_time = token_of(&mut watch(node, &acme, "acme/", "").await.unwrap(), first).await;
     let with_hash = token_of(&mut watch(node, &ops, "acme/", "").await.unwrap(), first).await;
     let guess = |token: &str| format!("{}{:016x}", &token[..34], 1);
-    // The answer to a token with a hash does not tell whether the hash is right.
+    // The response to a token with a hash does not tell whether the hash is right.
     for token in [&with_time, &with_hash, &guess(&with_hash)] {
         let mut resumed = watch(replicator, &acme, "acme/", token).await.unwrap();
         assert_eq!(
@@ -275,7 +275,7 @@ async fn tokens_have_times_instead_of_hashes(cluster: &Cluster, certificates: &C
         (&acme, &with_time),
         (&acme, &with_time),
     ] {
-        let mut stream = Http::at(node)
+        let mut stream = TestHttpClient::at(node)
             .with_tls(client)
             .events("prefix=acme/", Some(id))
             .await;
@@ -291,11 +291,15 @@ async fn tokens_have_times_instead_of_hashes(cluster: &Cluster, certificates: &C
     }
 }
 
-async fn narrowed_rules_end_streams_and_pulls(cluster: &Cluster, follower: u32, certificates: &Certificates) {
+async fn narrowed_rules_end_streams_and_pulls(
+    cluster: &TestCluster,
+    follower: u32,
+    certificates: &TestCertificates,
+) {
     let [acme, viewer] = ["acme", "viewer"].map(|name| certificates.client(name, SystemTime::now()));
     let node = cluster.address(follower);
     let replicator = cluster.replicator_address(follower);
-    let http = Http::at(node).with_tls(&acme);
+    let http = TestHttpClient::at(node).with_tls(&acme);
     let mut ending = Vec::new();
     for at in [node, replicator] {
         for (client, prefix, code) in [
@@ -310,7 +314,7 @@ async fn narrowed_rules_end_streams_and_pulls(cluster: &Cluster, follower: u32, 
     let mut kept = watch(node, &acme, "acme/", "").await.unwrap();
     let mut events = http.events("prefix=shared/acme/", None).await;
     let settings = json!({"start": "new", "prefixes": ["shared/acme/"]});
-    let pull = Consumer::new(&http, "narrowed")
+    let pull = ConsumerHttpClient::new(&http, "narrowed")
         .create(settings)
         .await
         .waiting_pull()
@@ -335,11 +339,13 @@ async fn narrowed_rules_end_streams_and_pulls(cluster: &Cluster, follower: u32, 
     tokio::time::timeout(Duration::from_secs(10), all_end)
         .await
         .expect("all end within 10 s");
-    let deletion = Consumer::new(&http, "narrowed").ask("DELETE", json!(null)).await;
-    let refused = deletion.problem(403, "FORBIDDEN").to_string();
+    let deletion = ConsumerHttpClient::new(&http, "narrowed")
+        .request("DELETE", json!(null))
+        .await;
+    let rejected = deletion.problem(403, "FORBIDDEN").to_string();
     assert!(
-        refused.contains("may: [consume, read], prefixes: [shared/acme/]}"),
-        "{refused}"
+        rejected.contains("may: [consume, read], prefixes: [shared/acme/]}"),
+        "{rejected}"
     );
     token_of(&mut kept, append_one(node, &acme, "acme/3").await.unwrap()).await;
 }

@@ -1,9 +1,9 @@
-//! While members of version 0.2.0 run, a limited client is refused rather than given too much.
+//! While members of version 0.2.0 run, a limited client is rejected rather than given too much.
 
 use std::time::SystemTime;
 
-use processes::cluster::Cluster;
-use processes::released::{Released, Version};
+use processes::cluster::TestCluster;
+use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
 use processes::{binaries, process};
 use raftlog_proto::v1::TransferLeadershipRequest;
@@ -13,9 +13,9 @@ use serde_json::Value;
 use tonic::Code;
 
 use super::super::submit;
-use super::{append_one, channel, is_refused, prepare, raftctl_arguments, watch};
+use super::{append_one, channel, is_rejected, prepare, raftctl_arguments, watch};
 
-/// The earlier version keeps such a rule in force when it refuses a file that limits it.
+/// The earlier version keeps such a rule in force when it rejects a file that limits it.
 const UNLIMITED: &str = "
 peers: require
 clients: allow
@@ -25,7 +25,7 @@ rules:
 ";
 
 /// Of two members, the other leads if this one does not.
-async fn make_leader(cluster: &Cluster, node: u32, admin: &TlsClient) {
+async fn make_leader(cluster: &TestCluster, node: u32, admin: &TlsClient) {
     eventually("a transfer of the leadership", async || {
         if cluster.leader().await == node {
             return Ok(());
@@ -43,7 +43,7 @@ async fn make_leader(cluster: &Cluster, node: u32, admin: &TlsClient) {
 
 #[test_support::test]
 async fn mixed_versions_fail_closed() {
-    let release = Released::unpack(Version::V0_2);
+    let release = ReleasedBinaries::unpack(ReleasedVersion::V0_2);
     let (mut cluster, certificates, _directory) = prepare(2, UNLIMITED).await;
     for node in cluster.numbers() {
         cluster.node(node).install_from(&release.path("raft-node"));
@@ -79,12 +79,12 @@ async fn mixed_versions_fail_closed() {
     for (leader, follower) in [(1, new), (2, old)] {
         make_leader(&cluster, leader, &ops).await;
         let before = append_own(follower).await;
-        is_refused(
+        is_rejected(
             &append_one(follower, &acme, "globex/1").await,
             Code::PermissionDenied,
             "prefixes: [globex/]",
         );
-        is_refused(
+        is_rejected(
             &submit(follower, &acme, "", 0).await,
             Code::PermissionDenied,
             "for all subjects",

@@ -12,29 +12,29 @@ const MEMBERS_PER_CPU: u32 = 7;
 static MEMBERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(MEMBERS_PER_CPU as usize * cpus()));
 
 thread_local! {
-    /// The room of the test that runs on this thread.
+    /// The permit of the test that runs on this thread.
     static OF_THIS_TEST: RefCell<Weak<SemaphorePermit<'static>>> = const { RefCell::new(Weak::new()) };
 }
 
 /// The permission to run a cluster, until this is dropped.
 #[derive(Debug)]
-pub struct Room {
+pub struct TestClusterPermit {
     _permit: Arc<SemaphorePermit<'static>>,
 }
 
-impl Room {
-    /// Waits for the room of two CPUs, or of the only one. A test whose own load is heavy takes it before it starts its cluster.
+impl TestClusterPermit {
+    /// Waits for the capacity of two CPUs, or of the only one. A test whose own load is heavy takes it before it starts its cluster.
     pub async fn for_heavy_load() -> Self {
         let cpus = if cpus() > 1 { 2 } else { 1 };
         Self::take(cpus * MEMBERS_PER_CPU).await
     }
 
-    /// Waits for the room of a cluster.
+    /// Waits until there is capacity for a cluster of this size.
     pub async fn for_members(members: u32) -> Self {
         Self::take(members.min(MEMBERS_PER_CPU)).await
     }
 
-    /// Further clusters of a test share the room that it has: tests that wait while they hold room could block each other.
+    /// Further clusters of a test share its permit: tests that wait while they hold a permit could deadlock.
     async fn take(members: u32) -> Self {
         if let Some(permit) = OF_THIS_TEST.with_borrow(Weak::upgrade) {
             return Self { _permit: permit };

@@ -8,21 +8,21 @@ use raftlog_proto::reason;
 use raftlog_proto::v1::AppendSubmission;
 use serde_json::{Value, json};
 
-use super::{Answer, value};
-use crate::drivers::Driver;
+use super::{RecordedAppendOutcome, value};
+use crate::drivers::SdkDriver;
 
 /// Shorter than many faults, so that calls time out.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-pub(super) struct ThroughSdk {
-    driver: Arc<Driver>,
+pub(super) struct SdkAccountClient {
+    driver: Arc<SdkDriver>,
     /// For each subject, the index of the last operation that was read. The next read begins there.
     last_read: BTreeMap<String, u64>,
 }
 
-impl ThroughSdk {
-    pub(super) fn new(driver: Driver) -> Self {
+impl SdkAccountClient {
+    pub(super) fn new(driver: SdkDriver) -> Self {
         Self {
             driver: Arc::new(driver),
             last_read: BTreeMap::new(),
@@ -33,20 +33,20 @@ impl ThroughSdk {
     pub(super) async fn read(&mut self, subject: &str) -> Option<(i64, u64)> {
         let from = self.last_read.get(subject).copied().unwrap_or_default();
         let call = json!({"call": "read", "subjects": [subject], "from": from});
-        let answer = self.driver.call(call, TIMEOUT).await;
-        let Some(last) = answer["operations"].as_array()?.last() else {
+        let response = self.driver.call(call, TIMEOUT).await;
+        let Some(last) = response["operations"].as_array()?.last() else {
             assert_eq!(
                 from, 0,
                 "a read of {subject} has missed an operation that an earlier read returned"
             );
-            return Some((0, number(&answer, "searched_through")));
+            return Some((0, number(&response, "searched_through")));
         };
         self.last_read.insert(subject.to_owned(), number(last, "index"));
         let data = last["data"].as_str().unwrap_or_default();
-        Some((value(data.as_bytes()), number(&answer, "searched_through")))
+        Some((value(data.as_bytes()), number(&response, "searched_through")))
     }
 
-    pub(super) async fn append(&self, submission: &AppendSubmission) -> Answer {
+    pub(super) async fn append(&self, submission: &AppendSubmission) -> RecordedAppendOutcome {
         let operations = submission.operations.iter();
         let operations: Vec<_> = operations
             .map(|it| json!({"subject": it.subject, "data": String::from_utf8_lossy(&it.data)}))
@@ -56,16 +56,16 @@ impl ThroughSdk {
             .map(|it| json!({"subject": it.subject, "unchanged_since": it.unchanged_since}))
             .collect();
         let call = json!({"call": "append", "operations": operations, "conditions": conditions});
-        let answer = self.driver.call(call, TIMEOUT).await;
-        match (answer["error"].as_str(), answer["appended"].as_str()) {
-            (None, _) => Answer::Committed(number(&answer, "first_index")),
-            (Some(reason::CONDITION_FAILED), Some("no")) => Answer::Conflict(
-                number(&answer, "index"),
-                answer["subject"].as_str().unwrap_or_default().to_owned(),
+        let response = self.driver.call(call, TIMEOUT).await;
+        match (response["error"].as_str(), response["appended"].as_str()) {
+            (None, _) => RecordedAppendOutcome::Committed(number(&response, "first_index")),
+            (Some(reason::CONDITION_FAILED), Some("no")) => RecordedAppendOutcome::Conflict(
+                number(&response, "index"),
+                response["subject"].as_str().unwrap_or_default().to_owned(),
             ),
-            (Some(_), Some("no")) => Answer::NotAppended,
-            (Some(_), Some("unknown")) => Answer::Unknown,
-            _ => panic!("an unexpected answer: {answer}"),
+            (Some(_), Some("no")) => RecordedAppendOutcome::NotAppended,
+            (Some(_), Some("unknown")) => RecordedAppendOutcome::Unknown,
+            _ => panic!("an unexpected answer: {response}"),
         }
     }
 }
