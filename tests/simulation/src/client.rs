@@ -18,7 +18,7 @@ use crate::submissions::SubmissionNumber;
 /// Number of a client: 0, 1, 2, ...
 pub(crate) type ClientNumber = u32;
 
-/// The identity of a client or a writer. Every other is anonymous.
+/// The identity of a client or a writer. Every second one is anonymous.
 pub(crate) fn submitter(number: u32) -> SubmitterIdentity {
     let identity = if number.is_multiple_of(2) {
         format!("cn:client-{number}")
@@ -30,7 +30,7 @@ pub(crate) fn submitter(number: u32) -> SubmitterIdentity {
 
 /// A submission in a request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Attempt {
+pub(crate) struct SimAppendAttempt {
     pub(crate) writer: u32,
     pub(crate) sequence: u64,
     pub(crate) number: SubmissionNumber,
@@ -43,7 +43,7 @@ pub(crate) struct Attempt {
 
 /// The session of a client, which ensures that its operations are appended once.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Session {
+pub(crate) enum SimClientSession {
     /// The client chose the ID.
     Named(Arc<str>),
     /// The cluster chooses the ID; `None` until the session is open.
@@ -53,13 +53,13 @@ pub(crate) enum Session {
 }
 
 #[derive(Debug)]
-pub(crate) struct Client {
-    pub(crate) session: Session,
+pub(crate) struct SimClient {
+    pub(crate) session: SimClientSession,
     next_sequence: u64,
     /// Unacknowledged operations by their sequence.
     pub(crate) pending: BTreeMap<u64, PendingOperation>,
     pub(crate) acknowledged: u64,
-    /// Whether its requests say which answers it has. Otherwise its session grows.
+    /// Whether the client's requests say which responses it has. Otherwise its session grows.
     pub(crate) acknowledges: bool,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct PendingOperation {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Request {
+pub(crate) enum SimClientRequest {
     /// Appends an operation.
     Operation {
         client: ClientNumber,
@@ -83,7 +83,7 @@ pub(crate) enum Request {
     /// Appends an operation of a concurrent caller of the client library.
     Shared(PlainOperation),
     /// Appends a submission of a writer.
-    Append(Attempt),
+    Append(SimAppendAttempt),
     /// Opens a session.
     OpenSession { client: ClientNumber },
     /// Reads. `floor` is the highest index that any client knew to be committed before the request.
@@ -92,8 +92,8 @@ pub(crate) enum Request {
     Measured { data: Bytes, sent: MonotonicTime },
 }
 
-impl Client {
-    pub(crate) fn new(session: Session, acknowledges: bool) -> Self {
+impl SimClient {
+    pub(crate) fn new(session: SimClientSession, acknowledges: bool) -> Self {
         Self {
             session,
             next_sequence: 1,
@@ -105,20 +105,20 @@ impl Client {
 
     /// Whether the client has to open a session first.
     pub(crate) fn needs_session(&self) -> bool {
-        self.session == Session::Opened(None)
+        self.session == SimClientSession::Opened(None)
     }
 
     /// Handles the expiry of the session. Pending operations may have been appended, so the client must not retry them in another
     /// session.
     pub(crate) fn session_expired(&mut self) {
-        self.session = Session::Opened(None);
+        self.session = SimClientSession::Opened(None);
         self.pending.clear();
     }
 
     fn session_id(&self) -> Option<Arc<str>> {
         match &self.session {
-            Session::Named(id) | Session::Opened(Some(id)) => Some(Arc::clone(id)),
-            Session::Opened(None) | Session::None => None,
+            SimClientSession::Named(id) | SimClientSession::Opened(Some(id)) => Some(Arc::clone(id)),
+            SimClientSession::Opened(None) | SimClientSession::None => None,
         }
     }
 
@@ -137,10 +137,10 @@ impl Client {
     }
 
     /// Creates a request for an operation if it is still pending.
-    pub(crate) fn request(&self, number: ClientNumber, sequence: u64) -> Option<Request> {
+    pub(crate) fn request(&self, number: ClientNumber, sequence: u64) -> Option<SimClientRequest> {
         let lowest = self.pending.keys().next().copied()?;
         let operation = self.pending.get(&sequence)?;
-        Some(Request::Operation {
+        Some(SimClientRequest::Operation {
             client: number,
             sequence,
             data: operation.data.clone(),
@@ -150,7 +150,7 @@ impl Client {
     }
 }
 
-impl Request {
+impl SimClientRequest {
     pub(crate) fn submitter(&self) -> SubmitterIdentity {
         match self {
             Self::Operation { client, .. } => submitter(*client),

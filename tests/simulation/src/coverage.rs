@@ -6,11 +6,11 @@ macro_rules! events {
     ($($variant:ident $text:literal,)*) => {
         /// An event to count.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Seen {
+        pub enum CoveragePoint {
             $(#[doc = $text] $variant,)*
         }
 
-        impl Seen {
+        impl CoveragePoint {
             /// All events, in the order of the table.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
@@ -61,7 +61,7 @@ events! {
     RolledBack "fault: process restarted as the earlier version",
     NodeStarted "node: started",
     NodeStopped "node: stopped itself after a disk error",
-    NodeRefused "node: refused a corrupt directory",
+    NodeRejected "node: refused a corrupt directory",
     Compared "node: running hash compared on demand",
     MinorityStopped "node: stopped in the minority",
     NodeSuspect "node: came back with a suspect tail",
@@ -72,8 +72,8 @@ events! {
     Elected "election: won",
     ElectedByTransfer "election: won by transfer",
     Campaigned "election: candidate asks for votes",
-    PreVoteRefused "election: pre-vote refused",
-    VoteRefused "election: vote refused",
+    PreVoteRejected "election: pre-vote refused",
+    VoteRejected "election: vote refused",
     VoteGranted "election: vote granted",
     VoteGrantedIfAll "election: vote granted if all grant it",
     SteppedDown "leader: stepped down",
@@ -82,9 +82,9 @@ events! {
     MadeWayForDisk "leader: handed over for want of a good disk",
     MadeWayForExecution "leader: handed over for want of an executor",
     TransferDone "leader: transfer succeeded",
-    TransferRefused "leader: transfer refused or given up",
+    TransferRejected "leader: transfer refused or given up",
     ChangeDone "members: change made",
-    ChangeRefused "members: change refused or given up",
+    ChangeRejected "members: change refused or given up",
     Joint "members: joint configuration in force",
     ConfigurationRewound "members: configuration rewound",
     LeaderRemoved "members: leader removed itself",
@@ -96,7 +96,7 @@ events! {
     LevelRewound "level: rewound with its entry",
     LevelFromSnapshot "level: came with a leader's snapshot",
     LeftBehind "level: member of the earlier version left behind",
-    VersionRefused "level: directory refused by the earlier version",
+    VersionRejected "level: directory refused by the earlier version",
     ReplicatorTooOld "level: replicator of the earlier version not fed",
     LogTruncated "log: tail replaced",
     LogShortened "log: tail without fsync lost in a crash",
@@ -106,10 +106,10 @@ events! {
     SegmentRecycled "log: dropped segment used again",
     Compacted "log: compacted",
     LogFull "log: leader told that it is full",
-    RefusedNotLeader "client: refused, not the leader",
-    RefusedNotAppended "client: refused, not appended",
-    RefusedBackpressure "client: refused, too much under way",
-    RefusedDiskFull "client: refused, disk full",
+    RejectedNotLeader "client: refused, not the leader",
+    RejectedNotAppended "client: refused, not appended",
+    RejectedBackpressure "client: refused, too much under way",
+    RejectedDiskFull "client: refused, disk full",
     SnapshotOrdered "snapshot: requested from a replicator",
     SnapshotTaken "snapshot: taken",
     Restored "snapshot: restored to a replicator",
@@ -118,9 +118,9 @@ events! {
     StartedFromSnapshot "snapshot: a log begun behind a leader's",
     LogKeptForMember "snapshot: log kept for a member that catches up",
     StartedOver "snapshot: a stream started over",
-    RefusedLogFull "client: refused, log full",
-    RefusedExpired "client: refused, session expired",
-    RefusedForgotten "client: refused, sequence forgotten",
+    RejectedLogFull "client: refused, log full",
+    RejectedExpired "client: refused, session expired",
+    RejectedForgotten "client: refused, sequence forgotten",
     AnswersForgotten "session: answers forgotten for lack of memory",
     LeadershipLost "client: outcome unknown, leadership lost",
     AnswerLost "client: answer lost",
@@ -158,7 +158,7 @@ events! {
     ReadByReplicator "read: linearizable through a replicator",
     ReadByLease "read: answered by a leader under its lease",
     ReadByRound "read: answered by a leader after a round",
-    ReadRefused "read: refused",
+    ReadRejected "read: refused",
     ExecutedPart "replicator: executed a part of a submission",
     SnapshotInSubmission "replicator: asked for a snapshot in a submission",
     HistoryDropped "replicator: history dropped",
@@ -175,7 +175,7 @@ events! {
     RecoveredBehindReplicator "history: node recovered behind its replicator",
     CaughtUpWhileCrowded "history: taken over on a full, shared volume",
     HistoryCopied "history: operations copied from another member",
-    CopyRefused "history: source of a copy has nothing",
+    CopyRejected "history: source of a copy has nothing",
     CopyShort "history: answer to a copy cut short",
     CopyLate "history: answer to a copy late",
     CopyLost "history: answer to a copy lost",
@@ -215,7 +215,7 @@ events! {
     TableFromSnapshot "consumers: table came with a leader's snapshot",
     CommandCommitted "consumers: command committed and answered",
     CommandInterrupted "consumers: command with an unknown outcome",
-    CommandRefusedFull "consumers: command refused, log or disk full",
+    CommandRejectedFull "consumers: command refused, log or disk full",
     Leased "consumers: first attempt leased",
     LeasedAgain "consumers: leased again after a failure",
     WorkerCrashed "consumers: worker crashed with a lease",
@@ -267,31 +267,31 @@ events! {
     MachineQueried "state machine: register read",
     ReplicatorStarted "replicator: started",
     ReplicatorStopped "replicator: stopped itself after a disk error",
-    ReplicatorRefused "replicator: refused a corrupt directory",
+    ReplicatorRejected "replicator: refused a corrupt directory",
 }
 
 /// The count of each event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Coverage {
+pub struct SimCoverage {
     counts: Vec<u64>,
 }
 
-impl Default for Coverage {
+impl Default for SimCoverage {
     fn default() -> Self {
         Self {
-            counts: vec![0; Seen::ALL.len()],
+            counts: vec![0; CoveragePoint::ALL.len()],
         }
     }
 }
 
-impl Coverage {
+impl SimCoverage {
     /// Counts an event.
-    pub fn count(&mut self, seen: Seen) {
+    pub fn count(&mut self, seen: CoveragePoint) {
         self.counts[seen as usize] += 1;
     }
 
     /// The number of occurrences of an event.
-    pub fn of(&self, seen: Seen) -> u64 {
+    pub fn of(&self, seen: CoveragePoint) -> u64 {
         self.counts[seen as usize]
     }
 
@@ -305,7 +305,7 @@ impl Coverage {
     /// Renders a line for each event.
     pub fn table(&self) -> String {
         let mut table = String::new();
-        for &seen in Seen::ALL {
+        for &seen in CoveragePoint::ALL {
             let count = self.of(seen);
             let never = if count == 0 { "   never" } else { "" };
             let _ = writeln!(table, "{:<52}{count:>12}{never}", seen.name());
@@ -320,11 +320,14 @@ mod tests {
 
     #[test]
     fn table_marks_events_that_never_occur() {
-        let mut one = Coverage::default();
-        one.count(Seen::Elected);
+        let mut one = SimCoverage::default();
+        one.count(CoveragePoint::Elected);
         let mut both = one.clone();
         both.add(&one);
-        assert_eq!((both.of(Seen::Elected), both.of(Seen::Cut)), (2, 0));
+        assert_eq!(
+            (both.of(CoveragePoint::Elected), both.of(CoveragePoint::Cut)),
+            (2, 0)
+        );
         let table = both.table();
         assert!(
             table

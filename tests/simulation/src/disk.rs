@@ -12,17 +12,17 @@ use rand_chacha::ChaCha8Rng;
 
 /// Corruption of the content of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Corruption {
+pub(crate) enum SimDiskCorruption {
     None,
     /// A process has to detect it at startup, and may refuse to start.
-    Evident,
+    Detectable,
     /// It may look like an incomplete write of the last batch.
     LooksUnwritten,
 }
 
 /// A disk with a queue of operations.
 #[derive(Debug)]
-pub(crate) struct QueuedDisk {
+pub(crate) struct SimDisk {
     pub(crate) content: MemoryDisk,
     /// The space that other files leave.
     limit_bytes: u64,
@@ -32,18 +32,18 @@ pub(crate) struct QueuedDisk {
     fails_next: bool,
     /// Whether an operation has failed since the process started, which allows the process to stop.
     pub(crate) has_failed: bool,
-    pub(crate) corruption: Corruption,
+    pub(crate) corruption: SimDiskCorruption,
 }
 
 /// The result of the next operation.
-pub(crate) enum Completion {
+pub(crate) enum SimDiskCompletion {
     Done(DiskOpId, Result<DiskOpOutcome, DiskError>),
     /// The disk is stalled until that time.
     Later(MonotonicTime),
     Nothing,
 }
 
-impl QueuedDisk {
+impl SimDisk {
     pub(crate) fn new(volume_bytes: u64) -> Self {
         Self {
             content: MemoryDisk::new(volume_bytes),
@@ -53,7 +53,7 @@ impl QueuedDisk {
             stalled_until: MonotonicTime(0),
             fails_next: false,
             has_failed: false,
-            corruption: Corruption::None,
+            corruption: SimDiskCorruption::None,
         }
     }
 
@@ -71,11 +71,11 @@ impl QueuedDisk {
     }
 
     pub(crate) fn is_corrupt(&self) -> bool {
-        self.corruption > Corruption::None
+        self.corruption > SimDiskCorruption::None
     }
 
     /// Records corruption in addition to earlier corruption.
-    pub(crate) fn corrupt(&mut self, corruption: Corruption) {
+    pub(crate) fn corrupt(&mut self, corruption: SimDiskCorruption) {
         self.corruption = self.corruption.max(corruption);
     }
 
@@ -92,7 +92,7 @@ impl QueuedDisk {
     /// Deletes all files.
     pub(crate) fn wipe(&mut self) {
         self.content.wipe();
-        self.corruption = Corruption::None;
+        self.corruption = SimDiskCorruption::None;
     }
 
     /// Number of operations in the queue.
@@ -111,12 +111,12 @@ impl QueuedDisk {
     }
 
     /// Executes the first operation in the queue.
-    pub(crate) fn complete(&mut self, now: MonotonicTime, random: &mut ChaCha8Rng) -> Completion {
+    pub(crate) fn complete(&mut self, now: MonotonicTime, random: &mut ChaCha8Rng) -> SimDiskCompletion {
         if now < self.stalled_until {
-            return Completion::Later(self.stalled_until);
+            return SimDiskCompletion::Later(self.stalled_until);
         }
         let Some((id, op)) = self.queue.pop_front() else {
-            return Completion::Nothing;
+            return SimDiskCompletion::Nothing;
         };
         let changes = !matches!(
             op,
@@ -129,12 +129,12 @@ impl QueuedDisk {
                 kind: DiskErrorKind::Failed,
                 message: "injected write error".to_owned(),
             };
-            return Completion::Done(id, Err(error));
+            return SimDiskCompletion::Done(id, Err(error));
         }
         if self.lacks_space_to_replace(&op) {
             self.content.fail_next(DiskErrorKind::Full);
         }
-        Completion::Done(id, self.content.execute(&op))
+        SimDiskCompletion::Done(id, self.content.execute(&op))
     }
 
     pub(crate) fn stall(&mut self, until: MonotonicTime) {

@@ -10,14 +10,14 @@ use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_storage::DataFileName;
 
 use crate::secrets;
-use crate::submissions::Submissions;
-use crate::verdict::{Verdict, demand};
+use crate::submissions::SubmissionChecker;
+use crate::violation::{InvariantResult, check_invariant};
 
 const UNCHANGED: &str = "an erasure changes nothing else";
 
 /// The committed erasures.
 #[derive(Debug, Default)]
-pub(crate) struct Erasures {
+pub(crate) struct ErasureChecker {
     /// The last `$erase` operation, or 0.
     pub(crate) last: OperationIndex,
     /// The first erasure that has selected each operation.
@@ -27,14 +27,14 @@ pub(crate) struct Erasures {
     by_secret: BTreeMap<String, OperationIndex>,
 }
 
-impl Erasures {
-    /// Takes the next committed operation, which `submissions` has already.
+impl ErasureChecker {
+    /// Records the next committed operation, which `submissions` has already.
     pub(crate) fn commit(
         &mut self,
         index: OperationIndex,
         term: Term,
         data: &[u8],
-        submissions: &Submissions,
+        submissions: &SubmissionChecker,
     ) {
         let previous = self.positions.get(&(index - 1)).map_or(0, |(_, hash)| *hash);
         self.positions
@@ -68,10 +68,14 @@ impl Erasures {
         self.erased_by.get(&index).is_some_and(|by| *by <= through)
     }
 
-    /// Only a committed erasure makes a stub, and that keeps everything but the data and the headers.
-    pub(crate) fn stub(&self, stub: &LogOperation, submissions: &Submissions) -> Verdict {
-        let index = stub.index;
-        demand(self.is_erased(index, self.last), UNCHANGED, || {
+    /// Only a committed erasure makes a tombstone, and that keeps everything but the data and the headers.
+    pub(crate) fn check_tombstone(
+        &self,
+        tombstone: &LogOperation,
+        submissions: &SubmissionChecker,
+    ) -> InvariantResult {
+        let index = tombstone.index;
+        check_invariant(self.is_erased(index, self.last), UNCHANGED, || {
             format!("operation {index} is a stub, but no committed erasure selects it")
         })?;
         let mut attributes = submissions.attributes_of(index).cloned();
@@ -88,14 +92,14 @@ impl Erasures {
             attributes,
             is_erased: true,
         };
-        demand(*stub == expected, UNCHANGED, || {
-            format!("a replicator has {stub:?} instead of {expected:?}")
+        check_invariant(*tombstone == expected, UNCHANGED, || {
+            format!("a replicator has {tombstone:?} instead of {expected:?}")
         })
     }
 
-    /// The last erasure that a replicator obeys is committed.
-    pub(crate) fn obeyed(&self, erasure: OperationIndex) -> Verdict {
-        demand(erasure <= self.last, "only committed erasures are obeyed", || {
+    /// The last erasure that a replicator has applied is committed.
+    pub(crate) fn check_applied(&self, erasure: OperationIndex) -> InvariantResult {
+        check_invariant(erasure <= self.last, "only committed erasures are obeyed", || {
             format!(
                 "a replicator obeys erasure {erasure}, and the last committed one is {}",
                 self.last
@@ -104,9 +108,9 @@ impl Erasures {
     }
 
     /// A replicator with this commit index returns no erased data.
-    pub(crate) fn fetched(&self, operation: &LogOperation, commit: OperationIndex) -> Verdict {
+    pub(crate) fn fetched(&self, operation: &LogOperation, commit: OperationIndex) -> InvariantResult {
         let index = operation.index;
-        demand(
+        check_invariant(
             operation.is_erased || !self.is_erased(index, commit),
             "no read returns erased data",
             || {
@@ -124,12 +128,12 @@ impl Erasures {
         process: &str,
         found: &[(DataFileName, String)],
         reported: OperationIndex,
-    ) -> Verdict {
+    ) -> InvariantResult {
         for (file, secret) in found {
             let Some(index) = self.by_secret.get(secret) else {
                 continue;
             };
-            demand(
+            check_invariant(
                 !self.is_erased(*index, reported),
                 "no file has data that are reported as erased",
                 || {

@@ -2,7 +2,7 @@
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub enum SimFault {
     /// The power of a pod fails. Each sector that its disks had not fsynced may be lost.
     PowerFailure,
     /// The power of all pods fails at the same time.
@@ -32,7 +32,7 @@ pub enum Fault {
     /// A write or its fsync fails.
     WriteError,
     /// Bytes on a disk change while its process is stopped. Affects only a minority of the nodes during a run.
-    Rot,
+    BitRot,
     /// A disk is lost. Affects only a minority of the nodes during a run.
     Wipe,
     /// An executor is slow.
@@ -50,14 +50,14 @@ pub enum Fault {
     /// A node or a replicator restarts with another version. With this fault, the cluster starts with two versions.
     Upgrade,
     /// The leader loses its followers step by step and notices it late.
-    Ambush,
+    StaleLeader,
     /// The process of a state machine is killed.
     MachineKill,
     /// The process of a state machine is killed and loses its state.
     MachineWipe,
 }
 
-impl Fault {
+impl SimFault {
     /// All faults.
     pub const ALL: &[Self] = &[
         Self::PowerFailure,
@@ -74,7 +74,7 @@ impl Fault {
         Self::DiskStall,
         Self::DiskFull,
         Self::WriteError,
-        Self::Rot,
+        Self::BitRot,
         Self::Wipe,
         Self::SlowExecutor,
         Self::Transfer,
@@ -83,7 +83,7 @@ impl Fault {
         Self::LogLoss,
         Self::Forgery,
         Self::Upgrade,
-        Self::Ambush,
+        Self::StaleLeader,
         Self::MachineKill,
         Self::MachineWipe,
     ];
@@ -105,7 +105,7 @@ impl Fault {
             Self::DiskStall => "disk-stall",
             Self::DiskFull => "disk-full",
             Self::WriteError => "write-error",
-            Self::Rot => "rot",
+            Self::BitRot => "rot",
             Self::Wipe => "wipe",
             Self::SlowExecutor => "slow-executor",
             Self::Transfer => "transfer",
@@ -114,7 +114,7 @@ impl Fault {
             Self::LogLoss => "log-loss",
             Self::Forgery => "forgery",
             Self::Upgrade => "upgrade",
-            Self::Ambush => "ambush",
+            Self::StaleLeader => "ambush",
             Self::MachineKill => "machine-kill",
             Self::MachineWipe => "machine-wipe",
         }

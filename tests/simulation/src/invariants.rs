@@ -1,6 +1,6 @@
 //! The invariants of every run, named as in the Raft paper where possible.
 //!
-//! [`Invariants`] receives the observed changes of a cluster and checks each of them against earlier observations. The cost of a check
+//! [`InvariantChecker`] receives the observed changes of a cluster and checks each of them against earlier observations. The cost of a check
 //! depends on the change, not on the size of the cluster's state. The checks do not use the algorithms of the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,15 +17,15 @@ use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 
-use crate::erasures::Erasures;
-use crate::for_all::{ForAll, SeenProgress};
-use crate::machine::{State, output, register_of};
-use crate::submissions::{Submissions, is_tick};
-use crate::verdict::{Verdict, demand};
+use crate::erasures::ErasureChecker;
+use crate::leader_execution::{LeaderExecutionChecker, ObservedExecutionProgress};
+use crate::machine::{RegisterMachineState, output, register_of};
+use crate::submissions::{SubmissionChecker, is_tick};
+use crate::violation::{InvariantResult, check_invariant};
 
-/// An observed answer of a state machine.
+/// An observed response of a state machine.
 #[derive(Debug, Clone, Copy)]
-pub struct SeenRegister {
+pub struct ObservedRegisterRead {
     /// The register that was read.
     pub register: u8,
     /// The operation that wrote it last.
@@ -34,7 +34,7 @@ pub struct SeenRegister {
 
 /// An observed log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SeenEntry {
+pub struct ObservedLogEntry {
     /// Log index.
     pub index: LogIndex,
     /// Term of the entry.
@@ -46,7 +46,7 @@ pub struct SeenEntry {
     /// Running hash up to the entry.
     pub running_hash: u64,
     /// The operations in the entry.
-    pub operations: Vec<SeenOperation>,
+    pub operations: Vec<ObservedOperation>,
     /// The entry's content from feature level 3 on.
     pub submission: Option<Submission>,
     /// The last executed operation, if the entry is a mark of execution progress.
@@ -57,7 +57,7 @@ pub struct SeenEntry {
 
 /// An observed operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SeenOperation {
+pub struct ObservedOperation {
     /// Data of the operation, which are unique in the simulation.
     pub data: Bytes,
     /// Client ID and sequence, for the first operation of a submission.
@@ -66,7 +66,7 @@ pub struct SeenOperation {
 
 /// The observed log of a member.
 #[derive(Debug, Default)]
-struct SeenLog {
+struct ObservedRaftLog {
     terms: Vec<Term>,
     persisted: LogIndex,
     commit: LogIndex,
@@ -86,7 +86,7 @@ struct SeenLog {
     corrupt: Vec<Term>,
 }
 
-impl SeenLog {
+impl ObservedRaftLog {
     fn last(&self) -> LogIndex {
         LogIndex(self.terms.len() as u64)
     }
@@ -121,7 +121,7 @@ fn term_at(terms: &[Term], index: LogIndex) -> Option<Term> {
 
 /// The observed replicated state after a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SeenState {
+pub struct ObservedReplicatedState {
     /// The feature level in force.
     pub feature_level: FeatureLevel,
     /// The first operation with attributes, and the hash over all attributes.
@@ -148,7 +148,7 @@ pub struct SeenState {
 
 /// The observed base of a log: the last entry that a snapshot replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SeenBase {
+pub struct ObservedLogBase {
     /// Log index of the entry.
     pub index: LogIndex,
     /// Term of the entry.
@@ -161,15 +161,15 @@ pub struct SeenBase {
 
 /// A committed entry. `in_term` is the term of the member that committed it first.
 #[derive(Debug)]
-struct Committed {
+struct ObservedCommit {
     term: Term,
     in_term: Term,
 }
 
 /// The observed executions of a replicator.
 #[derive(Debug, Default)]
-struct SeenExecutions {
-    life: u64,
+struct ObservedExecutions {
+    incarnation: u64,
     last: OperationIndex,
     /// Indexes of the snapshots that the replicator was offered. It may have restored any of them.
     offered: BTreeSet<OperationIndex>,
@@ -179,33 +179,33 @@ struct SeenExecutions {
 
 /// The observations of a cluster that later checks need.
 #[derive(Debug, Default)]
-pub struct Invariants {
+pub struct InvariantChecker {
     leaders: BTreeMap<Term, MemberId>,
-    entries: BTreeMap<(LogIndex, Term), SeenEntry>,
-    replicated_states: BTreeMap<(LogIndex, Term), SeenState>,
-    logs: BTreeMap<MemberId, SeenLog>,
-    committed: Vec<Committed>,
-    operations: Vec<SeenOperation>,
+    entries: BTreeMap<(LogIndex, Term), ObservedLogEntry>,
+    replicated_states: BTreeMap<(LogIndex, Term), ObservedReplicatedState>,
+    logs: BTreeMap<MemberId, ObservedRaftLog>,
+    committed: Vec<ObservedCommit>,
+    operations: Vec<ObservedOperation>,
     by_data: BTreeMap<Bytes, OperationIndex>,
     by_session: BTreeMap<(Arc<str>, u64), OperationIndex>,
-    executions: BTreeMap<NodeNumber, SeenExecutions>,
+    executions: BTreeMap<NodeNumber, ObservedExecutions>,
     /// For runs in which only the leader's replicator executes.
-    for_all: ForAll,
+    leader_execution: LeaderExecutionChecker,
     /// Expected state of the state machines after each operation, starting with the empty state.
-    states: Vec<State>,
-    pub(crate) submissions: Submissions,
-    pub(crate) erasures: Erasures,
+    states: Vec<RegisterMachineState>,
+    pub(crate) submissions: SubmissionChecker,
+    pub(crate) erasures: ErasureChecker,
     /// Number of committed outputs.
     pub(crate) outputs: u64,
     /// Committed checkpoints of consumers that are not checked yet.
     pub(crate) checkpoints: Vec<Arc<ReplicatedTableDelta>>,
 }
 
-impl Invariants {
+impl InvariantChecker {
     /// For a cluster that keeps this many idempotency keys.
     pub fn new(keys_max: usize) -> Self {
         Self {
-            submissions: Submissions::new(keys_max),
+            submissions: SubmissionChecker::new(keys_max),
             ..Self::default()
         }
     }
@@ -217,10 +217,10 @@ impl Invariants {
         member: MemberId,
         version: LogIndex,
         is_configuration: Option<bool>,
-    ) -> Verdict {
+    ) -> InvariantResult {
         let last = self.known(member).0;
         let is_in_log = version <= last && is_configuration != Some(false);
-        demand(is_in_log, "the configuration in force is in the log", || {
+        check_invariant(is_in_log, "the configuration in force is in the log", || {
             format!("{member} uses configuration {version}, which is not in its log; the log ends at {last}")
         })
     }
@@ -239,7 +239,12 @@ impl Invariants {
 
     /// A leader raises the feature level only after every member, including learners and leaving voters, has run a node and a replicator
     /// that support it.
-    pub fn raised(&self, leader: MemberId, level: FeatureLevel, configuration: &MembershipConfig) -> Verdict {
+    pub fn raised(
+        &self,
+        leader: MemberId,
+        level: FeatureLevel,
+        configuration: &MembershipConfig,
+    ) -> InvariantResult {
         let supports = |member| {
             self.logs
                 .get(&member)
@@ -247,7 +252,7 @@ impl Invariants {
         };
         let mut members = configuration.members().iter().map(|member| member.id);
         let unsupporting = members.find(|&member| supports(member) < Some(level));
-        demand(
+        check_invariant(
             unsupporting.is_none(),
             "all members support the feature level",
             || {
@@ -265,8 +270,8 @@ impl Invariants {
         member: MemberId,
         last: LogPosition,
         supports: FeatureLevelRange,
-        replicated_state: impl FnOnce() -> SeenState,
-    ) -> Verdict {
+        replicated_state: impl FnOnce() -> ObservedReplicatedState,
+    ) -> InvariantResult {
         let LogPosition { index, term } = last;
         let log = self.logs.entry(member).or_default();
         if log.applied_through.replace((index, term)) == Some((index, term)) {
@@ -274,7 +279,7 @@ impl Invariants {
         }
         let replicated_state = replicated_state();
         let level = replicated_state.feature_level;
-        demand(
+        check_invariant(
             level <= supports.max(),
             "the version supports the feature level",
             || format!("{member} is at feature level {level} and supports {supports}"),
@@ -283,7 +288,7 @@ impl Invariants {
             .replicated_states
             .entry((index, term))
             .or_insert_with(|| replicated_state.clone());
-        demand(*first == replicated_state, "equal logs give equal states", || {
+        check_invariant(*first == replicated_state, "equal logs give equal states", || {
             format!(
                 "after entry {index} of term {term}, {member} has {replicated_state:?}, but another member {first:?}"
             )
@@ -342,14 +347,14 @@ impl Invariants {
     }
 
     /// A committed operation.
-    pub fn operation(&self, index: OperationIndex) -> Option<&SeenOperation> {
+    pub fn operation(&self, index: OperationIndex) -> Option<&ObservedOperation> {
         self.operations
             .get(usize::try_from(index.0.checked_sub(1)?).ok()?)
     }
 
     /// Election safety: at most one leader can be elected in a given term (Raft 5.2). Leader completeness: a committed entry is present in
     /// the logs of the leaders of all higher terms (Raft 5.4).
-    pub fn leads(&mut self, member: MemberId, term: Term) -> Verdict {
+    pub fn leads(&mut self, member: MemberId, term: Term) -> InvariantResult {
         let log = self.logs.entry(member).or_default();
         if log.leads == Some(term) {
             return Ok(());
@@ -364,14 +369,14 @@ impl Invariants {
         self.logs.entry(member).or_default().leads = None;
     }
 
-    fn election_safety(&mut self, member: MemberId, term: Term) -> Verdict {
+    fn election_safety(&mut self, member: MemberId, term: Term) -> InvariantResult {
         let first = *self.leaders.entry(term).or_insert(member);
-        demand(first == member, "election safety", || {
+        check_invariant(first == member, "election safety", || {
             format!("{first} and {member} both lead in term {term}")
         })
     }
 
-    fn leader_completeness(&self, member: MemberId, term: Term) -> Verdict {
+    fn leader_completeness(&self, member: MemberId, term: Term) -> InvariantResult {
         let earlier = self.committed.partition_point(|entry| entry.in_term < term);
         let (Some(last), Some(log)) = (
             earlier.checked_sub(1).and_then(|at| self.committed.get(at)),
@@ -381,7 +386,7 @@ impl Invariants {
         };
         // By log matching, a log with the last committed entry contains all of them.
         let holds = log.term_at(LogIndex(earlier as u64)) == Some(last.term);
-        demand(holds, "leader completeness", || {
+        check_invariant(holds, "leader completeness", || {
             format!(
                 "{member} leads in term {term} without entry {earlier} of term {}, which was committed in term {}",
                 last.term, last.in_term
@@ -390,7 +395,7 @@ impl Invariants {
     }
 
     /// Log matching: if two logs contain an entry with the same index and term, they are identical up to that entry (Raft 5.3).
-    pub fn appended(&mut self, member: MemberId, entry: &SeenEntry) -> Verdict {
+    pub fn appended(&mut self, member: MemberId, entry: &ObservedLogEntry) -> InvariantResult {
         let log = self.logs.entry(member).or_default();
         let index = entry.index;
         let term = entry.term;
@@ -398,29 +403,29 @@ impl Invariants {
         let previous = log.terms.last().copied().unwrap_or(Term(0));
         log.terms.push(term);
         let follows = index == last + 1 && entry.previous_term == previous && term >= previous;
-        demand(follows, "log matching", || {
+        check_invariant(follows, "log matching", || {
             format!("{member} appends entry {index} of term {term} after entry {last} of term {previous}")
         })?;
         let first = self.entries.entry((index, term)).or_insert_with(|| entry.clone());
-        demand(first == entry, "log matching", || {
+        check_invariant(first == entry, "log matching", || {
             format!("{member} holds {entry:?}, but another member {first:?}")
         })
     }
 
     /// Leader append-only: a leader never overwrites or deletes entries in its log (Raft 5.3). And no member truncates entries that it
     /// knows to be committed.
-    pub fn truncated(&mut self, member: MemberId, from: LogIndex) -> Verdict {
+    pub fn truncated(&mut self, member: MemberId, from: LogIndex) -> InvariantResult {
         let log = self.logs.entry(member).or_default();
         log.terms
             .truncate(usize::try_from(from.0.saturating_sub(1)).unwrap_or(usize::MAX));
         log.persisted = log.persisted.min(from.saturating_sub(1));
-        demand(log.leads.is_none(), "leader append-only", || {
+        check_invariant(log.leads.is_none(), "leader append-only", || {
             format!(
                 "{member} truncates its log at entry {from} while it leads in term {:?}",
                 log.leads
             )
         })?;
-        demand(from > log.commit, "state machine safety", || {
+        check_invariant(from > log.commit, "state machine safety", || {
             format!(
                 "{member} truncates its log at entry {from}, but has committed entry {}",
                 log.commit
@@ -430,37 +435,37 @@ impl Invariants {
 
     /// Snapshots contain exactly the committed entries (Raft 7): a log that starts from a snapshot continues after committed entries. And
     /// the log of a leader never starts from a snapshot.
-    pub fn starts_from_snapshot(&mut self, member: MemberId, index: LogIndex, term: Term) -> Verdict {
+    pub fn starts_from_snapshot(&mut self, member: MemberId, index: LogIndex, term: Term) -> InvariantResult {
         let until = usize::try_from(index.0).unwrap_or(usize::MAX);
         let committed = self.committed.get(..until).unwrap_or_default();
         let last = committed.last().map(|entry| entry.term);
-        demand(last == Some(term), "snapshots contain committed entries", || {
+        check_invariant(last == Some(term), "snapshots contain committed entries", || {
             format!(
                 "{member} starts from a snapshot up to entry {index} of term {term}, but the committed term is {last:?}"
             )
         })?;
         let log = self.logs.entry(member).or_default();
         log.terms = committed.iter().map(|entry| entry.term).collect();
-        demand(log.leads.is_none(), "leader append-only", || {
+        check_invariant(log.leads.is_none(), "leader append-only", || {
             format!("{member} starts from a snapshot while it leads")
         })
     }
 
     /// The base of a compacted log is a committed entry, with the operation index and the running hash of all operations up to it.
-    pub fn compacted(&mut self, member: MemberId, base: &SeenBase) -> Verdict {
+    pub fn compacted(&mut self, member: MemberId, base: &ObservedLogBase) -> InvariantResult {
         let committed = base
             .index
             .checked_sub(1)
             .and_then(|at| self.committed.get(usize::try_from(at.0).ok()?));
         let entry = committed.and_then(|committed| self.entries.get(&(base.index, committed.term)));
-        let expected = entry.map(|entry| SeenBase {
+        let expected = entry.map(|entry| ObservedLogBase {
             index: entry.index,
             term: entry.term,
             operation_index: entry.operation_index,
             running_hash: entry.running_hash,
         });
         // The base is 0 if the snapshot was corrupt and the log is still complete.
-        demand(
+        check_invariant(
             base.index == LogIndex(0) || expected == Some(*base),
             "snapshots contain committed entries",
             || format!("the log of {member} starts after {base:?}, but the committed entry is {expected:?}"),
@@ -476,9 +481,14 @@ impl Invariants {
 
     /// A session expires only after more than `sessions_max` other sessions were used, each with at least an entry. Uncommitted entries
     /// count as well.
-    pub fn expired(&self, sessions_max: usize) -> Verdict {
-        let longest = self.logs.values().map(SeenLog::last).max().unwrap_or(LogIndex(0));
-        demand(
+    pub fn expired(&self, sessions_max: usize) -> InvariantResult {
+        let longest = self
+            .logs
+            .values()
+            .map(ObservedRaftLog::last)
+            .max()
+            .unwrap_or(LogIndex(0));
+        check_invariant(
             longest > LogIndex(sessions_max as u64),
             "sessions are kept",
             || {
@@ -491,8 +501,8 @@ impl Invariants {
 
     /// A leader whose disk lags behind a majority steps down: it leads for at most `timeout`, its maximum election timeout, without the
     /// committed entries on disk.
-    pub fn leads_with_stalled_disk(node: NodeNumber, behind: Duration, timeout: Duration) -> Verdict {
-        demand(
+    pub fn leads_with_stalled_disk(node: NodeNumber, behind: Duration, timeout: Duration) -> InvariantResult {
+        check_invariant(
             behind < timeout,
             "a leader with a stalled disk steps down",
             || {
@@ -504,10 +514,10 @@ impl Invariants {
     }
 
     /// A replicator restores only snapshots of committed operations.
-    pub fn restores(&mut self, node: NodeNumber, index: OperationIndex) -> Verdict {
+    pub fn restores(&mut self, node: NodeNumber, index: OperationIndex) -> InvariantResult {
         let committed = self.operations();
         self.executions.entry(node).or_default().offered.insert(index);
-        demand(index <= committed, "snapshots contain committed entries", || {
+        check_invariant(index <= committed, "snapshots contain committed entries", || {
             format!(
                 "replicator {node} restores a snapshot up to index {index}, but only {committed} operations are committed"
             )
@@ -515,14 +525,14 @@ impl Invariants {
     }
 
     /// A node copies only committed operations. Its replicator may execute them, although they are not on the node's disk.
-    pub fn copied(&mut self, node: NodeNumber, copy: &LogOperation) -> Verdict {
+    pub fn copied(&mut self, node: NodeNumber, copy: &LogOperation) -> InvariantResult {
         let index = copy.index;
         let seen = self.executions.entry(node).or_default();
         seen.persisted = seen.persisted.max(index);
         let is_committed = self
             .operation(index)
             .is_some_and(|operation| copy.is_erased || operation.data == copy.data);
-        demand(is_committed, "only committed operations are copied", || {
+        check_invariant(is_committed, "only committed operations are copied", || {
             format!("node {node} copies an operation at index {index} that is not committed there")
         })?;
         self.kept(copy)
@@ -561,7 +571,7 @@ impl Invariants {
     /// Durability: after a restart a member still has its persisted entries. `kept` is the last unchanged entry. After corruption of the
     /// disk, entries may be missing, or replaced entries may reappear, but only if the member `is_aware` of it and does not vote based on
     /// its log.
-    pub fn restarted(&mut self, member: MemberId, kept: LogIndex, is_aware: bool) -> Verdict {
+    pub fn restarted(&mut self, member: MemberId, kept: LogIndex, is_aware: bool) -> InvariantResult {
         let log = self.logs.entry(member).or_default();
         log.leads = None;
         log.applied_through = None;
@@ -575,7 +585,7 @@ impl Invariants {
         }
         log.terms.truncate(usize::try_from(kept.0).unwrap_or(usize::MAX));
         log.persisted = persisted.min(kept);
-        demand(is_aware || kept >= persisted, "durability", || {
+        check_invariant(is_aware || kept >= persisted, "durability", || {
             format!("{member} had {persisted} entries on disk, but only {kept} after a restart")
         })
     }
@@ -587,16 +597,16 @@ impl Invariants {
     }
 
     /// Integrity: a member reads the same entries from its disk that it has written.
-    pub fn recovered(&self, member: MemberId, entry: &SeenEntry) -> Verdict {
+    pub fn recovered(&self, member: MemberId, entry: &ObservedLogEntry) -> InvariantResult {
         let written = self.entries.get(&(entry.index, entry.term));
-        demand(written == Some(entry), "integrity", || {
+        check_invariant(written == Some(entry), "integrity", || {
             format!("{member} reads {entry:?} after a restart, but has written {written:?}")
         })
     }
 
     /// State machine safety: no two members commit different entries at the same index (Raft 5.4.3). And a committed entry is on the disks
     /// of a majority.
-    pub fn committed(&mut self, member: MemberId, term: Term, through: LogIndex) -> Verdict {
+    pub fn committed(&mut self, member: MemberId, term: Term, through: LogIndex) -> InvariantResult {
         let Some(log) = self.logs.get_mut(&member) else {
             return Ok(());
         };
@@ -616,7 +626,7 @@ impl Invariants {
 
     /// Leader completeness before any election (Raft 5.4.2): after the commit of an entry, no majority would vote for a member that lacks
     /// it.
-    fn no_election_without(&self, member: MemberId, index: LogIndex) -> Verdict {
+    fn no_election_without(&self, member: MemberId, index: LogIndex) -> InvariantResult {
         let (Some(configuration), Some(log)) = (self.configuration(member), self.logs.get(&member)) else {
             return Ok(());
         };
@@ -625,27 +635,28 @@ impl Invariants {
             let voter = self.logs.get(&voter);
             voter.is_none_or(|voter| voter.acknowledged() <= last)
         };
-        let wins =
-            |log: &SeenLog| configuration.is_quorum(|voter| votes_for(log.position(log.last()), voter));
-        let lacks = |log: &SeenLog| log.term_at(index) != committed;
+        let wins = |log: &ObservedRaftLog| {
+            configuration.is_quorum(|voter| votes_for(log.position(log.last()), voter))
+        };
+        let lacks = |log: &ObservedRaftLog| log.term_at(index) != committed;
         let mut voters = self.logs.iter().filter(|(id, _)| configuration.is_voter(**id));
         match voters.find(|(_, log)| lacks(log) && wins(log)) {
             None => Ok(()),
-            Some((winner, _)) => demand(false, "leader completeness", || {
+            Some((winner, _)) => check_invariant(false, "leader completeness", || {
                 format!("{member} has committed entry {index}, but {winner} could be elected without it")
             }),
         }
     }
 
-    fn state_machine_safety(&mut self, member: MemberId, term: Term, index: LogIndex) -> Verdict {
+    fn state_machine_safety(&mut self, member: MemberId, term: Term, index: LogIndex) -> InvariantResult {
         let found = self.logs.get(&member).and_then(|log| log.term_at(index));
-        demand(found.is_some(), "state machine safety", || {
+        check_invariant(found.is_some(), "state machine safety", || {
             format!("{member} commits entry {index}, which it does not hold")
         })?;
         let found = found.unwrap_or(Term(0));
         let at = usize::try_from(index.0 - 1).unwrap_or(usize::MAX);
         if let Some(first) = self.committed.get(at) {
-            return demand(first.term == found, "state machine safety", || {
+            return check_invariant(first.term == found, "state machine safety", || {
                 format!(
                     "{member} commits entry {index} of term {found}, but another member has committed it with term {}",
                     first.term
@@ -653,7 +664,7 @@ impl Invariants {
             });
         }
         self.on_a_majority(member, index, found)?;
-        self.committed.push(Committed {
+        self.committed.push(ObservedCommit {
             term: found,
             in_term: term,
         });
@@ -664,14 +675,14 @@ impl Invariants {
     }
 
     /// A committed entry is on the disks of a majority (Raft 5.3), and of both majorities of a joint configuration (Raft 6).
-    fn on_a_majority(&self, member: MemberId, index: LogIndex, term: Term) -> Verdict {
+    fn on_a_majority(&self, member: MemberId, index: LogIndex, term: Term) -> InvariantResult {
         let has = |member| {
             let log = self.logs.get(&member);
             log.is_some_and(|log| log.has_acknowledged(index, term))
         };
         let configuration = self.configuration(member);
         let is_quorum = configuration.is_some_and(|configuration| configuration.is_quorum(has));
-        demand(is_quorum, "committed on a majority of disks", || {
+        check_invariant(is_quorum, "committed on a majority of disks", || {
             let holders: Vec<String> = self
                 .logs
                 .keys()
@@ -686,10 +697,10 @@ impl Invariants {
     }
 
     /// Operation indexes are 1, 2, 3, ..., regardless of other entries in the log.
-    fn dense_operation_indexes(&mut self, entry: &SeenEntry) -> Verdict {
+    fn dense_operation_indexes(&mut self, entry: &ObservedLogEntry) -> InvariantResult {
         let operations = self.operations.len() as u64;
         let expected = OperationIndex(operations + entry.operations.len() as u64);
-        demand(
+        check_invariant(
             entry.operation_index == expected,
             "dense operation indexes",
             || {
@@ -700,7 +711,7 @@ impl Invariants {
             },
         )?;
         if let Some(through) = entry.executed_through {
-            self.for_all.committed(entry.term, through);
+            self.leader_execution.committed(entry.term, through);
         }
         self.checkpoints.extend(entry.checkpoint.clone());
         let first = self.operations() + 1;
@@ -731,7 +742,7 @@ impl Invariants {
     }
 
     /// The log has each output exactly once and in order, after the operation that has emitted it.
-    fn outputs_are_next(&mut self, first: OperationIndex, submission: &Submission) -> Verdict {
+    fn outputs_are_next(&mut self, first: OperationIndex, submission: &Submission) -> InvariantResult {
         let before = self.states.iter().rev().find(|state| state.applied < first);
         let emitted = before.map_or(0, |state| state.last_output);
         for (envelope, data) in submission.operations.iter() {
@@ -744,7 +755,7 @@ impl Invariants {
             } else {
                 envelope.subject() == expected.subject && data == expected.data
             };
-            demand(
+            check_invariant(
                 is_expected && number <= emitted,
                 "outputs exactly once and in order",
                 || {
@@ -758,14 +769,14 @@ impl Invariants {
     }
 
     /// A tick reaches a deadline that no earlier operation has reached, or one that remains after all of them.
-    fn tick_is_needed(&self, index: OperationIndex) -> Verdict {
+    fn tick_is_needed(&self, index: OperationIndex) -> InvariantResult {
         let before = self.submissions.time_of(index - 1);
         let time = self.submissions.time_of(index);
-        let needs_it = |state: &State| {
+        let needs_it = |state: &RegisterMachineState| {
             let is_due = |at| at <= time && (before < at || state.applied + 1 == index);
             state.applied < index && state.wake_at().is_some_and(is_due)
         };
-        demand(self.states.iter().rev().any(needs_it), "ticks are needed", || {
+        check_invariant(self.states.iter().rev().any(needs_it), "ticks are needed", || {
             format!(
                 "operation {index} is a tick of {time:?} after {before:?}, and no state has a deadline for it"
             )
@@ -773,20 +784,20 @@ impl Invariants {
     }
 
     /// Exactly once: an operation is appended once in its session, however often it is submitted.
-    fn exactly_once(&mut self, operation: &SeenOperation, index: OperationIndex) -> Verdict {
+    fn exactly_once(&mut self, operation: &ObservedOperation, index: OperationIndex) -> InvariantResult {
         let mut first = *self.by_data.entry(operation.data.clone()).or_insert(index);
         if let Some(session) = &operation.session {
             first = first.min(*self.by_session.entry(session.clone()).or_insert(index));
         }
-        demand(first == index, "exactly once per session", || {
+        check_invariant(first == index, "exactly once per session", || {
             format!("{operation:?} is at index {first} and at {index}")
         })
     }
 
     /// No acknowledged operation is lost: it is committed at the index in the response.
-    pub fn acknowledged(&self, data: &[u8], index: OperationIndex) -> Verdict {
+    pub fn acknowledged(&self, data: &[u8], index: OperationIndex) -> InvariantResult {
         let found = self.operation(index).map(|operation| &*operation.data);
-        demand(found == Some(data), "no acknowledged operation lost", || {
+        check_invariant(found == Some(data), "no acknowledged operation lost", || {
             format!(
                 "{} was acknowledged at index {index}, but the committed operation there is {}",
                 String::from_utf8_lossy(data),
@@ -795,10 +806,10 @@ impl Invariants {
         })
     }
 
-    /// An operation that a member keeps is the committed one, or its stub.
-    pub(crate) fn kept(&self, operation: &LogOperation) -> Verdict {
+    /// An operation that a member keeps is the committed one, or its tombstone.
+    pub(crate) fn kept(&self, operation: &LogOperation) -> InvariantResult {
         if operation.is_erased {
-            return self.erasures.stub(operation, &self.submissions);
+            return self.erasures.check_tombstone(operation, &self.submissions);
         }
         self.acknowledged(&operation.data, operation.index)?;
         self.submissions
@@ -807,25 +818,31 @@ impl Invariants {
 
     /// A replicator executes only operations that are committed and on the disk of its node, and executes them in order. After a crash it
     /// may repeat operations, starting at any earlier operation.
-    pub fn executed(&mut self, node: NodeNumber, life: u64, index: OperationIndex, data: &[u8]) -> Verdict {
+    pub fn executed(
+        &mut self,
+        node: NodeNumber,
+        life: u64,
+        index: OperationIndex,
+        data: &[u8],
+    ) -> InvariantResult {
         self.may_execute(node, index, data)?;
         let seen = self.executions.entry(node).or_default();
-        let again = life > seen.life && index >= OperationIndex(1) && index <= seen.last;
+        let again = life > seen.incarnation && index >= OperationIndex(1) && index <= seen.last;
         let restored = index.checked_sub(1).is_some_and(|at| seen.offered.contains(&at));
         let is_next = index == seen.last + 1 || restored || again;
         seen.offered.retain(|&at| at >= index);
         let last = std::mem::replace(&mut seen.last, index);
-        seen.life = life;
-        demand(is_next, "executed in order", || {
+        seen.incarnation = life;
+        check_invariant(is_next, "executed in order", || {
             format!("replicator {node} executes index {index} after {last}")
         })
     }
 
-    fn may_execute(&self, node: NodeNumber, index: OperationIndex, data: &[u8]) -> Verdict {
+    fn may_execute(&self, node: NodeNumber, index: OperationIndex, data: &[u8]) -> InvariantResult {
         let committed = self
             .operation(index)
             .is_some_and(|operation| operation.data == data);
-        demand(committed, "only committed operations are executed", || {
+        check_invariant(committed, "only committed operations are executed", || {
             let data = String::from_utf8_lossy(data);
             format!("replicator {node} executes {data} at index {index}, but it is not committed there")
         })?;
@@ -833,7 +850,7 @@ impl Invariants {
             .executions
             .get(&node)
             .map_or(OperationIndex(0), |seen| seen.persisted);
-        demand(
+        check_invariant(
             index <= persisted,
             "only persisted operations are executed",
             || format!("replicator {node} executes index {index}, but its node has only {persisted} on disk"),
@@ -847,17 +864,17 @@ impl Invariants {
         before: OperationIndex,
         index: OperationIndex,
         data: &[u8],
-    ) -> Verdict {
+    ) -> InvariantResult {
         self.may_execute(node, index, data)?;
-        demand(index == before + 1, "applied exactly once", || {
+        check_invariant(index == before + 1, "applied exactly once", || {
             format!("state machine {node} applies index {index} to its state at index {before}")
         })
     }
 
     /// Equal states: the state of a state machine is the result of the committed operations up to its index.
-    pub(crate) fn has_state(&mut self, node: NodeNumber, state: &State) -> Verdict {
+    pub(crate) fn has_state(&mut self, node: NodeNumber, state: &RegisterMachineState) -> InvariantResult {
         let committed = self.operations();
-        demand(state.applied <= committed, "equal states", || {
+        check_invariant(state.applied <= committed, "equal states", || {
             format!(
                 "state machine {node} has applied index {}, but only {committed} operations are committed",
                 state.applied
@@ -879,7 +896,7 @@ impl Invariants {
         let expected = usize::try_from(state.applied.0)
             .ok()
             .and_then(|at| self.states.get(at));
-        demand(expected == Some(state), "equal states", || {
+        check_invariant(expected == Some(state), "equal states", || {
             format!("state machine {node} has {state:?} instead of {expected:?}")
         })
     }
@@ -891,10 +908,10 @@ impl Invariants {
         node: NodeNumber,
         executed: OperationIndex,
         applied: OperationIndex,
-        read: SeenRegister,
-    ) -> Verdict {
-        let SeenRegister { register, value } = read;
-        demand(executed <= applied, "queries reflect executed operations", || {
+        read: ObservedRegisterRead,
+    ) -> InvariantResult {
+        let ObservedRegisterRead { register, value } = read;
+        check_invariant(executed <= applied, "queries reflect executed operations", || {
             format!(
                 "state machine {node} answers a query at index {executed}, but has applied only {applied}"
             )
@@ -907,7 +924,7 @@ impl Invariants {
                     .is_some_and(|operation| register_of(&operation.data) == register)
             })
             .unwrap_or_default();
-        demand(written == value, "linearizable reads", || {
+        check_invariant(written == value, "linearizable reads", || {
             format!(
                 "state machine {node} reads {value} from register {register} at index {applied}, but the last write is {written}"
             )
@@ -921,25 +938,25 @@ impl Invariants {
             .map_or(OperationIndex(0), |seen| seen.last)
     }
 
-    /// Checks an execution in runs in which only the leader's replicator executes. [`Invariants::given`] checks the order.
-    pub fn executed_for_all(
+    /// Checks an execution in runs in which only the leader's replicator executes. [`InvariantChecker::dispatched`] checks the order.
+    pub fn executed_on_leader(
         &mut self,
         node: NodeNumber,
         term: Term,
         index: OperationIndex,
         data: &[u8],
-    ) -> Verdict {
+    ) -> InvariantResult {
         let committed = self
             .operation(index)
             .is_some_and(|operation| operation.data == data);
-        demand(committed, "only committed operations are executed", || {
+        check_invariant(committed, "only committed operations are executed", || {
             format!("replicator {node} executes an operation at index {index} that is not committed there")
         })?;
         let seen = self.executions.entry(node).or_default();
         seen.last = index.max(seen.last);
         let persisted = seen.persisted;
-        self.for_all.executed(node, term, index)?;
-        demand(
+        self.leader_execution.executed(node, term, index)?;
+        check_invariant(
             index <= persisted,
             "only persisted operations are executed",
             || format!("replicator {node} executes index {index}, but its node has only {persisted} on disk"),
@@ -947,62 +964,67 @@ impl Invariants {
     }
 
     /// A replicator learns whether its node leads, and the last mark of execution progress.
-    pub fn hears_leading(
+    pub fn learns_leadership(
         &mut self,
         node: NodeNumber,
         life: u64,
         leads: Option<Term>,
         execute_after: OperationIndex,
-    ) -> Verdict {
-        self.for_all.hears(node, life, leads, execute_after)
+    ) -> InvariantResult {
+        self.leader_execution
+            .learns_leadership(node, life, leads, execute_after)
     }
 
     /// Records that the node of a replicator no longer leads, or is disconnected.
-    pub fn leads_no_more(&mut self, node: NodeNumber) {
-        self.for_all.leads_no_more(node);
+    pub fn leadership_ended(&mut self, node: NodeNumber) {
+        self.leader_execution.leadership_ended(node);
     }
 
     /// A replicator passes operations to its executor, in the given term of its node.
-    pub fn given(
+    pub fn dispatched(
         &mut self,
         node: NodeNumber,
         term: Option<Term>,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Verdict {
-        self.for_all.given(node, term, first, last)
+    ) -> InvariantResult {
+        self.leader_execution.dispatched(node, term, first, last)
     }
 
     /// A replicator reports its progress, in runs in which only the leader's replicator executes.
-    pub(crate) fn progressed(&mut self, node: NodeNumber, progress: SeenProgress) -> Verdict {
+    pub(crate) fn progressed(
+        &mut self,
+        node: NodeNumber,
+        progress: ObservedExecutionProgress,
+    ) -> InvariantResult {
         let own = self.executed_through(node);
         let offered = self
             .executions
             .get(&node)
             .and_then(|seen| seen.offered.last().copied());
         let through = own.max(offered.unwrap_or(OperationIndex(0)));
-        self.for_all.progressed(node, progress, through)
+        self.leader_execution.progressed(node, progress, through)
     }
 
     /// A leader appends a mark of execution progress.
-    pub fn marks(&self, leader: MemberId, term: Term, through: OperationIndex) -> Verdict {
-        self.for_all.marks(leader, term, through)
+    pub fn marks(&self, leader: MemberId, term: Term, through: OperationIndex) -> InvariantResult {
+        self.leader_execution.marks(leader, term, through)
     }
 
     /// The last committed mark of execution progress.
     pub fn mark(&self) -> OperationIndex {
-        self.for_all.mark()
+        self.leader_execution.mark()
     }
 
-    /// The index in the answer to a query is not above the operations that the replicator has executed or restored from a snapshot.
-    pub fn queried(&self, node: NodeNumber, index: OperationIndex) -> Verdict {
+    /// The index in the response to a query is not above the operations that the replicator has executed or restored from a snapshot.
+    pub fn queried(&self, node: NodeNumber, index: OperationIndex) -> InvariantResult {
         let seen = self.executions.get(&node);
         let through = seen.map_or(OperationIndex(0), |seen| {
             seen.last
                 .max(seen.offered.last().copied().unwrap_or(OperationIndex(0)))
         });
-        let through = through.max(self.for_all.mark());
-        demand(index <= through, "queries reflect executed operations", || {
+        let through = through.max(self.leader_execution.mark());
+        check_invariant(index <= through, "queries reflect executed operations", || {
             format!("replicator {node} answers a query at index {index}, but has executed only {through}")
         })
     }
@@ -1010,10 +1032,13 @@ impl Invariants {
     /// Leases end before the election of a leader in a later term (Raft thesis 6.4.1). `holders` are the leaders with a valid lease when
     /// `elected` becomes leader. An election in an earlier term may still complete when late votes arrive; it does no harm, because the
     /// voters of the lease holder reject that leader.
-    pub fn elected_beside_leases(elected: (NodeNumber, Term), holders: &[(NodeNumber, Term)]) -> Verdict {
+    pub fn elected_beside_leases(
+        elected: (NodeNumber, Term),
+        holders: &[(NodeNumber, Term)],
+    ) -> InvariantResult {
         let (node, term) = elected;
         let violating: Vec<_> = holders.iter().filter(|(_, led)| *led < term).collect();
-        demand(violating.is_empty(), "leases end before elections", || {
+        check_invariant(violating.is_empty(), "leases end before elections", || {
             format!(
                 "node {node} becomes leader of term {term} while there are leases of (node, term) {violating:?}"
             )
@@ -1022,9 +1047,9 @@ impl Invariants {
 
     /// Linearizable reads: a read reflects everything that was acknowledged or read before it started (`floor`), and only committed
     /// operations.
-    pub fn read(&self, floor: OperationIndex, index: OperationIndex) -> Verdict {
+    pub fn read(&self, floor: OperationIndex, index: OperationIndex) -> InvariantResult {
         let committed = self.operations();
-        demand(floor <= index && index <= committed, "linearizable reads", || {
+        check_invariant(floor <= index && index <= committed, "linearizable reads", || {
             format!(
                 "a read reflects index {index}; {floor} was known before it, and {committed} operations are committed"
             )
@@ -1038,8 +1063,8 @@ pub fn retains_all(
     number: NodeNumber,
     begins_after: OperationIndex,
     may_lack: OperationIndex,
-) -> Verdict {
-    demand(begins_after <= may_lack, "history is complete", || {
+) -> InvariantResult {
+    check_invariant(begins_after <= may_lack, "history is complete", || {
         format!(
             "{process} {number} lacks the operations through {begins_after}, and may lack only {may_lack}"
         )
@@ -1047,8 +1072,8 @@ pub fn retains_all(
 }
 
 /// Bounded memory and disk: the value named `what` stays within its limit.
-pub fn bounded(what: &str, found: u64, limit: u64) -> Verdict {
-    demand(found <= limit, "bounded memory and disk", || {
+pub fn bounded(what: &str, found: u64, limit: u64) -> InvariantResult {
+    check_invariant(found <= limit, "bounded memory and disk", || {
         format!("{what}: {found} exceeds the limit {limit}")
     })
 }
@@ -1063,18 +1088,18 @@ mod tests {
         MemberId::new(id).unwrap()
     }
 
-    fn operation(data: &'static str, session: Option<u64>) -> SeenOperation {
-        SeenOperation {
+    fn operation(data: &'static str, session: Option<u64>) -> ObservedOperation {
+        ObservedOperation {
             data: data.into(),
             session: session.map(|sequence| ("client".into(), sequence)),
         }
     }
 
     /// An entry of a log with these terms. All entries except for the first contain an operation.
-    fn entry(terms: &[Term], index: LogIndex) -> SeenEntry {
+    fn entry(terms: &[Term], index: LogIndex) -> ObservedLogEntry {
         let at = usize::try_from(index.0).unwrap() - 1;
         let data = ["", "a", "b", "c", "d", "e"][at];
-        SeenEntry {
+        ObservedLogEntry {
             index,
             term: terms[at],
             previous_term: if at == 0 { Term(0) } else { terms[at - 1] },
@@ -1099,8 +1124,8 @@ mod tests {
     }
 
     /// Three voters with the same persisted log. Member 1 leads in its last term and has committed some of the entries.
-    fn cluster(terms: &[Term], committed: LogIndex) -> Invariants {
-        let mut seen = Invariants::default();
+    fn cluster(terms: &[Term], committed: LogIndex) -> InvariantChecker {
+        let mut seen = InvariantChecker::default();
         for id in 1..=3 {
             seen.configured(member(id), &configuration());
             for index in 1..=terms.len() as u64 {
@@ -1119,7 +1144,7 @@ mod tests {
         seen
     }
 
-    fn violated(verdict: Verdict) -> &'static str {
+    fn violated(verdict: InvariantResult) -> &'static str {
         verdict.map_or_else(|violation| violation.invariant, |()| "nothing")
     }
 
@@ -1176,15 +1201,15 @@ mod tests {
     #[test]
     fn logs_that_do_not_match_are_detected() {
         let terms = [1, 1, 2].map(Term);
-        let other = SeenEntry {
+        let other = ObservedLogEntry {
             running_hash: 1,
             ..entry(&terms, LogIndex(3))
         };
-        let gap = SeenEntry {
+        let gap = ObservedLogEntry {
             index: LogIndex(4),
             ..entry(&terms, LogIndex(3))
         };
-        let back = SeenEntry {
+        let back = ObservedLogEntry {
             term: Term(0),
             ..entry(&terms, LogIndex(3))
         };
@@ -1334,7 +1359,7 @@ mod tests {
     #[test]
     fn gap_in_operation_indexes_is_detected() {
         let mut seen = cluster(&[Term(1)], LogIndex(1));
-        let gap = SeenEntry {
+        let gap = ObservedLogEntry {
             operation_index: OperationIndex(2),
             ..entry(&[Term(1), Term(1)], LogIndex(2))
         };
@@ -1352,7 +1377,7 @@ mod tests {
     fn operation_appended_twice_is_detected() {
         for again in [operation("a", None), operation("other", Some(2))] {
             let mut seen = cluster(&[Term(1), Term(1)], LogIndex(2));
-            let twice = SeenEntry {
+            let twice = ObservedLogEntry {
                 operations: vec![again],
                 ..entry(&[Term(1), Term(1), Term(1)], LogIndex(3))
             };
@@ -1452,33 +1477,33 @@ mod tests {
     fn base_that_differs_from_the_committed_entry_is_detected() {
         let terms = [1, 1, 2].map(Term);
         let mut seen = cluster(&terms, LogIndex(2));
-        let SeenEntry {
+        let ObservedLogEntry {
             index,
             term,
             operation_index,
             running_hash,
             ..
         } = entry(&terms, LogIndex(2));
-        let valid = SeenBase {
+        let valid = ObservedLogBase {
             index,
             term,
             operation_index,
             running_hash,
         };
         let invalid = [
-            SeenBase {
+            ObservedLogBase {
                 index: LogIndex(3),
                 ..valid
             },
-            SeenBase {
+            ObservedLogBase {
                 term: Term(2),
                 ..valid
             },
-            SeenBase {
+            ObservedLogBase {
                 operation_index: OperationIndex(2),
                 ..valid
             },
-            SeenBase {
+            ObservedLogBase {
                 running_hash: 1,
                 ..valid
             },
@@ -1506,9 +1531,9 @@ mod tests {
     #[test]
     fn leader_with_a_stalled_disk_is_detected() {
         let timeout = Duration::from_secs(3);
-        Invariants::leads_with_stalled_disk(1, Duration::from_secs(2), timeout).unwrap();
+        InvariantChecker::leads_with_stalled_disk(1, Duration::from_secs(2), timeout).unwrap();
         assert_eq!(
-            violated(Invariants::leads_with_stalled_disk(1, timeout, timeout)),
+            violated(InvariantChecker::leads_with_stalled_disk(1, timeout, timeout)),
             "a leader with a stalled disk steps down"
         );
     }
@@ -1531,8 +1556,8 @@ mod tests {
         let earlier = FeatureLevelRange::UNSTATED;
         let later = FeatureLevelRange::default();
         for (node, replicator) in [(earlier, later), (later, earlier)] {
-            let mut seen = Invariants::default();
-            let run = |seen: &mut Invariants, id, node, replicator: FeatureLevelRange| {
+            let mut seen = InvariantChecker::default();
+            let run = |seen: &mut InvariantChecker, id, node, replicator: FeatureLevelRange| {
                 seen.runs_version(member(id), node);
                 seen.runs_replicator(member(id), replicator.max());
                 violated(seen.raised(member(1), FeatureLevel::LATEST, &configuration()))
@@ -1552,11 +1577,11 @@ mod tests {
         use raftlog_application::attributes::SubmitterIdentity;
 
         let run = |numbers: &[u64]| {
-            let mut state = State::default();
+            let mut state = RegisterMachineState::default();
             state.last_output = 8;
-            let mut seen = Invariants {
+            let mut seen = InvariantChecker {
                 states: vec![state],
-                ..Invariants::default()
+                ..InvariantChecker::default()
             };
             let outputs =
                 raftlog_replicate_log::OutputBatch::new(0, numbers.iter().copied().map(output).collect());
@@ -1576,7 +1601,7 @@ mod tests {
     #[test]
     fn different_states_of_equal_logs_are_detected() {
         let replicated_state = |level, keys| {
-            move || SeenState {
+            move || ObservedReplicatedState {
                 feature_level: level,
                 attributes: (OperationIndex(1), 3),
                 time: UnixMicros(4),
@@ -1592,7 +1617,7 @@ mod tests {
         };
         let first = FeatureLevel::FIRST;
         let later = FeatureLevel::LATEST;
-        let mut seen = Invariants::default();
+        let mut seen = InvariantChecker::default();
         seen.replicated_state(
             member(1),
             LogPosition {
@@ -1651,9 +1676,9 @@ mod tests {
 
     #[test]
     fn election_during_a_lease_is_detected() {
-        Invariants::elected_beside_leases((1, Term(5)), &[]).unwrap();
-        Invariants::elected_beside_leases((1, Term(5)), &[(2, Term(6))]).unwrap();
-        let verdict = Invariants::elected_beside_leases((1, Term(5)), &[(2, Term(6)), (3, Term(4))]);
+        InvariantChecker::elected_beside_leases((1, Term(5)), &[]).unwrap();
+        InvariantChecker::elected_beside_leases((1, Term(5)), &[(2, Term(6))]).unwrap();
+        let verdict = InvariantChecker::elected_beside_leases((1, Term(5)), &[(2, Term(6)), (3, Term(4))]);
         assert_eq!(violated(verdict), "leases end before elections");
     }
 

@@ -19,27 +19,27 @@ const DELAYS: [u64; 4] = [0, 5_000, 500_000, 5_000_000];
 
 /// Timers with the same deadline. An operation fires only one of them, as in a state machine that limits its work for each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Alarm {
+struct SimAlarm {
     at: UnixMicros,
     timers: u64,
 }
 
 /// The stored state, which is updated atomically with each operation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct State {
+pub(crate) struct RegisterMachineState {
     /// Index of the last applied operation.
     pub(crate) applied: OperationIndex,
     /// Index of the last operation that wrote to each register.
     registers: BTreeMap<u8, OperationIndex>,
     /// Hash of all operations in order.
     hash: u64,
-    alarm: Alarm,
+    alarm: SimAlarm,
     /// The queue has the [outputs](output) above the number `removed`, through `last_output`.
     removed: u64,
     pub(crate) last_output: u64,
 }
 
-impl State {
+impl RegisterMachineState {
     pub(crate) fn apply(&mut self, index: OperationIndex, data: &[u8], time: UnixMicros, is_output: bool) {
         let fires = self.wake_at().is_some_and(|at| at <= time);
         self.alarm.timers -= u64::from(fires);
@@ -57,7 +57,7 @@ impl State {
             self.last_output += index.0 % 3;
         }
         if self.alarm.timers == 0 && register_of(data) == 0 && data != TICK && time.0 > 0 {
-            self.alarm = Alarm {
+            self.alarm = SimAlarm {
                 at: UnixMicros(time.0 + DELAYS[usize::from(self.hash.to_le_bytes()[0]) % DELAYS.len()]),
                 timers: 1 + index.0 % 3,
             };
@@ -111,7 +111,7 @@ impl State {
         let mut state = Self {
             applied: OperationIndex(numbers.next()??),
             hash: numbers.next()??,
-            alarm: Alarm {
+            alarm: SimAlarm {
                 at: UnixMicros(numbers.next()??),
                 timers: numbers.next()??,
             },
@@ -149,12 +149,12 @@ pub(crate) fn register_of(data: &[u8]) -> u8 {
 
 /// The state machine, and its connection to the driver in the replicator.
 #[derive(Debug, Default)]
-pub(crate) struct Machine {
+pub(crate) struct SimStateMachine {
     /// Survives a crash.
-    pub(crate) state: State,
+    pub(crate) state: RegisterMachineState,
     /// Stored with the state.
     pub(crate) cluster: Option<ClusterId>,
-    pub(crate) link: Link,
+    pub(crate) link: SimDriverConnection,
     /// Number of the connection. Steps of earlier connections are ignored.
     pub(crate) epoch: u64,
     /// The state machine does not run before this time.
@@ -169,18 +169,18 @@ pub(crate) struct Machine {
 
 /// The connection between the driver and the state machine.
 #[derive(Debug, Default)]
-pub(crate) enum Link {
+pub(crate) enum SimDriverConnection {
     #[default]
     Disconnected,
     /// With an `Apply` call.
     Attached,
     /// With a `Restore` call.
-    Restoring(Restoring),
+    Restoring(SimSnapshotRestore),
 }
 
 /// A snapshot that is being restored.
 #[derive(Debug)]
-pub(crate) struct Restoring {
+pub(crate) struct SimSnapshotRestore {
     pub(crate) restore: u64,
     pub(crate) index: OperationIndex,
     pub(crate) cluster: Option<ClusterId>,
@@ -190,7 +190,7 @@ pub(crate) struct Restoring {
     pub(crate) taken: Vec<u8>,
 }
 
-impl Restoring {
+impl SimSnapshotRestore {
     pub(crate) fn is_complete(&self) -> bool {
         self.taken.len() as u64 == self.bytes
     }
@@ -202,11 +202,17 @@ mod tests {
 
     #[test]
     fn decoding_reverses_encoding() {
-        let mut state = State::default();
-        assert_eq!(State::decode(&state.encode()).as_ref(), Some(&state));
+        let mut state = RegisterMachineState::default();
+        assert_eq!(
+            RegisterMachineState::decode(&state.encode()).as_ref(),
+            Some(&state)
+        );
         for (index, data) in [(1, "a"), (2, "b"), (3, "a"), (4, "d")] {
             state.apply(OperationIndex(index), data.as_bytes(), UnixMicros(index), false);
-            assert_eq!(State::decode(&state.encode()).as_ref(), Some(&state));
+            assert_eq!(
+                RegisterMachineState::decode(&state.encode()).as_ref(),
+                Some(&state)
+            );
         }
         assert_eq!(
             (
@@ -217,14 +223,14 @@ mod tests {
         );
         assert!(state.wake_at().is_some());
         let bytes = state.encode();
-        assert_eq!(State::decode(&bytes[..bytes.len() - 1]), None);
-        assert_eq!(State::decode(&bytes[..8]), None);
+        assert_eq!(RegisterMachineState::decode(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(RegisterMachineState::decode(&bytes[..8]), None);
     }
 
     #[test]
     fn state_depends_on_the_order_and_number_of_operations() {
         let after = |operations: &[&str]| {
-            let mut state = State::default();
+            let mut state = RegisterMachineState::default();
             for (index, data) in (1..).zip(operations) {
                 state.apply(OperationIndex(index), data.as_bytes(), UnixMicros(index), false);
             }

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use raftlog_planted::Bug;
-use simulation::coverage::Seen;
-use simulation::{Options, Summary, Variation, Violation, run_seed, run_seeds};
+use simulation::coverage::CoveragePoint;
+use simulation::{InvariantViolation, SimOptions, SimOverrides, SimRunsSummary, run_seed, run_seeds};
 
 /// Simulates clusters with injected faults, and checks their invariants.
 #[derive(Debug, Parser)]
 #[command(name = "simulation")]
-struct Flags {
+struct SimulatorArgs {
     /// Range of seeds to run, without END.
     #[arg(long, value_name = "FIRST..END", value_parser = range, default_value = "0..100")]
     seeds: Range<u64>,
@@ -42,12 +42,12 @@ struct Flags {
     #[arg(long, default_value_t = 2)]
     threads: usize,
     /// Output format.
-    #[arg(short, long, value_enum, default_value_t = Format::Table)]
-    output: Format,
+    #[arg(short, long, value_enum, default_value_t = SimReportFormat::Table)]
+    output: SimReportFormat,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Format {
+enum SimReportFormat {
     Table,
     Json,
 }
@@ -67,7 +67,7 @@ fn range(text: &str) -> Result<Range<u64>, String> {
 }
 
 fn main() -> ExitCode {
-    let flags = Flags::parse();
+    let flags = SimulatorArgs::parse();
     if flags.plant.as_deref() == Some("list") {
         for bug in Bug::ALL {
             println!("{:<32} {}", bug.name(), bug.description());
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
             "This build has no overflow checks and debug assertions, and finds fewer bugs: use --profile simulation."
         );
     }
-    match (variation(&flags), flags.seed) {
+    match (overrides(&flags), flags.seed) {
         (Ok(variation), Some(seed)) if flags.minimize => minimize(&variation, seed),
         (Ok(variation), Some(seed)) => run_single(&variation, seed, flags.messages),
         (Ok(variation), None) => run_range(&flags, &variation),
@@ -90,13 +90,13 @@ fn main() -> ExitCode {
     }
 }
 
-fn variation(flags: &Flags) -> Result<Variation, String> {
-    let mut variation = Variation::default();
+fn overrides(flags: &SimulatorArgs) -> Result<SimOverrides, String> {
+    let mut variation = SimOverrides::default();
     if flags.erasures {
         variation.only_erasures();
     }
     for part in &flags.without {
-        variation.leave_out(part)?;
+        variation.disable_fault(part)?;
     }
     if let Some(name) = &flags.plant {
         let bug = Bug::ALL.iter().find(|bug| bug.name() == name);
@@ -105,18 +105,18 @@ fn variation(flags: &Flags) -> Result<Variation, String> {
     Ok(variation)
 }
 
-fn minimize(variation: &Variation, seed: u64) -> ExitCode {
+fn minimize(variation: &SimOverrides, seed: u64) -> ExitCode {
     let minimal = variation.minimized(seed);
     println!("{}", minimal.options(seed));
     println!("{}", minimal.replay_command(seed));
-    report_verdict(
+    report_result(
         seed,
         run_seed(&minimal.options(seed), false).map(|outcome| outcome.violation),
     )
 }
 
-fn run_single(variation: &Variation, seed: u64, prints_messages: bool) -> ExitCode {
-    let options = Options {
+fn run_single(variation: &SimOverrides, seed: u64, prints_messages: bool) -> ExitCode {
+    let options = SimOptions {
         prints_messages,
         ..variation.options(seed)
     };
@@ -129,10 +129,10 @@ fn run_single(variation: &Variation, seed: u64, prints_messages: bool) -> ExitCo
         );
         outcome.violation
     });
-    report_verdict(seed, result)
+    report_result(seed, result)
 }
 
-fn report_verdict(seed: u64, result: Result<Option<Violation>, Violation>) -> ExitCode {
+fn report_result(seed: u64, result: Result<Option<InvariantViolation>, InvariantViolation>) -> ExitCode {
     match result.unwrap_or_else(Some) {
         Some(violation) => {
             eprintln!("seed {seed} violates {violation}");
@@ -142,7 +142,7 @@ fn report_verdict(seed: u64, result: Result<Option<Violation>, Violation>) -> Ex
     }
 }
 
-fn run_range(flags: &Flags, variation: &Variation) -> ExitCode {
+fn run_range(flags: &SimulatorArgs, variation: &SimOverrides) -> ExitCode {
     const REPORT_INTERVAL: Duration = Duration::from_secs(10);
     let started = Instant::now();
     let last_report = Mutex::new(Instant::now());
@@ -156,7 +156,7 @@ fn run_range(flags: &Flags, variation: &Variation) -> ExitCode {
             eprintln!(
                 "{} of {total} seeds, {}",
                 summary.runs,
-                pace(summary, started.elapsed())
+                describe_speed(summary, started.elapsed())
             );
         }
         flags
@@ -164,20 +164,20 @@ fn run_range(flags: &Flags, variation: &Variation) -> ExitCode {
             .is_none_or(|seconds| started.elapsed().as_secs() < seconds)
     });
     match flags.output {
-        Format::Table => {
+        SimReportFormat::Table => {
             print!("{}", summary.coverage.table());
             println!(
                 "{} seeds, {}; {} events, {} operations",
                 summary.runs,
-                pace(&summary, started.elapsed()),
+                describe_speed(&summary, started.elapsed()),
                 summary.events,
                 summary.operations
             );
         }
-        Format::Json => println!("{}", json(&summary, variation, started.elapsed())),
+        SimReportFormat::Json => println!("{}", json(&summary, variation, started.elapsed())),
     }
     for failure in &summary.failures {
-        for line in &failure.story {
+        for line in &failure.trace_lines {
             eprintln!("{line}");
         }
         eprintln!("{}", variation.options(failure.seed));
@@ -196,11 +196,11 @@ fn hours(span: Duration) -> f64 {
     span.as_secs_f64() / 3_600.0
 }
 
-fn hours_per_minute(summary: &Summary, elapsed: Duration) -> f64 {
+fn hours_per_minute(summary: &SimRunsSummary, elapsed: Duration) -> f64 {
     hours(summary.simulated) / (elapsed.as_secs_f64() / 60.0)
 }
 
-fn pace(summary: &Summary, elapsed: Duration) -> String {
+fn describe_speed(summary: &SimRunsSummary, elapsed: Duration) -> String {
     format!(
         "{:.1} simulated hours in {elapsed:.0?}: {:.1} hours per minute",
         hours(summary.simulated),
@@ -208,8 +208,8 @@ fn pace(summary: &Summary, elapsed: Duration) -> String {
     )
 }
 
-fn json(summary: &Summary, variation: &Variation, elapsed: Duration) -> serde_json::Value {
-    let coverage = |&seen: &Seen| (seen.name().to_owned(), summary.coverage.of(seen).into());
+fn json(summary: &SimRunsSummary, variation: &SimOverrides, elapsed: Duration) -> serde_json::Value {
+    let coverage = |&seen: &CoveragePoint| (seen.name().to_owned(), summary.coverage.of(seen).into());
     let failures = summary.failures.iter().map(|failure| {
         serde_json::json!({
             "seed": failure.seed,
@@ -224,7 +224,7 @@ fn json(summary: &Summary, variation: &Variation, elapsed: Duration) -> serde_js
         "simulated_hours_per_minute": hours_per_minute(summary, elapsed),
         "happenings": summary.events,
         "operations": summary.operations,
-        "coverage": Seen::ALL.iter().map(coverage).collect::<serde_json::Map<_, _>>(),
+        "coverage": CoveragePoint::ALL.iter().map(coverage).collect::<serde_json::Map<_, _>>(),
         "failures": failures.collect::<Vec<_>>(),
     })
 }
@@ -244,6 +244,6 @@ mod tests {
     #[test]
     fn definition_of_the_flags_is_valid() {
         use clap::CommandFactory as _;
-        Flags::command().debug_assert();
+        SimulatorArgs::command().debug_assert();
     }
 }

@@ -11,7 +11,7 @@ use raftlog_time::MonotonicTime;
 
 /// The connection between two nodes.
 #[derive(Debug, Clone, Copy, Default)]
-struct Link {
+struct SimConnection {
     /// Number of earlier connections.
     epoch: u64,
     /// No message is sent before this time.
@@ -19,24 +19,24 @@ struct Link {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Network {
+pub(crate) struct SimNetwork {
     /// Number of partitions that block messages from the first to the second node.
     cut: BTreeMap<(NodeNumber, NodeNumber), u32>,
-    links: BTreeMap<(NodeNumber, NodeNumber), Link>,
+    links: BTreeMap<(NodeNumber, NodeNumber), SimConnection>,
 }
 
 fn pair(one: NodeNumber, other: NodeNumber) -> (NodeNumber, NodeNumber) {
     (one.min(other), one.max(other))
 }
 
-impl Network {
+impl SimNetwork {
     pub(crate) fn cut(&mut self, directions: &[(NodeNumber, NodeNumber)]) {
         for &direction in directions {
             *self.cut.entry(direction).or_default() += 1;
         }
     }
 
-    pub(crate) fn mend(&mut self, directions: &[(NodeNumber, NodeNumber)]) {
+    pub(crate) fn heal(&mut self, directions: &[(NodeNumber, NodeNumber)]) {
         for direction in directions {
             if let Some(cuts) = self.cut.get_mut(direction) {
                 *cuts = cuts.saturating_sub(1);
@@ -81,16 +81,16 @@ mod tests {
 
     #[test]
     fn partitions_are_counted_per_direction() {
-        let mut network = Network::default();
+        let mut network = SimNetwork::default();
         network.cut(&[(1, 2), (1, 3)]);
         network.cut(&[(1, 2)]);
-        network.mend(&[(1, 2), (1, 3)]);
+        network.heal(&[(1, 2), (1, 3)]);
         assert!(network.is_cut(1, 2) && !network.is_cut(2, 1) && !network.is_cut(1, 3));
     }
 
     #[test]
     fn messages_in_transit_are_lost_with_the_connection() {
-        let mut network = Network::default();
+        let mut network = SimNetwork::default();
         let epoch = network.epoch(1, 2, MonotonicTime(5)).unwrap();
         network.break_link(2, 1, MonotonicTime(9));
         assert_eq!(network.epoch(1, 2, MonotonicTime(8)), None);

@@ -13,23 +13,23 @@ use raftlog_raft::ids::NodeNumber;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::course::Course;
-use crate::distances::Distances;
-use crate::fault::Fault;
+use crate::admin_scenario::AdminScenario;
+use crate::fault::SimFault;
+use crate::latency_matrix::LatencyMatrix;
 
 /// Maximum drift of a clock. The difference between two clocks is then the maximum that leases allow.
 const DRIFT_MILLIONTHS_MAX: u64 = 52_000;
 
 /// Maximum size of an operation of a writer, with its subject and headers.
 const WRITTEN_BYTES_MAX: usize = 64;
-/// Maximum number of outputs in an answer of a state machine.
+/// Maximum number of outputs in a response of a state machine.
 pub(crate) const OUTPUTS_MAX: usize = 3;
 /// Maximum size of an output in the log, or of the operation that replaces it.
 const OUTPUT_BYTES_MAX: usize = 96;
 
 /// How much history nodes and replicators keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum History {
+pub enum SimRetentionMode {
     /// Replicators have small segments, and drop them as soon as they can.
     Short,
     /// Replicators keep a sixteenth of their volume.
@@ -41,7 +41,7 @@ pub enum History {
 /// The options of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent options")]
-pub struct Options {
+pub struct SimOptions {
     /// Determines all random choices during the run.
     pub seed: u64,
     /// Number of nodes.
@@ -68,20 +68,20 @@ pub struct Options {
     pub subjects: u32,
     /// Maximum number of operations in a large submission.
     pub operations_max: usize,
-    /// One in this many lookups of subjects is answered late or never; 0 for none.
+    /// One in this many lookups of subjects gets a late response or none; 0 for none.
     pub late_lookup_of: u32,
-    /// Whether [`Fault::WallClock`] affects any number of pods.
+    /// Whether [`SimFault::WallClock`] affects any number of pods.
     pub many_wrong_clocks: bool,
     /// How long all members support a higher feature level before it is raised.
     pub feature_level_delay: Duration,
     /// How long clients of a new cluster wait for its feature level.
     pub founding_wait: Duration,
     /// How much history nodes and replicators keep.
-    pub history: History,
+    pub history: SimRetentionMode,
     /// The number of operations at which a chunk ends.
     pub chunk_operations: NonZeroU64,
     /// The steps of an administrator, in a run that is about history.
-    pub course: Option<Course>,
+    pub admin_scenario: Option<AdminScenario>,
     /// Maximum number of operations at an executor. A low limit splits submissions.
     pub executing_max: usize,
     /// Maximum latency of a message.
@@ -95,7 +95,7 @@ pub struct Options {
     /// Maximum latency of a disk operation.
     pub disk_max: Duration,
     /// Exact instead of random latencies of messages and disk operations.
-    pub distances: Option<Distances>,
+    pub latency_matrix: Option<LatencyMatrix>,
     /// Size of each volume.
     pub volume_bytes: u64,
     /// Number of entries between snapshots; 0 for no snapshots.
@@ -129,16 +129,16 @@ pub struct Options {
     /// Whether operations are erased. The replicators then have the executor `none`.
     pub erases: bool,
     /// The mean time between occurrences of each fault.
-    pub faults: BTreeMap<Fault, Duration>,
+    pub faults: BTreeMap<SimFault, Duration>,
     /// A planted bug that the simulation has to find.
     pub planted: Planted,
-    /// Whether the story includes the messages between nodes.
+    /// Whether the trace lines include the messages between nodes.
     pub prints_messages: bool,
 }
 
-impl Options {
+impl SimOptions {
     /// The names of all faults that can be disabled, including those of messages and clocks.
-    pub const PARTS: &[&str] = &[
+    pub const FAULT_NAMES: &[&str] = &[
         "power",
         "power-of-all",
         "node-kill",
@@ -194,16 +194,20 @@ impl Options {
             many_wrong_clocks: one_of(&[0, 0, 1]) == 1,
             feature_level_delay: Duration::from_secs(one_of(&[0, 2, 20])),
             founding_wait: Duration::from_secs(one_of(&[0, 3, 3])),
-            history: [History::Short, History::Long, History::All][bytes(one_of(&[0, 0, 1, 1, 2]))],
+            history: [
+                SimRetentionMode::Short,
+                SimRetentionMode::Long,
+                SimRetentionMode::All,
+            ][bytes(one_of(&[0, 0, 1, 1, 2]))],
             chunk_operations: draw_chunk_operations(seed),
-            course: None,
+            admin_scenario: None,
             executing_max: bytes(one_of(&[8_192, 8])),
             delay_max: Duration::from_millis(one_of(&[1, 10, 50, 200])),
             lost_of: u32::try_from(one_of(&[0, 0, 20, 100])).expect("the value fits"),
             duplicated_of: u32::try_from(one_of(&[0, 10, 100])).expect("the value fits"),
             late_of: u32::try_from(one_of(&[0, 5, 20, 200])).expect("the value fits"),
             disk_max: Duration::from_millis(one_of(&[1, 5, 50])),
-            distances: None,
+            latency_matrix: None,
             volume_bytes: one_of(&[48 << 20, 96 << 20]),
             snapshot_every: one_of(&[0, 20, 20, 200]),
             snapshot_bytes: one_of(&[0, 0, 0, 30]),
@@ -248,7 +252,7 @@ impl Options {
             options.rest_max = options.rest_max.max(Duration::from_secs(2));
             options.clients = options.clients.min(2);
             options.window = options.window.min(4);
-            if options.history == History::All {
+            if options.history == SimRetentionMode::All {
                 options.volume_bytes = 96 << 20;
             } else if options.snapshot_every > 0 {
                 // Small segments, so that some are recycled.
@@ -258,24 +262,24 @@ impl Options {
         if options.rest_max < Duration::from_millis(500) {
             options.safety = options.safety.min(Duration::from_mins(2));
         }
-        let draw = |fault: Fault, random: &mut ChaCha8Rng| {
+        let draw = |fault: SimFault, random: &mut ChaCha8Rng| {
             random.random_bool(0.4).then(|| {
                 let seconds = [5, 20, 60][random.random_range(0..3)];
                 (fault, Duration::from_secs(seconds) * fault.rarity())
             })
         };
-        let of_machines = |fault: &Fault| matches!(fault, Fault::MachineKill | Fault::MachineWipe);
-        for &fault in Fault::ALL.iter().filter(|fault| !of_machines(fault)) {
+        let of_machines = |fault: &SimFault| matches!(fault, SimFault::MachineKill | SimFault::MachineWipe);
+        for &fault in SimFault::ALL.iter().filter(|fault| !of_machines(fault)) {
             options.faults.extend(draw(fault, &mut random));
         }
-        if options.faults.contains_key(&Fault::Membership) {
+        if options.faults.contains_key(&SimFault::Membership) {
             options.spares = random.random_range(0..=2);
         }
         // A separate generator, as above. Each state machine needs all operations, which excludes `execute_on_leader`.
         let mut random = ChaCha8Rng::seed_from_u64(seed ^ 0x006d_6163_6869_6e65);
         options.state_machine = random.random_bool(0.4) && !options.execute_on_leader;
         if options.state_machine {
-            for &fault in Fault::ALL.iter().filter(|fault| of_machines(fault)) {
+            for &fault in SimFault::ALL.iter().filter(|fault| of_machines(fault)) {
                 options.faults.extend(draw(fault, &mut random));
             }
             options.timers = random.random_bool(0.6);
@@ -293,10 +297,12 @@ impl Options {
     pub fn with_consumers(&self) -> Option<Self> {
         let faults = self.faults.iter().filter_map(|(&fault, &mean)| match fault {
             // With two versions, a cluster rarely reaches the feature level of consumers.
-            Fault::Upgrade => None,
-            Fault::Partition | Fault::ReplicatorKill | Fault::Transfer | Fault::Membership | Fault::Wipe => {
-                Some((fault, Duration::from_secs(20)))
-            }
+            SimFault::Upgrade => None,
+            SimFault::Partition
+            | SimFault::ReplicatorKill
+            | SimFault::Transfer
+            | SimFault::Membership
+            | SimFault::Wipe => Some((fault, Duration::from_secs(20))),
             _ => Some((fault, mean * 6)),
         });
         self.seed.is_multiple_of(6).then(|| Self {
@@ -306,7 +312,7 @@ impl Options {
             // Only writers use subjects.
             writers: 2,
             // Large operations fill segments, so that retention drops some.
-            operation_bytes_max: if self.history == History::Short {
+            operation_bytes_max: if self.history == SimRetentionMode::Short {
                 40_000
             } else {
                 100
@@ -329,20 +335,20 @@ impl Options {
         })
     }
 
-    /// The options of a further cluster, for seeds that keep all operations. It takes snapshots often, and follows a [`Course`].
-    pub fn with_course(&self) -> Option<Self> {
-        if self.history != History::All {
+    /// The options of a further cluster, for seeds that keep all operations. It takes snapshots often, and follows an [`AdminScenario`].
+    pub fn with_admin_scenario(&self) -> Option<Self> {
+        if self.history != SimRetentionMode::All {
             return None;
         }
         let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x636f_7572_7365);
-        let course = Course::ALL[random.random_range(0..Course::ALL.len())];
-        Some(self.following(course))
+        let course = AdminScenario::ALL[random.random_range(0..AdminScenario::ALL.len())];
+        Some(self.for_admin_scenario(course))
     }
 
-    fn following(&self, course: Course) -> Self {
+    fn for_admin_scenario(&self, course: AdminScenario) -> Self {
         let faults = self.faults.iter().filter(|(fault, _)| course.allows(**fault));
         let mut options = Self {
-            course: Some(course),
+            admin_scenario: Some(course),
             nodes: 3,
             spares: 0,
             safety: Duration::from_secs(90),
@@ -365,11 +371,11 @@ impl Options {
             faults: faults.map(|(&fault, &mean)| (fault, mean * 3)).collect(),
             ..self.clone()
         };
-        if course == Course::Empty {
+        if course == AdminScenario::Empty {
             // A node whose replicator lags then soon gets a snapshot of the leader, and would like to compact its log.
             options.snapshot_bytes = 6_000;
         }
-        if course == Course::Crowd {
+        if course == AdminScenario::Crowd {
             options.nodes = 1;
             options.operation_bytes_max = 100_000;
             // The volume limits the log, and not its budget.
@@ -385,13 +391,14 @@ impl Options {
 
     pub(crate) fn erasing(&self) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x0065_7261_7365);
-        let course = Course::ALL[random.random_range(0..Course::ALL.len())];
+        let course = AdminScenario::ALL[random.random_range(0..AdminScenario::ALL.len())];
         // An erasure needs `--retain-all`.
-        let course = Some(course).filter(|course| *course != Course::Revoke && random.random_bool(0.5));
+        let course =
+            Some(course).filter(|course| *course != AdminScenario::Revoke && random.random_bool(0.5));
         let mut options = Self {
             erases: true,
-            course,
-            history: History::All,
+            admin_scenario: course,
+            history: SimRetentionMode::All,
             writers: 2,
             subjects: self.subjects.min(8),
             state_machine: false,
@@ -399,7 +406,7 @@ impl Options {
             outputs: false,
             execute_on_leader: false,
             parks: false,
-            ..self.following(course.unwrap_or(Course::Replace))
+            ..self.for_admin_scenario(course.unwrap_or(AdminScenario::Replace))
         };
         if course.is_none() {
             options.nodes = self.nodes.min(3);
@@ -415,11 +422,11 @@ impl Options {
         }
         // With a wrong wall clock, keys expire, and writers append erased secrets again.
         for fault in [
-            Fault::WallClock,
-            Fault::Upgrade,
-            Fault::Forgery,
-            Fault::MachineKill,
-            Fault::MachineWipe,
+            SimFault::WallClock,
+            SimFault::Upgrade,
+            SimFault::Forgery,
+            SimFault::MachineKill,
+            SimFault::MachineWipe,
         ] {
             options.faults.remove(&fault);
         }
@@ -446,8 +453,8 @@ impl Options {
         self.operation_bytes_max.max(written).max(emitted)
     }
 
-    /// The enabled faults among [`Options::PARTS`].
-    pub fn parts(&self) -> Vec<&'static str> {
+    /// The enabled faults among [`SimOptions::FAULT_NAMES`].
+    pub fn enabled_faults(&self) -> Vec<&'static str> {
         let is_enabled = |part: &&&str| {
             let fault = self.faults.keys().any(|fault| fault.name() == **part);
             let is_other = match **part {
@@ -459,11 +466,11 @@ impl Options {
             };
             fault || is_other
         };
-        Self::PARTS.iter().filter(is_enabled).copied().collect()
+        Self::FAULT_NAMES.iter().filter(is_enabled).copied().collect()
     }
 
-    /// Disables one of [`Options::PARTS`].
-    pub(crate) fn leave_out(&mut self, part: &str) {
+    /// Disables one of [`SimOptions::FAULT_NAMES`].
+    pub(crate) fn disable_fault(&mut self, part: &str) {
         self.faults.retain(|fault, _| fault.name() != part);
         match part {
             "lost" => self.lost_of = 0,
@@ -475,7 +482,7 @@ impl Options {
     }
 
     /// Draws the options of a seed, without faults.
-    pub fn calm(seed: u64) -> Self {
+    pub fn fault_free(seed: u64) -> Self {
         Self {
             nodes: 3,
             spares: 0,
@@ -493,16 +500,16 @@ impl Options {
     }
 
     /// The options of a cluster with these latencies and the default configuration of the binaries, without faults and clients.
-    pub fn far_apart(seed: u64, nodes: NodeNumber, distances: Distances) -> Self {
+    pub fn with_latencies(seed: u64, nodes: NodeNumber, distances: LatencyMatrix) -> Self {
         Self {
             nodes,
             clients: 0,
             writers: 0,
-            history: History::Long,
+            history: SimRetentionMode::Long,
             executing_max: 8_192,
             // Longer than any measurement, as some nodes stop after this phase.
             safety: Duration::from_hours(24),
-            distances: Some(distances),
+            latency_matrix: Some(distances),
             volume_bytes: 1 << 30,
             snapshot_every: 0,
             snapshot_bytes: 0,
@@ -511,7 +518,7 @@ impl Options {
             bounds: NodeLimits::default(),
             replicator_bytes_max: 16 << 20,
             state_machine: false,
-            ..Self::calm(seed)
+            ..Self::fault_free(seed)
         }
     }
 }
@@ -523,7 +530,7 @@ fn draw_chunk_operations(seed: u64) -> NonZeroU64 {
     NonZeroU64::new(choices[random.random_range(0..choices.len())]).expect("no choice is 0")
 }
 
-impl fmt::Display for Options {
+impl fmt::Display for SimOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             seed,
@@ -579,7 +586,7 @@ impl fmt::Display for Options {
             snapshot_bytes,
             history,
             chunk_operations,
-            course,
+            admin_scenario: course,
             feature_level_delay,
             founding_wait,
             ..
@@ -634,14 +641,14 @@ mod tests {
 
     #[test]
     fn options_depend_only_on_the_seed() {
-        assert_eq!(Options::draw(7), Options::draw(7));
-        assert_ne!(Options::draw(7).to_string(), Options::draw(8).to_string());
+        assert_eq!(SimOptions::draw(7), SimOptions::draw(7));
+        assert_ne!(SimOptions::draw(7).to_string(), SimOptions::draw(8).to_string());
         let on = |fault| {
             (0..50)
-                .filter(|&seed| Options::draw(seed).faults.contains_key(&fault))
+                .filter(|&seed| SimOptions::draw(seed).faults.contains_key(&fault))
                 .count()
         };
-        for &fault in Fault::ALL {
+        for &fault in SimFault::ALL {
             assert!(
                 (5..45).contains(&on(fault)),
                 "{fault:?} is enabled too often or too rarely"

@@ -5,28 +5,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftlog_executors::scheduler::SchedulerTakeover;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 
-use crate::verdict::{Verdict, demand};
+use crate::violation::{InvariantResult, check_invariant};
 
-/// What has happened to the operations of the cluster, or of one replicator if every replicator executes.
+/// Tracks the delivery of the operations of the cluster, or of one replicator if every replicator executes.
 #[derive(Debug, Default)]
-pub(crate) struct Book {
+pub(crate) struct ParkingChecker {
     /// Operations that have reached the endpoint.
     delivered: BTreeSet<OperationIndex>,
     /// Operations that were parked or skipped, and have not reached the endpoint.
     undelivered: BTreeSet<OperationIndex>,
-    /// Those of them that have to stay parked once the executed index has passed them.
-    owed: BTreeSet<OperationIndex>,
-    /// Those of them that an executor has dropped or skipped, durably or not.
+    /// The undelivered operations that have to stay parked once the executed index has passed them.
+    must_stay_parked: BTreeSet<OperationIndex>,
+    /// The undelivered operations that an executor has dropped or skipped, durably or not.
     closed: BTreeSet<OperationIndex>,
     /// Operations whose drop or skip was confirmed to the administrator or to clients, each with the term of the leader.
     confirmed: BTreeMap<OperationIndex, Option<Term>>,
 }
 
-impl Book {
+impl ParkingChecker {
     pub(crate) fn delivered(&mut self, index: OperationIndex) {
         self.delivered.insert(index);
         self.undelivered.remove(&index);
-        self.owed.remove(&index);
+        self.must_stay_parked.remove(&index);
     }
 
     pub(crate) fn parked(&mut self, index: OperationIndex) {
@@ -36,15 +36,15 @@ impl Book {
     }
 
     /// From now on, a parked operation may only leave the set by a delivery or a drop.
-    pub(crate) fn owe(&mut self, index: OperationIndex) {
+    pub(crate) fn require_parked(&mut self, index: OperationIndex) {
         if self.undelivered.contains(&index) && !self.closed.contains(&index) {
-            self.owed.insert(index);
+            self.must_stay_parked.insert(index);
         }
     }
 
     pub(crate) fn closed(&mut self, index: OperationIndex) {
         self.parked(index);
-        self.owed.remove(&index);
+        self.must_stay_parked.remove(&index);
         self.closed.insert(index);
     }
 
@@ -59,10 +59,13 @@ impl Book {
         takeover: &SchedulerTakeover,
         term: Option<Term>,
         executed: OperationIndex,
-    ) -> Verdict {
+    ) -> InvariantResult {
         let parked: BTreeSet<_> = takeover.parked.iter().map(|entry| entry.index).collect();
-        let lost = self.owed.range(..=executed).find(|index| !parked.contains(index));
-        demand(lost.is_none(), "no parked operation is lost", || {
+        let lost = self
+            .must_stay_parked
+            .range(..=executed)
+            .find(|index| !parked.contains(index));
+        check_invariant(lost.is_none(), "no parked operation is lost", || {
             format!(
                 "replicator {node} continues after index {executed} without the parked operation {lost:?}"
             )
@@ -75,7 +78,7 @@ impl Book {
             .map(|(index, _)| index);
         let again = drops
             .find(|index| parked.contains(index) || **index > executed && !takeover.settled.contains(index));
-        demand(again.is_none(), "a confirmed drop or skip is durable", || {
+        check_invariant(again.is_none(), "a confirmed drop or skip is durable", || {
             format!("replicator {node} would deliver operation {again:?}, which was dropped or skipped")
         })
     }
@@ -86,5 +89,5 @@ impl Book {
     }
 }
 
-/// The books by node; that of the cluster has the number 0.
-pub(crate) type Books = BTreeMap<NodeNumber, Book>;
+/// The checkers by node; that of the cluster has the number 0.
+pub(crate) type ParkingCheckers = BTreeMap<NodeNumber, ParkingChecker>;

@@ -9,33 +9,33 @@ use raftlog_replicate_log::{LogOperation, ToReplicator};
 use raftlog_replicator::core::{ReplicatorCore, ReplicatorStreamId};
 use raftlog_time::MonotonicTime;
 
-use crate::clock::Clock;
-use crate::cluster::{Process, Turn};
-use crate::disk::QueuedDisk;
-use crate::happening::Entry;
-use crate::machine::Machine;
+use crate::clock::SimClock;
+use crate::cluster::{PodProcessKind, SimParkingExecutor};
+use crate::disk::SimDisk;
+use crate::event::ScheduledSimEvent;
+use crate::machine::SimStateMachine;
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(crate) struct Pod {
-    pub(crate) clock: Clock,
+pub(crate) struct SimPod {
+    pub(crate) clock: SimClock,
     /// Number of starts of the node.
-    pub(crate) node_life: u64,
+    pub(crate) node_incarnation: u64,
     /// Number of starts of the replicator.
-    pub(crate) replicator_life: u64,
-    pub(crate) node: Option<NodeProcess>,
+    pub(crate) replicator_incarnation: u64,
+    pub(crate) node: Option<SimNodeProcess>,
     pub(crate) replicator: Option<ReplicatorCore>,
-    pub(crate) node_disk: QueuedDisk,
-    pub(crate) replicator_disk: QueuedDisk,
-    pub(crate) stream: Stream,
+    pub(crate) node_disk: SimDisk,
+    pub(crate) replicator_disk: SimDisk,
+    pub(crate) stream: SimReplicatorStream,
     /// Operations that the executor has received but not completed, with the term if only the leader's replicator executes.
     pub(crate) executing: VecDeque<(LogOperation, Option<Term>)>,
     /// The executor, in runs in which it parks operations.
-    pub(crate) turn: Option<Turn>,
+    pub(crate) parking_executor: Option<SimParkingExecutor>,
     /// The operation after which the log of the replicator began at the last observation.
     pub(crate) history_after: OperationIndex,
     /// The processes that have `--retain-all`.
-    pub(crate) retaining: BTreeSet<Process>,
+    pub(crate) retaining: BTreeSet<PodProcessKind>,
     /// The last operation that a replicator has promised to keep.
     pub(crate) kept_through: OperationIndex,
     /// The replicator was emptied, and has not reached `kept_through` again.
@@ -45,9 +45,9 @@ pub(crate) struct Pod {
     /// The space for both disks together, if they share a volume.
     pub(crate) shared_bytes: Option<u64>,
     /// The state machine, in runs with state machines.
-    pub(crate) machine: Machine,
+    pub(crate) machine: SimStateMachine,
     /// Events that arrived while the pod was suspended, in order; `None` while it is running.
-    pub(crate) suspended: Option<VecDeque<Entry>>,
+    pub(crate) suspended: Option<VecDeque<ScheduledSimEvent>>,
     /// Before this time the pod crashes soon after each start.
     pub(crate) crash_loops_until: MonotonicTime,
     pub(crate) executor_slow_until: MonotonicTime,
@@ -66,58 +66,58 @@ pub(crate) struct Pod {
     /// The former member ID of a node that was removed from the cluster. Its data are kept in another directory.
     pub(crate) removed: Option<MemberId>,
     /// Whether the pod stays stopped.
-    pub(crate) is_given_up: bool,
+    pub(crate) is_abandoned: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct NodeProcess {
+pub(crate) struct SimNodeProcess {
     pub(crate) node: NodeCore,
     /// True time of the next scheduled tick.
     pub(crate) tick_at: MonotonicTime,
     /// Whether the log had a suspect tail at the last observation.
     pub(crate) was_suspect: bool,
-    /// Reads that it had answered as leader at the last observation.
+    /// Reads that the node had served as leader at the last observation.
     pub(crate) reads: ReadIndexCounts,
-    /// How often a session had forgotten answers then.
-    pub(crate) answers_forgotten: u64,
-    /// Subjects in its table then.
+    /// How often a session had forgotten responses at the last observation.
+    pub(crate) responses_forgotten: u64,
+    /// Number of subjects in the node's table at the last observation.
     pub(crate) subjects: usize,
 }
 
 /// The stream between node and replicator. It keeps the order of messages in both directions.
 #[derive(Debug, Default)]
-pub(crate) struct Stream {
+pub(crate) struct SimReplicatorStream {
     pub(crate) id: Option<ReplicatorStreamId>,
     pub(crate) connecting: bool,
     pub(crate) to_replicator: VecDeque<ToReplicator>,
     pub(crate) to_node: VecDeque<ReplicatorEvent>,
 }
 
-impl Pod {
+impl SimPod {
     /// Whether node and replicator are of the later version.
     pub(crate) fn is_current(&self) -> bool {
         self.supports.max().min(self.replicator_level) == FeatureLevel::LATEST
     }
 
-    pub(crate) fn new(clock: Clock, volume_bytes: u64) -> Self {
+    pub(crate) fn new(clock: SimClock, volume_bytes: u64) -> Self {
         Self {
             clock,
-            node_life: 0,
-            replicator_life: 0,
+            node_incarnation: 0,
+            replicator_incarnation: 0,
             node: None,
             replicator: None,
-            node_disk: QueuedDisk::new(volume_bytes),
-            replicator_disk: QueuedDisk::new(volume_bytes),
-            stream: Stream::default(),
+            node_disk: SimDisk::new(volume_bytes),
+            replicator_disk: SimDisk::new(volume_bytes),
+            stream: SimReplicatorStream::default(),
             executing: VecDeque::new(),
-            turn: None,
+            parking_executor: None,
             history_after: OperationIndex(0),
             retaining: BTreeSet::new(),
             kept_through: OperationIndex(0),
             is_emptied: false,
             replicator_erased_through: OperationIndex(0),
             shared_bytes: None,
-            machine: Machine::default(),
+            machine: SimStateMachine::default(),
             suspended: None,
             crash_loops_until: MonotonicTime(0),
             executor_slow_until: MonotonicTime(0),
@@ -128,7 +128,7 @@ impl Pod {
             is_to_be_forged: false,
             forged: None,
             removed: None,
-            is_given_up: false,
+            is_abandoned: false,
         }
     }
 }

@@ -5,26 +5,26 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::cluster::Outcome;
-use crate::coverage::Coverage;
+use crate::cluster::SimRunOutcome;
+use crate::coverage::SimCoverage;
+use crate::overrides::SimOverrides;
 use crate::seed::run_seed;
-use crate::variation::Variation;
-use crate::verdict::Violation;
+use crate::violation::InvariantViolation;
 
 /// A seed with a violation.
 #[derive(Debug)]
-pub struct Failure {
+pub struct FailedSeed {
     /// The seed.
     pub seed: u64,
     /// The violation.
-    pub violation: Violation,
-    /// The last log lines before it.
-    pub story: Vec<String>,
+    pub violation: InvariantViolation,
+    /// The last trace lines before the violation.
+    pub trace_lines: Vec<String>,
 }
 
 /// The combined results of many runs.
 #[derive(Debug, Default)]
-pub struct Summary {
+pub struct SimRunsSummary {
     /// Number of runs.
     pub runs: u64,
     /// Total virtual time.
@@ -34,22 +34,22 @@ pub struct Summary {
     /// Number of simulated events.
     pub events: u64,
     /// The count of each fault and path.
-    pub coverage: Coverage,
+    pub coverage: SimCoverage,
     /// Seeds with violations. No run starts after the first violation.
-    pub failures: Vec<Failure>,
+    pub failures: Vec<FailedSeed>,
 }
 
 /// Runs all seeds on `threads` threads. Calls `after_run` with the results so far after each run; if it returns false, no more runs
 /// start.
 pub fn run_seeds(
     seeds: Range<u64>,
-    variation: &Variation,
+    variation: &SimOverrides,
     threads: usize,
-    after_run: impl Fn(&Summary) -> bool + Sync,
-) -> Summary {
+    after_run: impl Fn(&SimRunsSummary) -> bool + Sync,
+) -> SimRunsSummary {
     let next = AtomicU64::new(seeds.start);
     let has_ended = AtomicBool::new(false);
-    let summary = Mutex::new(Summary::default());
+    let summary = Mutex::new(SimRunsSummary::default());
     let work = || {
         while !has_ended.load(Ordering::Relaxed) {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -74,24 +74,24 @@ pub fn run_seeds(
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-impl Summary {
-    fn add(&mut self, seed: u64, result: Result<Outcome, Violation>) {
+impl SimRunsSummary {
+    fn add(&mut self, seed: u64, result: Result<SimRunOutcome, InvariantViolation>) {
         self.runs += 1;
-        let (violation, story) = match result {
+        let (violation, trace_lines) = match result {
             Ok(outcome) => {
                 self.simulated += outcome.simulated;
                 self.operations += outcome.operations.0;
                 self.events += outcome.events;
                 self.coverage.add(&outcome.coverage);
-                (outcome.violation, outcome.story)
+                (outcome.violation, outcome.trace_lines)
             }
             Err(violation) => (Some(violation), Vec::new()),
         };
         if let Some(violation) = violation {
-            self.failures.push(Failure {
+            self.failures.push(FailedSeed {
                 seed,
                 violation,
-                story,
+                trace_lines,
             });
         }
     }

@@ -1,21 +1,21 @@
-//! Runs one seed: first the scheduler of deliveries and the core of consumers, then the cluster, and for some seeds further clusters,
-//! with consumers, a course or erasures.
+//! Runs one seed: first the scheduler of deliveries and the core of consumers, then the cluster, and for some seeds further clusters, with
+//! consumers, an admin scenario or erasures.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::cluster::{Cluster, Outcome};
-use crate::consumers::{run_consumers, run_steered_consumers};
+use crate::cluster::{SimCluster, SimRunOutcome};
+use crate::consumers::{run_consumers, run_managed_consumers};
 use crate::delivery::run_delivery;
-use crate::options::Options;
-use crate::verdict::Violation;
+use crate::options::SimOptions;
+use crate::violation::InvariantViolation;
 
 /// Runs a seed, and prints its events if `prints_story`. A panic is a violation, as the cores assert their own invariants.
-pub fn run_seed(options: &Options, prints_story: bool) -> Result<Outcome, Violation> {
-    let run_cluster = |options: &Options| {
-        let cluster = Cluster::new(options.clone());
+pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcome, InvariantViolation> {
+    let run_cluster = |options: &SimOptions| {
+        let cluster = SimCluster::new(options.clone());
         if prints_story {
-            cluster.printing_story().run()
+            cluster.printing_trace().run()
         } else {
             cluster.run()
         }
@@ -27,12 +27,12 @@ pub fn run_seed(options: &Options, prints_story: bool) -> Result<Outcome, Violat
         run_delivery(options.seed, options.planted, prints_story)?;
         run_consumers(options.seed, options.planted, prints_story)?;
         if options.seed.is_multiple_of(2) {
-            run_steered_consumers(options.seed, options.planted, prints_story)?;
+            run_managed_consumers(options.seed, options.planted, prints_story)?;
         }
         let mut outcome = run_cluster(options);
         for options in [
             options.with_consumers(),
-            options.with_course(),
+            options.with_admin_scenario(),
             options.with_erasures(),
         ]
         .iter()
@@ -48,7 +48,7 @@ pub fn run_seed(options: &Options, prints_story: bool) -> Result<Outcome, Violat
         }
         Ok(outcome)
     };
-    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| Violation {
+    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| InvariantViolation {
         invariant: "no panic",
         what: panic_message(&*panic),
     })?

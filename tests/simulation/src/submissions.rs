@@ -1,5 +1,5 @@
-//! The invariants of feature level 3. They compare what writers have sent and what they are told with the committed log, and use none of
-//! the tables of the nodes.
+//! The invariants of feature level 3. They compare the requests and responses of writers with the committed log, and use none of the tables
+//! of the nodes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,7 +14,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use crate::machine::TICK;
-use crate::verdict::{Verdict, demand};
+use crate::violation::{InvariantResult, check_invariant};
 
 /// A key may be forgotten at this age.
 const KEY_AGE_MAX: Duration = Duration::from_hours(24);
@@ -25,29 +25,29 @@ const KEY_AGE_MIN: Duration = Duration::from_mins(1);
 pub(crate) type SubmissionNumber = usize;
 
 #[derive(Debug)]
-struct Sent {
+struct TrackedSubmission {
     append: Proposal,
-    /// Attempts that no node has answered.
-    unanswered: u32,
-    /// Attempts have overlapped, so that one may arrive after the refusal of another.
+    /// Number of attempts to which no node has responded.
+    in_flight: u32,
+    /// Attempts have overlapped, so that one may arrive after the rejection of another.
     has_overlapped: bool,
-    /// Its last attempt was refused for good.
-    is_refused: bool,
+    /// The last attempt was rejected permanently.
+    is_rejected: bool,
     /// The first operation of its last committed copy.
     committed: Option<OperationIndex>,
 }
 
 /// A committed submission with an idempotency key.
 #[derive(Debug, Clone, Copy)]
-struct KeyUse {
+struct ObservedIdempotencyKey {
     first: OperationIndex,
     time: UnixMicros,
 }
 
 /// The observed submissions.
 #[derive(Debug, Default)]
-pub(crate) struct Submissions {
-    sent: Vec<Sent>,
+pub(crate) struct SubmissionChecker {
+    sent: Vec<TrackedSubmission>,
     /// By the data of their first operation, which are unique.
     by_data: BTreeMap<Bytes, SubmissionNumber>,
     /// The committed submissions by their first operation.
@@ -57,16 +57,16 @@ pub(crate) struct Submissions {
     /// The committed operations of each subject, in order.
     subjects: BTreeMap<String, Vec<OperationIndex>>,
     keys_max: usize,
-    key_uses: Vec<KeyUse>,
+    key_uses: Vec<ObservedIdempotencyKey>,
     /// The position of each key's last use in `key_uses`.
     last_uses: BTreeMap<KeyDigest, usize>,
     /// Keys that leaders have appended, including those that were truncated.
     keys_appended: usize,
-    /// The highest first index of any replicator that has answered a lookup.
+    /// The highest first index of any replicator that has served a lookup.
     dropped_before: OperationIndex,
 }
 
-impl Submissions {
+impl SubmissionChecker {
     pub(crate) fn new(keys_max: usize) -> Self {
         Self {
             keys_max,
@@ -90,11 +90,11 @@ impl Submissions {
                 .take(1)
                 .map(|(_, data)| (data, number)),
         );
-        self.sent.push(Sent {
+        self.sent.push(TrackedSubmission {
             append,
-            unanswered: 0,
+            in_flight: 0,
             has_overlapped: false,
-            is_refused: false,
+            is_rejected: false,
             committed: None,
         });
         number
@@ -117,12 +117,12 @@ impl Submissions {
     /// Records that a writer sends a submission, possibly again.
     pub(crate) fn attempt(&mut self, number: SubmissionNumber) {
         let sent = &mut self.sent[number];
-        sent.has_overlapped |= sent.unanswered > 0;
-        sent.unanswered += 1;
-        sent.is_refused = false;
+        sent.has_overlapped |= sent.in_flight > 0;
+        sent.in_flight += 1;
+        sent.is_rejected = false;
     }
 
-    /// Records the first operation of a replicator that answers a lookup.
+    /// Records the first operation of a replicator that serves a lookup.
     pub(crate) fn searched_from(&mut self, first: OperationIndex) {
         self.dropped_before = self.dropped_before.max(first);
     }
@@ -178,9 +178,9 @@ impl Submissions {
         &mut self,
         submission: &Submission,
         plausible: &RangeInclusive<UnixMicros>,
-    ) -> Verdict {
+    ) -> InvariantResult {
         self.keys_appended += usize::from(submission.key.is_some());
-        demand(
+        check_invariant(
             plausible.contains(&submission.time),
             "time follows the clocks",
             || {
@@ -193,19 +193,19 @@ impl Submissions {
     }
 
     /// Checks and records the next committed submission, which begins with the operation `first`.
-    pub(crate) fn commit(&mut self, first: OperationIndex, submission: &Submission) -> Verdict {
+    pub(crate) fn commit(&mut self, first: OperationIndex, submission: &Submission) -> InvariantResult {
         let (time, mut hash) = self
             .attributes
             .last_key_value()
             .map(|(_, last)| (last.time, last.hash))
             .unwrap_or_default();
-        demand(submission.time >= time, "time never goes back", || {
+        check_invariant(submission.time >= time, "time never goes back", || {
             format!("operation {first} has {:?} after {time:?}", submission.time)
         })?;
         self.is_as_sent(first, submission)?;
         if let Some(stamp) = &submission.key {
             let time = submission.time;
-            self.use_key(stamp.key, KeyUse { first, time })?;
+            self.use_key(stamp.key, ObservedIdempotencyKey { first, time })?;
         }
         let last = first + (submission.operations.count() - 1);
         for (index, (envelope, _)) in first.through(last).zip(submission.operations.iter()) {
@@ -226,11 +226,11 @@ impl Submissions {
         Ok(())
     }
 
-    /// A writer's submission is committed as a whole, only if its conditions hold in the log before it, and never after a final refusal.
-    fn is_as_sent(&mut self, first: OperationIndex, submission: &Submission) -> Verdict {
+    /// A writer's submission is committed as a whole, only if its conditions hold in the log before it, and never after a final rejection.
+    fn is_as_sent(&mut self, first: OperationIndex, submission: &Submission) -> InvariantResult {
         let data = submission.operations.iter().next().map(|(_, data)| data);
         let Some(&number) = data.and_then(|data| self.by_data.get(&data)) else {
-            return demand(
+            return check_invariant(
                 submission.operations.is_plain()
                     || is_tick(submission)
                     || submission.submitter.is_state_machine(),
@@ -239,10 +239,10 @@ impl Submissions {
             );
         };
         self.sent[number].committed = Some(first);
-        let Sent {
-            append, is_refused, ..
+        let TrackedSubmission {
+            append, is_rejected, ..
         } = &self.sent[number];
-        demand(is_copy(submission, append), "submissions are whole", || {
+        check_invariant(is_copy(submission, append), "submissions are whole", || {
             format!("{append:?} is committed at index {first} as {submission:?}")
         })?;
         for AppendCondition {
@@ -251,34 +251,34 @@ impl Submissions {
         } in &append.conditions
         {
             let last = self.last_of(subject, first);
-            demand((last..first).contains(unchanged_since), "conditions hold", || {
+            check_invariant((last..first).contains(unchanged_since), "conditions hold", || {
                 format!(
                     "submission {number} is committed at index {first} if {subject} is unchanged since {unchanged_since}, \
                      and its last operation is {last}"
                 )
             })?;
         }
-        demand(!is_refused, "refusals are final", || {
+        check_invariant(!is_rejected, "refusals are final", || {
             format!("submission {number} was refused for good, and is committed at index {first}")
         })
     }
 
     /// A key is appended again only after its life, and no key is evicted within a minute.
-    fn use_key(&mut self, key: KeyDigest, used: KeyUse) -> Verdict {
+    fn use_key(&mut self, key: KeyDigest, used: ObservedIdempotencyKey) -> InvariantResult {
         let at = self.key_uses.len();
-        let KeyUse { first, time } = used;
+        let ObservedIdempotencyKey { first, time } = used;
         self.key_uses.push(used);
         if let Some(before) = self.last_uses.insert(key, at) {
             let earlier = self.key_uses[before];
             let is_over = at - before > self.keys_max || time - earlier.time >= KEY_AGE_MAX;
-            demand(is_over, "a key is appended once", || {
+            check_invariant(is_over, "a key is appended once", || {
                 format!("the key of {earlier:?} is appended again as {used:?}")
             })?;
         }
         let Some(evicted) = at.checked_sub(self.keys_max).map(|at| self.key_uses[at]) else {
             return Ok(());
         };
-        demand(time - evicted.time >= KEY_AGE_MIN, "young keys are kept", || {
+        check_invariant(time - evicted.time >= KEY_AGE_MIN, "young keys are kept", || {
             format!(
                 "the key at index {first} evicts {evicted:?} after {:?}",
                 time - evicted.time
@@ -292,47 +292,51 @@ impl Submissions {
         at.is_ok_and(|at| at >= self.keys_max)
     }
 
-    /// An acknowledged submission is committed at the index and with the time of the answer, also if the attempt was a repeat.
-    pub(crate) fn acknowledged(&mut self, number: SubmissionNumber, answer: &CommittedProposal) -> Verdict {
-        self.sent[number].unanswered -= 1;
+    /// An acknowledged submission is committed at the index and with the time of the response, also if the attempt was a repeat.
+    pub(crate) fn acknowledged(
+        &mut self,
+        number: SubmissionNumber,
+        response: &CommittedProposal,
+    ) -> InvariantResult {
+        self.sent[number].in_flight -= 1;
         let append = self.get(number);
-        let found = self.at(answer.operation_index);
+        let found = self.at(response.operation_index);
         let is_right = found.is_some_and(|found| {
             // A session does not keep times, and its sequence may have been used for another submission.
-            let is_unknown = append.session.is_some() && answer.time == UnixMicros(0);
-            (is_copy(found, append) || answer.not_compared && has_sequence(found, append))
-                && (found.time == answer.time || is_unknown)
+            let is_unknown = append.session.is_some() && response.time == UnixMicros(0);
+            (is_copy(found, append) || response.not_compared && has_sequence(found, append))
+                && (found.time == response.time || is_unknown)
         });
-        demand(is_right, "no acknowledged operation lost", || {
+        check_invariant(is_right, "no acknowledged operation lost", || {
             format!(
-                "{append:?} was acknowledged as {answer:?}, but the committed submission there is {found:?}"
+                "{append:?} was acknowledged as {response:?}, but the committed submission there is {found:?}"
             )
         })
     }
 
-    /// A final refusal is true in the committed log, and no attempt of its submission is committed. `known` is the last operation that was
+    /// A final rejection is true in the committed log, and no attempt of its submission is committed. `known` is the last operation that was
     /// committed when the attempt was sent, and `latest` the latest time that the leader may have.
-    pub(crate) fn refused(
+    pub(crate) fn rejected(
         &mut self,
         number: SubmissionNumber,
-        refusal: &ProposalRejection,
+        rejection: &ProposalRejection,
         known: OperationIndex,
         latest: UnixMicros,
-    ) -> Verdict {
-        self.sent[number].unanswered -= 1;
+    ) -> InvariantResult {
+        self.sent[number].in_flight -= 1;
         let sent = &self.sent[number];
-        let Some(is_true) = self.is_true(&sent.append, refusal, known) else {
+        let Some(is_true) = self.is_rejection_justified(&sent.append, rejection, known) else {
             return Ok(());
         };
-        demand(is_true, "final refusals are true", || {
+        check_invariant(is_true, "final refusals are true", || {
             format!(
-                "{:?} is refused with {refusal:?}, which the committed log does not bear out",
+                "{:?} is refused with {rejection:?}, which the committed log does not bear out",
                 sent.append
             )
         })?;
         // Whether history reaches back or the log has an index can differ for an attempt that is still on its way.
         let may_change = matches!(
-            refusal,
+            rejection,
             ProposalRejection::ConditionTooOld { .. } | ProposalRejection::InvalidOperation(_)
         );
         if may_change && sent.has_overlapped {
@@ -341,17 +345,22 @@ impl Submissions {
         let committed = sent
             .committed
             .filter(|&first| !self.may_be_forgotten(first, latest));
-        demand(committed.is_none(), "refusals are final", || {
-            format!("submission {number} is refused with {refusal:?}, and is committed at {committed:?}")
+        check_invariant(committed.is_none(), "refusals are final", || {
+            format!("submission {number} is refused with {rejection:?}, and is committed at {committed:?}")
         })?;
-        self.sent[number].is_refused = !sent.has_overlapped;
+        self.sent[number].is_rejected = !sent.has_overlapped;
         Ok(())
     }
 
-    /// `None` if the refusal is not final.
-    fn is_true(&self, append: &Proposal, refusal: &ProposalRejection, known: OperationIndex) -> Option<bool> {
+    /// `None` if the rejection is not final.
+    fn is_rejection_justified(
+        &self,
+        append: &Proposal,
+        rejection: &ProposalRejection,
+        known: OperationIndex,
+    ) -> Option<bool> {
         let mut conditions = append.conditions.iter();
-        Some(match refusal {
+        Some(match rejection {
             ProposalRejection::ConditionFailed { subject, index } => {
                 self.last_of(subject, known.max(*index)) == *index
                     && conditions.any(|it| it.subject == *subject && it.unchanged_since < *index)
@@ -389,17 +398,21 @@ impl Submissions {
         &self,
         index: OperationIndex,
         found: Option<&OperationAttributes>,
-    ) -> Verdict {
+    ) -> InvariantResult {
         let expected = self.attributes.get(&index);
-        demand(found == expected, "equal attributes", || {
+        check_invariant(found == expected, "equal attributes", || {
             format!("a replicator has {found:?} at index {index} instead of {expected:?}")
         })
     }
 
     /// An operation of the other submit calls records its client as well.
-    pub(crate) fn submitted_by(&self, index: OperationIndex, submitter: &SubmitterIdentity) -> Verdict {
+    pub(crate) fn submitted_by(
+        &self,
+        index: OperationIndex,
+        submitter: &SubmitterIdentity,
+    ) -> InvariantResult {
         let found = self.at(index).map(|submission| &submission.submitter);
-        demand(
+        check_invariant(
             found.is_none_or(|found| found == submitter),
             "equal attributes",
             || format!("operation {index} of {submitter:?} is committed with {found:?}"),
@@ -407,15 +420,15 @@ impl Submissions {
     }
 
     /// A snapshot ends with a submission, and has the hash of the attributes up to there.
-    pub(crate) fn snapshot_at(&self, index: OperationIndex, hash: u64) -> Verdict {
-        demand(!self.continues(index), "submissions are whole", || {
+    pub(crate) fn snapshot_at(&self, index: OperationIndex, hash: u64) -> InvariantResult {
+        check_invariant(!self.continues(index), "submissions are whole", || {
             format!("a snapshot ends with operation {index}, inside a submission")
         })?;
         let expected = self
             .attributes
             .get(&index)
             .map_or(0, |attributes| attributes.hash);
-        demand(hash == expected, "equal attributes", || {
+        check_invariant(hash == expected, "equal attributes", || {
             format!("a snapshot at index {index} has the attributes hash {hash:x} instead of {expected:x}")
         })
     }
@@ -450,7 +463,7 @@ mod tests {
     const MINUTE: u64 = 60_000_000;
 
     /// Begins a submission of two operations with the subject `s`.
-    fn begin(seen: &mut Submissions, since: Option<u64>, key: Option<u64>) -> SubmissionNumber {
+    fn begin(seen: &mut SubmissionChecker, since: Option<u64>, key: Option<u64>) -> SubmissionNumber {
         let number = seen.next_number();
         let operation = |at| {
             (
@@ -476,7 +489,7 @@ mod tests {
         })
     }
 
-    fn commit(seen: &mut Submissions, number: SubmissionNumber, time: u64) -> &'static str {
+    fn commit(seen: &mut SubmissionChecker, number: SubmissionNumber, time: u64) -> &'static str {
         let append = seen.get(number).clone();
         let submission = Submission {
             key: append.key.map(Box::new),
@@ -486,13 +499,13 @@ mod tests {
         violated(seen.commit(first, &submission))
     }
 
-    fn violated(verdict: Verdict) -> &'static str {
+    fn violated(verdict: InvariantResult) -> &'static str {
         verdict.map_or_else(|violation| violation.invariant, |()| "nothing")
     }
 
     /// Operations 1 and 2 are committed with the key 7. There is room for one key.
-    fn history() -> Submissions {
-        let mut seen = Submissions::new(1);
+    fn history() -> SubmissionChecker {
+        let mut seen = SubmissionChecker::new(1);
         let number = begin(&mut seen, Some(0), Some(7));
         seen.keys_appended += 1;
         assert_eq!(commit(&mut seen, number, MINUTE), "nothing");
@@ -522,9 +535,9 @@ mod tests {
 
     #[test]
     fn invalid_refusals_are_detected() {
-        let refuse = |seen: &mut Submissions, number, refusal| {
+        let reject = |seen: &mut SubmissionChecker, number, rejection| {
             seen.attempt(number);
-            violated(seen.refused(number, &refusal, OperationIndex(2), UnixMicros(MINUTE)))
+            violated(seen.rejected(number, &rejection, OperationIndex(2), UnixMicros(MINUTE)))
         };
         let failed = |index| ProposalRejection::ConditionFailed {
             subject: "s".to_owned(),
@@ -533,7 +546,7 @@ mod tests {
         let too_old = || ProposalRejection::ConditionTooOld {
             first_index: OperationIndex(3),
         };
-        for (since, refusal, invariant) in [
+        for (since, rejection, invariant) in [
             (0, failed(2), "nothing"),
             (0, failed(1), "final refusals are true"),
             (0, failed(3), "final refusals are true"),
@@ -553,16 +566,16 @@ mod tests {
             let mut seen = history();
             let number = begin(&mut seen, Some(since), None);
             assert_eq!(
-                refuse(&mut seen, number, refusal.clone()),
+                reject(&mut seen, number, rejection.clone()),
                 invariant,
-                "{since} {refusal:?}"
+                "{since} {rejection:?}"
             );
         }
         let mut seen = history();
-        assert_eq!(refuse(&mut seen, 0, failed(2)), "refusals are final");
+        assert_eq!(reject(&mut seen, 0, failed(2)), "refusals are final");
         let number = begin(&mut seen, Some(4), None);
         assert_eq!(
-            refuse(&mut seen, number, ProposalRejection::InvalidOperation("")),
+            reject(&mut seen, number, ProposalRejection::InvalidOperation("")),
             "nothing"
         );
         seen.sent[number].append.conditions.clear();

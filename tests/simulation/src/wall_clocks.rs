@@ -7,18 +7,18 @@ use std::time::Duration;
 use raftlog_raft::ids::{NodeNumber, Term};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::verdict::{Verdict, demand};
+use crate::violation::{InvariantResult, check_invariant};
 
 /// A year in microseconds.
 pub(crate) const YEAR: i64 = 365 * 24 * 3_600 * 1_000_000;
 /// The true date at time 0.
 const START: i64 = 55 * YEAR;
-/// A leader advances what it has heard by its monotonic clock, which drifts, and it may have heard it after a suspension.
+/// A leader advances a reported wall clock by its monotonic clock, which drifts, and the report may have arrived after a suspension.
 const TOLERANCE: Duration = Duration::from_mins(2);
 
 /// Offsets are microseconds ahead of the true date.
 #[derive(Debug, Default)]
-pub(crate) struct WallClocks {
+pub(crate) struct SimWallClocks {
     offsets: BTreeMap<NodeNumber, i64>,
     /// The highest offset that each clock has had, as a leader may remember it.
     peaks: BTreeMap<NodeNumber, i64>,
@@ -31,7 +31,7 @@ pub(crate) struct WallClocks {
     is_single: bool,
 }
 
-impl WallClocks {
+impl SimWallClocks {
     pub(crate) fn new(voters: NodeNumber) -> Self {
         Self {
             is_single: voters == 1,
@@ -54,14 +54,14 @@ impl WallClocks {
         self.jumped += ahead;
     }
 
-    pub(crate) fn shown(&self, number: NodeNumber, now: MonotonicTime) -> UnixMicros {
+    pub(crate) fn local_time(&self, number: NodeNumber, now: MonotonicTime) -> UnixMicros {
         date(now, self.offsets.get(&number).copied().unwrap_or(0))
     }
 
     /// Records the time that the leader of `term` gives to a submission when its monotonic clock shows `at`.
-    pub(crate) fn timed(&self, term: Term, at: MonotonicTime, time: UnixMicros) -> Timed {
+    pub(crate) fn timestamp(&self, term: Term, at: MonotonicTime, time: UnixMicros) -> LeaderTimestamp {
         let is_right = |offset: i64| offset.abs() < YEAR / 2;
-        Timed {
+        LeaderTimestamp {
             term,
             at,
             time,
@@ -83,7 +83,7 @@ impl WallClocks {
 
 /// The time of a submission, and the circumstances in which a leader gave it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Timed {
+pub(crate) struct LeaderTimestamp {
     term: Term,
     at: MonotonicTime,
     time: UnixMicros,
@@ -91,18 +91,18 @@ pub(crate) struct Timed {
     were_clocks_right: bool,
 }
 
-impl Timed {
+impl LeaderTimestamp {
     /// Within a term, timers never wait for a clock. A leader that has known the right time follows no jump: runs are too short for that.
-    pub(crate) fn follows(self, before: Self) -> Verdict {
+    pub(crate) fn follows(self, before: Self) -> InvariantResult {
         if self.term != before.term {
             return Ok(());
         }
         let passed = self.at - before.at;
         let advanced = self.time - before.time;
         let describe = || format!("{self:?} follows {before:?}");
-        demand(advanced >= passed * 8 / 10, "time never stands still", describe)?;
+        check_invariant(advanced >= passed * 8 / 10, "time never stands still", describe)?;
         let is_steady = advanced <= passed + TOLERANCE || !before.were_clocks_right;
-        demand(is_steady, "time does not jump", describe)
+        check_invariant(is_steady, "time does not jump", describe)
     }
 }
 
@@ -117,14 +117,14 @@ mod tests {
     #[test]
     fn future_is_plausible_only_with_two_wrong_clocks_or_a_single_voter() {
         let admits = |voters, wrong: &[NodeNumber]| {
-            let mut clocks = WallClocks::new(voters);
+            let mut clocks = SimWallClocks::new(voters);
             (1..=voters).for_each(|number| clocks.set(number, 0));
             for &number in wrong {
                 clocks.set(number, YEAR);
             }
             clocks
                 .plausible(MonotonicTime(5))
-                .contains(&clocks.shown(1, MonotonicTime(5)))
+                .contains(&clocks.local_time(1, MonotonicTime(5)))
         };
         assert!(admits(3, &[]) && admits(3, &[1, 2]) && admits(1, &[1]));
         assert!(!admits(3, &[1]));

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use raftlog_planted::Bug;
-use simulation::{Variation, run_seed};
+use simulation::{SimOverrides, run_seed};
 
 /// Maximum number of seeds to find a bug.
 const SEEDS_MAX: u64 = 2_500;
@@ -35,14 +35,14 @@ fn seeds(bug: Bug) -> Vec<u64> {
 /// Finds a seed that detects a bug, and describes it.
 fn find(bug: Bug) -> Option<String> {
     let started = Instant::now();
-    let mut variation = Variation::default();
+    let mut variation = SimOverrides::default();
     variation.plant(bug).expect("this build can plant bugs");
     seeds(bug).into_iter().find_map(|seed| {
-        let run = |variation: &Variation| {
+        let run = |variation: &SimOverrides| {
             run_seed(&variation.options(seed), false).map_or_else(Some, |outcome| outcome.violation)
         };
         let violation = run(&variation)?;
-        if let Some(other) = run(&Variation::default()) {
+        if let Some(other) = run(&SimOverrides::default()) {
             panic!(
                 "seed {seed} violates '{}' without a planted bug: run it with --seed",
                 other.invariant

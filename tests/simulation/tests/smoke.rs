@@ -7,19 +7,19 @@ use std::time::Duration;
 use raftlog_core::NodeLimits;
 use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
-use simulation::coverage::{Coverage, Seen};
+use simulation::coverage::{CoveragePoint, SimCoverage};
 use simulation::{
-    Cluster, History, Options, Outcome, Variation, run_consumers, run_delivery, run_seed,
-    run_steered_consumers,
+    SimCluster, SimOptions, SimOverrides, SimRetentionMode, SimRunOutcome, run_consumers, run_delivery,
+    run_managed_consumers, run_seed,
 };
 
-fn run(options: &Options) -> Outcome {
-    let outcome = Cluster::new(options.clone()).run();
+fn run(options: &SimOptions) -> SimRunOutcome {
+    let outcome = SimCluster::new(options.clone()).run();
     if let Some(violation) = &outcome.violation {
-        let story = outcome.story.join("\n");
+        let story = outcome.trace_lines.join("\n");
         panic!(
             "{story}\n{violation}\n{options}\nreproduce it with: {}",
-            Variation::default().replay_command(options.seed)
+            SimOverrides::default().replay_command(options.seed)
         );
     }
     outcome
@@ -38,7 +38,7 @@ fn more_clusters_without_faults_elect_commit_and_execute() {
 
 fn expect_progress_without_faults(seeds: Range<u64>) {
     for seed in seeds {
-        let outcome = run(&Options::calm(seed));
+        let outcome = run(&SimOptions::fault_free(seed));
         assert!(
             outcome.operations > OperationIndex(10),
             "seed {seed}: {} operations",
@@ -50,30 +50,30 @@ fn expect_progress_without_faults(seeds: Range<u64>) {
 #[test]
 fn clusters_keep_all_invariants_under_faults() {
     for seed in 0..4 {
-        run(&Options::draw(seed));
+        run(&SimOptions::draw(seed));
     }
 }
 
 #[test]
 #[ignore = "long test with more seeds"]
 fn more_clusters_keep_all_invariants_under_faults() {
-    let mut coverage = Coverage::default();
+    let mut coverage = SimCoverage::default();
     for seed in 0..24 {
-        coverage.add(&run(&Options::draw(seed)).coverage);
+        coverage.add(&run(&SimOptions::draw(seed)).coverage);
     }
     for seen in [
-        Seen::LevelFounded,
-        Seen::LevelRaised,
-        Seen::WallClockAhead,
-        Seen::WallClockBehind,
-        Seen::LargeSubmission,
-        Seen::ConditionFailed,
-        Seen::SubjectsEvicted,
-        Seen::LookupWaits,
-        Seen::KeyRepeated,
-        Seen::KeyReused,
-        Seen::Tick,
-        Seen::OutputsFetched,
+        CoveragePoint::LevelFounded,
+        CoveragePoint::LevelRaised,
+        CoveragePoint::WallClockAhead,
+        CoveragePoint::WallClockBehind,
+        CoveragePoint::LargeSubmission,
+        CoveragePoint::ConditionFailed,
+        CoveragePoint::SubjectsEvicted,
+        CoveragePoint::LookupWaits,
+        CoveragePoint::KeyRepeated,
+        CoveragePoint::KeyReused,
+        CoveragePoint::Tick,
+        CoveragePoint::OutputsFetched,
     ] {
         assert!(coverage.of(seen) > 0, "never occurs: {}", seen.name());
     }
@@ -92,10 +92,14 @@ fn delivery_keeps_its_rules_under_faults() {
 
 #[test]
 fn core_of_consumers_keeps_its_rules_under_faults() {
-    let mut coverage = Coverage::default();
-    let unseen_of_workers = |coverage: &Coverage| {
-        let is_unseen = |seen: &Seen| seen.name().starts_with("workers:") && coverage.of(*seen) == 0;
-        Seen::ALL.iter().copied().filter(is_unseen).collect::<Vec<_>>()
+    let mut coverage = SimCoverage::default();
+    let unseen_of_workers = |coverage: &SimCoverage| {
+        let is_unseen = |seen: &CoveragePoint| seen.name().starts_with("workers:") && coverage.of(*seen) == 0;
+        CoveragePoint::ALL
+            .iter()
+            .copied()
+            .filter(is_unseen)
+            .collect::<Vec<_>>()
     };
     for seed in 0..200 {
         if seed >= 40 && unseen_of_workers(&coverage).is_empty() {
@@ -105,12 +109,12 @@ fn core_of_consumers_keeps_its_rules_under_faults() {
         coverage.add(&result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}")));
     }
     let needs_cluster = [
-        Seen::EpochAfterElection,
-        Seen::EpochAfterRestart,
-        Seen::EpochAtNewMember,
-        Seen::CheckpointTruncated,
-        Seen::TableFromSnapshot,
-        Seen::ReadFromOtherMember,
+        CoveragePoint::EpochAfterElection,
+        CoveragePoint::EpochAfterRestart,
+        CoveragePoint::EpochAtNewMember,
+        CoveragePoint::CheckpointTruncated,
+        CoveragePoint::TableFromSnapshot,
+        CoveragePoint::ReadFromOtherMember,
     ];
     assert_eq!(unseen_of_consumers(&coverage, &needs_cluster), []);
     assert_eq!(unseen_of_workers(&coverage), []);
@@ -118,13 +122,13 @@ fn core_of_consumers_keeps_its_rules_under_faults() {
 
 #[test]
 fn delays_pauses_and_redeliveries_keep_their_rules_under_faults() {
-    let is_expected = |seen: &Seen| seen.name().starts_with("steering:");
-    let mut unseen: Vec<Seen> = Seen::ALL.iter().copied().filter(is_expected).collect();
+    let is_expected = |seen: &CoveragePoint| seen.name().starts_with("steering:");
+    let mut unseen: Vec<CoveragePoint> = CoveragePoint::ALL.iter().copied().filter(is_expected).collect();
     for seed in (0..400).step_by(2) {
         if seed >= 40 && unseen.is_empty() {
             break;
         }
-        let result = run_steered_consumers(seed, Planted::default(), true);
+        let result = run_managed_consumers(seed, Planted::default(), true);
         let coverage = result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}"));
         unseen.retain(|&seen| coverage.of(seen) == 0);
     }
@@ -136,7 +140,7 @@ fn delays_pauses_and_redeliveries_keep_their_rules_under_faults() {
 #[test]
 fn consumers_keep_their_rules_in_clusters_with_faults() {
     const FIRST_SEEDS: &[u64] = &[270, 276, 354, 366];
-    let options = |seed| Options::draw(seed).with_consumers();
+    let options = |seed| SimOptions::draw(seed).with_consumers();
     let mut candidates = FIRST_SEEDS.iter().copied().chain(0..600).filter_map(options);
     let mut runs = BTreeMap::new();
     while let unseen @ [_, ..] = &unseen_in(&runs)[..] {
@@ -151,8 +155,8 @@ fn consumers_keep_their_rules_in_clusters_with_faults() {
 }
 
 /// The events of consumers that none of these runs, by seed, has seen.
-fn unseen_in(runs: &BTreeMap<u64, Coverage>) -> Vec<Seen> {
-    let mut coverage = Coverage::default();
+fn unseen_in(runs: &BTreeMap<u64, SimCoverage>) -> Vec<CoveragePoint> {
+    let mut coverage = SimCoverage::default();
     for of_run in runs.values() {
         coverage.add(of_run);
     }
@@ -160,7 +164,7 @@ fn unseen_in(runs: &BTreeMap<u64, Coverage>) -> Vec<Seen> {
 }
 
 /// Leaves out each seed that has seen nothing that the remaining ones have not.
-fn needed_seeds(mut runs: BTreeMap<u64, Coverage>) -> Vec<u64> {
+fn needed_seeds(mut runs: BTreeMap<u64, SimCoverage>) -> Vec<u64> {
     for seed in runs.keys().copied().collect::<Vec<_>>() {
         let coverage = runs.remove(&seed).expect("the seed is a key");
         if !unseen_in(&runs).is_empty() {
@@ -170,11 +174,11 @@ fn needed_seeds(mut runs: BTreeMap<u64, Coverage>) -> Vec<u64> {
     runs.into_keys().collect()
 }
 
-fn unseen_of_consumers(coverage: &Coverage, exceptions: &[Seen]) -> Vec<Seen> {
-    let is_unseen = |seen: &Seen| {
+fn unseen_of_consumers(coverage: &SimCoverage, exceptions: &[CoveragePoint]) -> Vec<CoveragePoint> {
+    let is_unseen = |seen: &CoveragePoint| {
         seen.name().starts_with("consumers:") && coverage.of(*seen) == 0 && !exceptions.contains(seen)
     };
-    Seen::ALL.iter().copied().filter(is_unseen).collect()
+    CoveragePoint::ALL.iter().copied().filter(is_unseen).collect()
 }
 
 /// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
@@ -185,10 +189,11 @@ fn history_has_no_gap_in_any_course() {
         .iter()
         .copied()
         .chain(0..600)
-        .filter_map(|seed| Options::draw(seed).with_course());
+        .filter_map(|seed| SimOptions::draw(seed).with_admin_scenario());
     // Rot seldom hits a chunk, so only longer runs of the simulator see that.
-    let is_expected = |seen: &Seen| seen.name().starts_with("history:") && *seen != Seen::ChunkDamaged;
-    let mut unseen: Vec<Seen> = Seen::ALL.iter().copied().filter(is_expected).collect();
+    let is_expected =
+        |seen: &CoveragePoint| seen.name().starts_with("history:") && *seen != CoveragePoint::ChunkDamaged;
+    let mut unseen: Vec<CoveragePoint> = CoveragePoint::ALL.iter().copied().filter(is_expected).collect();
     while !unseen.is_empty() {
         let options = candidates
             .next()
@@ -207,9 +212,9 @@ fn erased_data_leave_every_file() {
         .iter()
         .copied()
         .chain(0..600)
-        .filter_map(|seed| Options::draw(seed).with_erasures());
-    let is_expected = |seen: &Seen| seen.name().starts_with("erasure:");
-    let mut unseen: Vec<Seen> = Seen::ALL.iter().copied().filter(is_expected).collect();
+        .filter_map(|seed| SimOptions::draw(seed).with_erasures());
+    let is_expected = |seen: &CoveragePoint| seen.name().starts_with("erasure:");
+    let mut unseen: Vec<CoveragePoint> = CoveragePoint::ALL.iter().copied().filter(is_expected).collect();
     while !unseen.is_empty() {
         let options = candidates
             .next()
@@ -224,7 +229,7 @@ fn erased_data_leave_every_file() {
 #[test]
 fn no_writer_is_refused_because_of_a_consumer() {
     for seed in 0..2 {
-        let options = Options {
+        let options = SimOptions {
             consumers: true,
             clients: 1,
             writers: 1,
@@ -235,20 +240,20 @@ fn no_writer_is_refused_because_of_a_consumer() {
             rest_max: Duration::from_secs(5),
             operation_bytes_max: 16,
             operations_max: 8,
-            history: History::Long,
+            history: SimRetentionMode::Long,
             snapshot_every: 200,
             snapshot_bytes: 8_000,
             feature_level_delay: Duration::ZERO,
             bounds: NodeLimits::default(),
-            ..Options::calm(seed)
+            ..SimOptions::fault_free(seed)
         };
         let coverage = run(&options).coverage;
-        let checkpoints = coverage.of(Seen::CheckpointCommitted);
+        let checkpoints = coverage.of(CoveragePoint::CheckpointCommitted);
         assert!(checkpoints > 30, "seed {seed}: {checkpoints} checkpoints");
         for seen in [
-            Seen::RefusedBackpressure,
-            Seen::RefusedLogFull,
-            Seen::RefusedDiskFull,
+            CoveragePoint::RejectedBackpressure,
+            CoveragePoint::RejectedLogFull,
+            CoveragePoint::RejectedDiskFull,
         ] {
             assert_eq!(coverage.of(seen), 0, "seed {seed}: {}", seen.name());
         }
@@ -269,10 +274,10 @@ fn only_equal_seeds_give_equal_runs() {
 fn expect_equal_runs(seeds: Range<u64>) {
     let mut previous = None;
     for seed in seeds {
-        let one = run(&Options::draw(seed));
-        let two = run(&Options::draw(seed));
+        let one = run(&SimOptions::draw(seed));
+        let two = run(&SimOptions::draw(seed));
         assert_eq!((one.trace, one.events), (two.trace, two.events), "seed {seed}");
-        assert_eq!(one.story, two.story, "seed {seed}");
+        assert_eq!(one.trace_lines, two.trace_lines, "seed {seed}");
         assert_ne!(
             previous.replace(one.trace),
             Some(one.trace),
@@ -284,7 +289,7 @@ fn expect_equal_runs(seeds: Range<u64>) {
 /// One replicator stops at operation 40, and the others keep only those from 83 on.
 #[test]
 fn a_consumer_gets_past_a_gap_between_the_logs_of_members() {
-    let outcome = run_seed(&Variation::default().options(270), false);
+    let outcome = run_seed(&SimOverrides::default().options(270), false);
     let violation = outcome.map_or_else(Some, |outcome| outcome.violation);
     assert!(violation.is_none(), "{violation:?}");
 }

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use clap::Parser;
 use raftlog_raft::ids::NodeNumber;
-use simulation::{Cluster, Commits, Options};
+use simulation::{CommitLatencyWorkload, SimCluster, SimOptions};
 
-use report::{Latency, Report, Row};
+use report::{CommitLatencyStats, LeaderLatencyRow, WanLatencyReport};
 
 /// Sizes of the clusters.
 const MEMBERS: [NodeNumber; 3] = [3, 5, 7];
@@ -24,7 +24,7 @@ const MEMBERS: [NodeNumber; 3] = [3, 5, 7];
 /// Measures the commit latency between regions, in virtual time.
 #[derive(Debug, Parser)]
 #[command(name = "wan")]
-struct Flags {
+struct WanLatencyArgs {
     /// Seed for all random choices, such as the first leader and the times of operations
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -46,7 +46,7 @@ struct Flags {
 }
 
 fn main() -> ExitCode {
-    match run(&Flags::parse()) {
+    match run(&WanLatencyArgs::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
             eprintln!("wan: {why}");
@@ -55,14 +55,14 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(flags: &Flags) -> Result<(), String> {
+fn run(flags: &WanLatencyArgs) -> Result<(), String> {
     let mut rows = Vec::new();
     for members in MEMBERS {
         for leader in 1..=members {
             rows.push(measure(flags, members, leader)?);
         }
     }
-    let report = Report {
+    let report = WanLatencyReport {
         command: command(flags),
         seed: flags.seed,
         sync_milliseconds: flags.sync.as_secs_f64() * 1e3,
@@ -74,8 +74,8 @@ fn run(flags: &Flags) -> Result<(), String> {
     write(&flags.output, "results.json", &report.json())
 }
 
-fn command(flags: &Flags) -> String {
-    let Flags {
+fn command(flags: &WanLatencyArgs) -> String {
+    let WanLatencyArgs {
         seed,
         sync,
         operations,
@@ -90,11 +90,15 @@ fn command(flags: &Flags) -> String {
     )
 }
 
-fn measure(flags: &Flags, members: NodeNumber, leader: NodeNumber) -> Result<Row, String> {
-    let distances = regions::distances(members, flags.sync);
+fn measure(
+    flags: &WanLatencyArgs,
+    members: NodeNumber,
+    leader: NodeNumber,
+) -> Result<LeaderLatencyRow, String> {
+    let distances = regions::latency_matrix(members, flags.sync);
     let measured = |every| {
-        let cluster = Cluster::new(Options::far_apart(flags.seed, members, distances.clone()));
-        let commits = Commits {
+        let cluster = SimCluster::new(SimOptions::with_latencies(flags.seed, members, distances.clone()));
+        let commits = CommitLatencyWorkload {
             leader,
             operations: usize::try_from(flags.operations).unwrap_or(usize::MAX),
             bytes: usize::try_from(flags.bytes).unwrap_or(usize::MAX),
@@ -103,9 +107,9 @@ fn measure(flags: &Flags, members: NodeNumber, leader: NodeNumber) -> Result<Row
         let latencies = cluster.measure(commits);
         let latencies = latencies
             .map_err(|why| format!("{members} members with leader {}: {why}", regions::name(leader)))?;
-        Ok::<_, String>(Latency::of(latencies))
+        Ok::<_, String>(CommitLatencyStats::of(latencies))
     };
-    Ok(Row {
+    Ok(LeaderLatencyRow {
         members,
         leader: regions::name(leader),
         majority_round_trip: distances.majority(leader),
@@ -135,11 +139,11 @@ mod tests {
 
     #[test]
     fn definition_of_the_flags_is_valid() {
-        Flags::command().debug_assert();
+        WanLatencyArgs::command().debug_assert();
     }
 
-    fn flags(seed: &str) -> Flags {
-        Flags::parse_from(["wan", "--seed", seed, "--operations", "50"])
+    fn flags(seed: &str) -> WanLatencyArgs {
+        WanLatencyArgs::parse_from(["wan", "--seed", seed, "--operations", "50"])
     }
 
     /// A commit waits neither for a timer nor for members outside the nearest majority.

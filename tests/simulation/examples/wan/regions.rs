@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use raftlog_raft::ids::NodeNumber;
-use simulation::Distances;
+use simulation::LatencyMatrix;
 
 /// The regions of the nodes, by node number. A cluster of three uses the first three.
 pub(crate) const REGIONS: [&str; 7] = [
@@ -32,10 +32,10 @@ const ROUND_TRIPS: [&[u64]; 7] = [
 ];
 
 /// The latencies of a cluster in the first regions.
-pub(crate) fn distances(members: NodeNumber, sync: Duration) -> Distances {
+pub(crate) fn latency_matrix(members: NodeNumber, sync: Duration) -> LatencyMatrix {
     let members = usize::try_from(members).map_or(REGIONS.len(), |members| members.min(REGIONS.len()));
     let row = |from| (0..members).map(|to| round_trip(from, to)).collect();
-    Distances::new((0..members).map(row).collect(), sync)
+    LatencyMatrix::new((0..members).map(row).collect(), sync)
 }
 
 fn round_trip(one: usize, other: usize) -> Duration {
@@ -69,7 +69,7 @@ mod tests {
             }
         }
         assert_eq!(round_trip(2, 3), Duration::from_millis(247), "Tokyo to London");
-        let five = distances(5, Duration::from_millis(1));
+        let five = latency_matrix(5, Duration::from_millis(1));
         assert_eq!(
             five.majority(1),
             Duration::from_millis(76),

@@ -8,38 +8,38 @@ use serde_json::{Value, json};
 
 /// All results.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub(crate) struct WanLatencyReport {
     /// The command that reproduces them.
     pub(crate) command: String,
     pub(crate) seed: u64,
     pub(crate) sync_milliseconds: f64,
-    pub(crate) rows: Vec<Row>,
+    pub(crate) rows: Vec<LeaderLatencyRow>,
 }
 
 /// The results for a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct LeaderLatencyRow {
     pub(crate) members: NodeNumber,
     pub(crate) leader: &'static str,
-    /// To the nearest majority.
+    /// The round-trip time to the nearest majority.
     pub(crate) majority_round_trip: Duration,
     /// The lowest possible latency: the round trip and an fsync.
     pub(crate) best: Duration,
     /// With one operation at a time.
-    pub(crate) alone: Latency,
+    pub(crate) alone: CommitLatencyStats,
     /// With concurrent operations.
-    pub(crate) many: Latency,
+    pub(crate) many: CommitLatencyStats,
 }
 
 /// Time from the arrival of an operation at the leader to the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Latency {
+pub(crate) struct CommitLatencyStats {
     pub(crate) p50: Duration,
     pub(crate) p99: Duration,
     pub(crate) max: Duration,
 }
 
-impl Latency {
+impl CommitLatencyStats {
     /// All values are 0 without measurements.
     pub(crate) fn of(mut latencies: Vec<Duration>) -> Self {
         latencies.sort_unstable();
@@ -73,7 +73,7 @@ fn milliseconds(span: Duration) -> f64 {
     span.as_secs_f64() * 1e3
 }
 
-impl Report {
+impl WanLatencyReport {
     /// Renders the results as a Markdown table.
     pub(crate) fn table(&self) -> String {
         let mut text = String::new();
@@ -137,9 +137,9 @@ mod tests {
 
     #[test]
     fn percentiles_are_measured_values() {
-        let latency = Latency::of((1..=200).rev().map(Duration::from_millis).collect());
+        let latency = CommitLatencyStats::of((1..=200).rev().map(Duration::from_millis).collect());
         let expected = [100, 198, 200].map(Duration::from_millis);
         assert_eq!([latency.p50, latency.p99, latency.max], expected);
-        assert_eq!(Latency::of(vec![]).max, Duration::ZERO);
+        assert_eq!(CommitLatencyStats::of(vec![]).max, Duration::ZERO);
     }
 }

@@ -1,4 +1,4 @@
-//! The administrator who follows the [`Course`] of a run. Faults begin once the course is prepared.
+//! The administrator who follows the [`AdminScenario`] of a run. Faults begin once the scenario is prepared.
 
 use std::time::Duration;
 
@@ -7,52 +7,57 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_raft::membership::MembershipConfig;
 
-use super::Cluster;
-use super::processes::Process;
-use crate::course::Course;
-use crate::coverage::Seen;
-use crate::happening::{Happening, Target};
+use super::SimCluster;
+use super::processes::PodProcessKind;
+use crate::admin_scenario::AdminScenario;
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
 
 /// The longest time between two steps.
 const TURN_MAX: Duration = Duration::from_secs(2);
-/// In [`Course::Empty`], a disk fills up in one of this many turns.
-const FILLED_OF: u32 = 8;
-/// In [`Course::Revoke`], the second processes lose their flag in one of this many turns.
-const REVOKED_OF: u32 = 30;
+/// In [`AdminScenario::Empty`], a disk fills up in one of this many turns.
+const FILL_ONE_IN: u32 = 8;
+/// In [`AdminScenario::Revoke`], the second processes lose their flag in one of this many turns.
+const REVOKE_ONE_IN: u32 = 30;
 
-/// The progress of a course.
+/// The progress of an admin scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum AdminScenarioPhase {
     /// Clients write until every node has compacted its log.
     Writing,
     /// Clients wait until every pod has all operations.
-    Resting,
+    CatchingUp,
     /// The administrator accepts the loss of history at each member that reports it.
-    Accepting,
-    /// Faults occur. A run without a course has only this stage.
+    AcceptingLoss,
+    /// Faults occur. A run without an admin scenario has only this phase.
     Faults,
 }
 
-impl Cluster {
+impl SimCluster {
     pub(super) fn schedule_administrator(&mut self) {
         let at = self.soon(TURN_MAX);
-        self.agenda.add(at, Target::World, Happening::AdministratorTurn);
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::AdministratorTurn);
     }
 
     pub(super) fn administrator_turn(&mut self) {
-        let Some(course) = self.options.course else { return };
+        let Some(course) = self.options.admin_scenario else {
+            return;
+        };
         self.schedule_administrator();
         self.empty_unfit_replicators();
-        match self.stage {
-            Stage::Accepting => self.accept_loss(),
-            Stage::Faults if course == Course::Crowd => self.follow(course),
-            _ if self.has_healed() => self.stage = Stage::Faults,
-            Stage::Writing if self.numbers().all(|number| self.has_compacted(number)) => {
-                self.stage = Stage::Resting;
+        match self.admin_phase {
+            AdminScenarioPhase::AcceptingLoss => self.accept_loss(),
+            AdminScenarioPhase::Faults if course == AdminScenario::Crowd => self.step_admin_scenario(course),
+            _ if self.has_healed() => self.admin_phase = AdminScenarioPhase::Faults,
+            AdminScenarioPhase::Writing if self.numbers().all(|number| self.has_compacted(number)) => {
+                self.admin_phase = AdminScenarioPhase::CatchingUp;
             }
-            Stage::Resting if self.numbers().all(|number| self.has_caught_up(number)) => self.prepare(course),
-            Stage::Writing | Stage::Resting => {}
-            Stage::Faults => self.follow(course),
+            AdminScenarioPhase::CatchingUp if self.numbers().all(|number| self.has_caught_up(number)) => {
+                self.prepare(course)
+            }
+            AdminScenarioPhase::Writing | AdminScenarioPhase::CatchingUp => {}
+            AdminScenarioPhase::Faults => self.step_admin_scenario(course),
         }
     }
 
@@ -64,37 +69,37 @@ impl Cluster {
         raft.is_some_and(|raft| raft.log().base().operation_index > OperationIndex(0))
     }
 
-    fn prepare(&mut self, course: Course) {
-        self.tell(|| format!("the course {course:?} begins"));
-        self.stage = Stage::Faults;
-        if matches!(course, Course::BeginLater | Course::AcceptLoss) {
+    fn prepare(&mut self, course: AdminScenario) {
+        self.trace_line(|| format!("the course {course:?} begins"));
+        self.admin_phase = AdminScenarioPhase::Faults;
+        if matches!(course, AdminScenario::BeginLater | AdminScenario::AcceptLoss) {
             self.kept_after = Some(self.invariants.operations());
         }
         for number in self.numbers() {
             match course {
-                Course::Raise | Course::Replace | Course::Empty => {}
-                Course::BeginLater => {
-                    for process in [Process::Node, Process::Replicator] {
+                AdminScenario::Raise | AdminScenario::Replace | AdminScenario::Empty => {}
+                AdminScenario::BeginLater => {
+                    for process in [PodProcessKind::Node, PodProcessKind::Replicator] {
                         self.pod(number).retaining.insert(process);
                         self.restart(number, process);
                     }
                 }
-                Course::AcceptLoss => {
+                AdminScenario::AcceptLoss => {
                     self.empty_replicator(number);
-                    self.stage = Stage::Accepting;
+                    self.admin_phase = AdminScenarioPhase::AcceptingLoss;
                 }
-                Course::Revoke => {
+                AdminScenario::Revoke => {
                     let has_moved = self.history_state(number) == Some(HistoryState::InReplicator);
                     let process = if self.one_in(2) {
-                        Process::Node
+                        PodProcessKind::Node
                     } else {
-                        Process::Replicator
+                        PodProcessKind::Replicator
                     };
                     if has_moved {
                         self.end_retention(number, process);
                     }
                 }
-                Course::Crowd => {
+                AdminScenario::Crowd => {
                     self.crowd_volume(number);
                     // It starts when the faults end.
                     self.kill_replicator(number, false);
@@ -103,45 +108,47 @@ impl Cluster {
         }
     }
 
-    fn follow(&mut self, course: Course) {
+    fn step_admin_scenario(&mut self, course: AdminScenario) {
         match course {
-            Course::Raise => self.continue_raise(),
-            Course::Replace | Course::BeginLater | Course::AcceptLoss => self.continue_replacement(),
-            Course::Empty if self.one_in(FILLED_OF) => {
+            AdminScenario::Raise => self.continue_raise(),
+            AdminScenario::Replace | AdminScenario::BeginLater | AdminScenario::AcceptLoss => {
+                self.continue_replacement()
+            }
+            AdminScenario::Empty if self.one_in(FILL_ONE_IN) => {
                 let number = self.any_pod();
                 self.fill_replicator_disk(number);
             }
-            Course::Empty => {
+            AdminScenario::Empty => {
                 let number = self.any_victim();
                 if !self.has_lost_history(number) && self.may_lose_history(number) {
-                    self.tell(|| format!("replicator {number} is emptied"));
+                    self.trace_line(|| format!("replicator {number} is emptied"));
                     self.empty_replicator(number);
                 }
             }
-            Course::Revoke if self.kept_after.is_some() && self.one_in(REVOKED_OF) => {
-                self.count(Seen::PromiseRevoked);
+            AdminScenario::Revoke if self.kept_after.is_some() && self.one_in(REVOKE_ONE_IN) => {
+                self.count(CoveragePoint::PromiseRevoked);
                 self.kept_after = None;
                 for number in self.numbers() {
-                    self.end_retention(number, Process::Node);
-                    self.end_retention(number, Process::Replicator);
+                    self.end_retention(number, PodProcessKind::Node);
+                    self.end_retention(number, PodProcessKind::Replicator);
                 }
             }
-            Course::Revoke => {}
-            Course::Crowd => self.clear_volumes(),
+            AdminScenario::Revoke => {}
+            AdminScenario::Crowd => self.clear_volumes(),
         }
     }
 
-    fn end_retention(&mut self, number: NodeNumber, process: Process) {
+    fn end_retention(&mut self, number: NodeNumber, process: PodProcessKind) {
         if self.pod(number).retaining.remove(&process) {
-            self.tell(|| format!("{process:?} {number} restarts with --retain-all=false"));
+            self.trace_line(|| format!("{process:?} {number} restarts with --retain-all=false"));
             self.restart(number, process);
         }
     }
 
-    fn restart(&mut self, number: NodeNumber, process: Process) {
+    fn restart(&mut self, number: NodeNumber, process: PodProcessKind) {
         match process {
-            Process::Node => self.kill_node(number, false),
-            Process::Replicator => self.kill_replicator(number, false),
+            PodProcessKind::Node => self.kill_node(number, false),
+            PodProcessKind::Replicator => self.kill_replicator(number, false),
         }
         self.start_one_soon(number, process, Duration::from_secs(1));
     }
@@ -152,14 +159,14 @@ impl Cluster {
             self.command(number, NodeInput::AcceptHistoryLoss);
         }
         if self.numbers().all(|number| !self.has_lost_history(number)) {
-            self.count(Seen::LossAccepted);
-            self.stage = Stage::Faults;
+            self.count(CoveragePoint::LossAccepted);
+            self.admin_phase = AdminScenarioPhase::Faults;
         }
     }
 
     fn continue_raise(&mut self) {
         if let Some(number) = self.numbers().find(|number| !self.pods[number].is_current()) {
-            self.happen_to_pod(number, &Happening::Upgrade);
+            self.handle_pod_event(number, &SimEvent::Upgrade);
         } else if let Some(leader) = self.leader() {
             let level = self.pods[&leader]
                 .member
@@ -167,7 +174,7 @@ impl Cluster {
             if level < Some(FeatureLevel::CHUNKS) {
                 self.command(leader, NodeInput::RaiseFeatureLevel);
             } else {
-                self.count(Seen::RaisedWithHistory);
+                self.count(CoveragePoint::RaisedWithHistory);
                 self.continue_replacement();
             }
         }
@@ -180,7 +187,7 @@ impl Cluster {
             return;
         };
         let changes = self.replacing_changes(&configuration);
-        if self.is_reasonable(&configuration, &changes) {
+        if self.keeps_intact_majority(&configuration, &changes) {
             let change = MembershipChange {
                 id: 0,
                 expected_version: configuration.version,
@@ -229,11 +236,11 @@ impl Cluster {
         if !self.may_be_impaired(number) {
             return;
         }
-        self.tell(|| format!("the member of pod {number} is discarded"));
+        self.trace_line(|| format!("the member of pod {number} is discarded"));
         if number == self.options.nodes {
-            self.count(Seen::LastFounderDiscarded);
+            self.count(CoveragePoint::LastFounderDiscarded);
         }
-        self.restart(number, Process::Node);
+        self.restart(number, PodProcessKind::Node);
         self.wipe_node(number);
         if !self.one_in(3) {
             self.empty_for_new_member(number);
@@ -261,7 +268,7 @@ impl Cluster {
     }
 
     pub(super) fn command(&mut self, number: NodeNumber, input: NodeInput) {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let pod = self.pod(number);
         if let (Some(process), None) = (&mut pod.node, &pod.suspended) {
             process.node.handle(now, input);

@@ -1,5 +1,4 @@
-//! Concurrent callers of the client library. They share messages through the library's queue and sequences, and each gives up at a
-//! deadline of its own.
+//! Concurrent callers of the client library. They share messages through the library's queue and sequences, and each has its own deadline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,33 +11,33 @@ use raftlog_planted::Bug;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_time::MonotonicTime;
 
-use super::Cluster;
-use crate::client::Request;
-use crate::coverage::Seen;
-use crate::happening::{Happening, Target};
+use super::SimCluster;
+use crate::client::SimClientRequest;
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
 
 /// Maximum number of calls in progress.
 const CALLS_MAX: usize = 4;
 
 /// The client that the callers share.
 #[derive(Debug)]
-pub(super) struct Callers {
+pub(super) struct SimSharedClient {
     queue: Queue<Bytes>,
     sequences: Sequences,
-    /// By their operations, which are unique.
-    calls: BTreeMap<Bytes, Call>,
+    /// The calls in progress, by the data of their operations, which are unique.
+    calls: BTreeMap<Bytes, SharedClientCall>,
     begun: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Call {
+struct SharedClientCall {
     ticket: Ticket,
     deadline: MonotonicTime,
     /// The sequence, once a message has taken the operation.
     sequence: Option<u64>,
 }
 
-impl Callers {
+impl SimSharedClient {
     pub(super) fn new() -> Self {
         Self {
             queue: Queue::default(),
@@ -53,7 +52,7 @@ impl Callers {
         let ticket = self.queue.push(data.clone(), data.clone(), has_given_up);
         self.calls.insert(
             data,
-            Call {
+            SharedClientCall {
                 ticket,
                 deadline,
                 sequence: None,
@@ -71,19 +70,20 @@ impl Callers {
     }
 }
 
-impl Cluster {
+impl SimCluster {
     /// Calls time out, repeat their operations, and begin.
     pub(super) fn callers_turn(&mut self) {
         if self.has_healed() {
             return;
         }
         let at = self.soon(self.options.election_timeout.max(self.options.rest_max));
-        self.agenda.add(at, Target::World, Happening::CallersTurn);
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::CallersTurn);
         for (data, call) in self.callers.calls.clone() {
             if call.deadline <= self.now {
-                self.give_up(&data, call);
+                self.abandon_call(&data, call);
             } else if let Some(sequence) = call.sequence {
-                self.repeat(data, sequence, call.deadline);
+                self.retry_call(data, sequence, call.deadline);
             }
         }
         while self.callers.calls.len() < CALLS_MAX && !self.are_clients_quiet() && !self.one_in(3) {
@@ -98,19 +98,19 @@ impl Cluster {
         }
     }
 
-    fn give_up(&mut self, data: &Bytes, call: Call) {
+    fn abandon_call(&mut self, data: &Bytes, call: SharedClientCall) {
         let may_be_sent = self.callers.queue.may_be_sent(call.ticket);
         self.count(if may_be_sent {
-            Seen::GaveUpSent
+            CoveragePoint::GaveUpSent
         } else {
-            Seen::GaveUpUnsent
+            CoveragePoint::GaveUpUnsent
         });
         let verdict = self.calls.ended(data, may_be_sent);
-        self.judge(verdict);
+        self.record_check(verdict);
         if call.sequence.is_some() && self.options.planted.has(Bug::ResentAfterGivingUp) {
             self.callers.calls.insert(
                 data.clone(),
-                Call {
+                SharedClientCall {
                     deadline: MonotonicTime::NEVER,
                     ..call
                 },
@@ -120,7 +120,7 @@ impl Cluster {
         }
     }
 
-    fn repeat(&mut self, data: Bytes, sequence: u64, deadline: MonotonicTime) {
+    fn retry_call(&mut self, data: Bytes, sequence: u64, deadline: MonotonicTime) {
         if self.options.planted.has(Bug::RepeatedUnderNewSequence) {
             self.callers.end(&data);
             self.callers.enqueue(data, deadline);
@@ -132,7 +132,7 @@ impl Cluster {
 
     fn send_shared_message(&mut self) {
         let checks_callers = !self.options.planted.has(Bug::SentAfterGivingUp);
-        let Callers {
+        let SimSharedClient {
             queue,
             sequences,
             calls,
@@ -148,10 +148,10 @@ impl Cluster {
         }
     }
 
-    /// The operations of a message travel separately here, so that any of them may be lost or refused.
+    /// The operations of a message travel separately here, so that any of them may be lost or rejected.
     fn send_call(&mut self, data: Bytes, sequence: u64, to: NodeNumber) {
         let verdict = self.calls.sent(&data);
-        self.judge(verdict);
+        self.record_check(verdict);
         let session = Some(SessionStamp {
             client_id: "shared".into(),
             sequence,
@@ -160,12 +160,16 @@ impl Cluster {
         self.last_request += 1;
         let id = self.last_request;
         self.requests
-            .insert(id, Request::Shared(PlainOperation { data, session }));
-        self.deliver(Duration::ZERO, Target::Node(to, None), Happening::Submit(id));
+            .insert(id, SimClientRequest::Shared(PlainOperation { data, session }));
+        self.deliver(
+            Duration::ZERO,
+            SimEventTarget::Node(to, None),
+            SimEvent::Submit(id),
+        );
     }
 
-    /// A refused operation is repeated at the next turn.
-    pub(super) fn call_answered(
+    /// A rejected operation is repeated at the next turn.
+    pub(super) fn on_call_response(
         &mut self,
         data: &Bytes,
         result: &Result<CommittedProposal, ProposalRejection>,
@@ -173,10 +177,10 @@ impl Cluster {
         if let Ok(committed) = result
             && self.callers.end(data)
         {
-            self.count(Seen::SharedAcknowledged);
+            self.count(CoveragePoint::SharedAcknowledged);
             self.known = self.known.max(committed.operation_index);
             let verdict = self.calls.ended(data, true);
-            self.judge(verdict);
+            self.record_check(verdict);
         }
     }
 }

@@ -7,35 +7,37 @@ use raftlog_core::{CommittedProposal, ProposalRejection, RequestId};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
 
-use super::Cluster;
-use crate::client::{Client, ClientNumber, Request, Session};
-use crate::coverage::Seen;
-use crate::happening::{Happening, Target};
+use super::SimCluster;
+use crate::client::{ClientNumber, SimClient, SimClientRequest, SimClientSession};
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
 
-impl Cluster {
+impl SimCluster {
     pub(super) fn begin_clients(&mut self) {
         for number in 0..self.options.clients {
             let session = match number % 4 {
-                3 => Session::None,
+                3 => SimClientSession::None,
                 0 | 2 if !self.options.expires_sessions() => {
-                    Session::Named(format!("client-{number}").into())
+                    SimClientSession::Named(format!("client-{number}").into())
                 }
-                _ => Session::Opened(None),
+                _ => SimClientSession::Opened(None),
             };
             // Such sessions soon exceed the memory for two of them.
             let acknowledges = number % 2 == 1 || !self.options.expires_sessions();
-            self.clients.push(Client::new(session, acknowledges));
+            self.clients.push(SimClient::new(session, acknowledges));
             let at = self.soon(Duration::from_secs(1));
-            self.agenda.add(at, Target::World, Happening::ClientTurn(number));
+            self.event_queue
+                .add(at, SimEventTarget::Global, SimEvent::ClientTurn(number));
         }
         // The session of the callers has a name, and would start again after an eviction.
         if self.options.seed.is_multiple_of(4) && self.options.clients > 0 && !self.options.expires_sessions()
         {
-            self.agenda.add(self.now, Target::World, Happening::CallersTurn);
+            self.event_queue
+                .add(self.now, SimEventTarget::Global, SimEvent::CallersTurn);
         }
     }
 
-    fn client(&mut self, number: ClientNumber) -> &mut Client {
+    fn client(&mut self, number: ClientNumber) -> &mut SimClient {
         let at = usize::try_from(number).expect("the number fits");
         self.clients.get_mut(at).expect("the client exists")
     }
@@ -44,7 +46,7 @@ impl Cluster {
     /// leader.
     pub(super) fn any_timeout(&mut self) -> Duration {
         let min = self.options.election_timeout / 4;
-        min + self.span(self.options.election_timeout * 3)
+        min + self.random_duration(self.options.election_timeout * 3)
     }
 
     /// Starts the next action of a client and schedules the action after it.
@@ -53,7 +55,8 @@ impl Cluster {
             return;
         }
         let at = self.soon(self.options.rest_max);
-        self.agenda.add(at, Target::World, Happening::ClientTurn(number));
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::ClientTurn(number));
         if self.one_in(self.options.read_of) {
             let pod = self.any_pod();
             self.send_read(pod);
@@ -87,7 +90,7 @@ impl Cluster {
 
     /// Sends a request to a random node, and sometimes to two at the same time.
     fn try_submit(&mut self, number: ClientNumber, sequence: u64) {
-        let has_session = self.client(number).session != Session::None && sequence > 0;
+        let has_session = self.client(number).session != SimClientSession::None && sequence > 0;
         let times = if has_session && self.one_in(8) { 2 } else { 1 };
         for _ in 0..times {
             let to = self.any_pod();
@@ -98,7 +101,7 @@ impl Cluster {
     fn submit_at(&mut self, number: ClientNumber, sequence: u64, to: NodeNumber, delay: Duration) {
         let client = self.client(number);
         let request = if sequence == 0 {
-            Request::OpenSession { client: number }
+            SimClientRequest::OpenSession { client: number }
         } else {
             match client.request(number, sequence) {
                 Some(request) => request,
@@ -111,19 +114,19 @@ impl Cluster {
             operation.latest = id;
         }
         self.requests.insert(id, request);
-        self.deliver(delay, Target::Node(to, None), Happening::Submit(id));
+        self.deliver(delay, SimEventTarget::Node(to, None), SimEvent::Submit(id));
         let timeout = self.now + delay + self.any_timeout();
-        self.agenda
-            .add(timeout, Target::World, Happening::RequestTimeout(id));
+        self.event_queue
+            .add(timeout, SimEventTarget::Global, SimEvent::RequestTimeout(id));
     }
 
     /// Delivers a message from or to a client, unless it is lost.
-    pub(super) fn deliver(&mut self, delay: Duration, target: Target, happening: Happening) {
+    pub(super) fn deliver(&mut self, delay: Duration, target: SimEventTarget, event: SimEvent) {
         if self.one_in(self.options.lost_of) {
-            return self.count(Seen::AnswerLost);
+            return self.count(CoveragePoint::AnswerLost);
         }
         let at = self.soon(self.options.delay_max) + delay;
-        self.agenda.add(at, target, happening);
+        self.event_queue.add(at, target, event);
     }
 
     /// Reads at all pods after an acknowledgement, which every later read must reflect.
@@ -138,38 +141,43 @@ impl Cluster {
     fn send_read(&mut self, pod: NodeNumber) {
         self.last_request += 1;
         let id = self.last_request;
-        self.requests.insert(id, Request::Read { floor: self.known });
+        self.requests
+            .insert(id, SimClientRequest::Read { floor: self.known });
         let target = if self.random.random_bool(0.5) {
-            Target::Node(pod, None)
+            SimEventTarget::Node(pod, None)
         } else {
-            Target::Replicator(pod, None)
+            SimEventTarget::Replicator(pod, None)
         };
-        self.deliver(Duration::ZERO, target, Happening::Read(id));
+        self.deliver(Duration::ZERO, target, SimEvent::Read(id));
     }
 
-    /// Judges the result of a read. `index` is the last operation that it reflects.
-    pub(super) fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>, seen: Seen) {
-        let Some(Request::Read { floor }) = self.requests.remove(&id) else {
+    /// Checks the result of a read. `index` is the last operation that it reflects.
+    pub(super) fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>, seen: CoveragePoint) {
+        let Some(SimClientRequest::Read { floor }) = self.requests.remove(&id) else {
             return;
         };
         match index {
             Some(index) => {
                 self.count(seen);
                 let verdict = self.invariants.read(floor, index);
-                self.judge(verdict);
-                self.deliver(Duration::ZERO, Target::World, Happening::ReadCompleted(index));
+                self.record_check(verdict);
+                self.deliver(
+                    Duration::ZERO,
+                    SimEventTarget::Global,
+                    SimEvent::ReadCompleted(index),
+                );
             }
-            None => self.count(Seen::ReadRefused),
+            None => self.count(CoveragePoint::ReadRejected),
         }
     }
 
-    /// Judges the response of a node, and delivers it to the client unless it is lost.
+    /// Checks the response of a node, and delivers it to the client unless it is lost.
     pub(super) fn send_response(
         &mut self,
         id: RequestId,
         result: Result<CommittedProposal, ProposalRejection>,
     ) {
-        if let Some(Request::Measured { sent, .. }) = self.requests.get(&id) {
+        if let Some(SimClientRequest::Measured { sent, .. }) = self.requests.get(&id) {
             self.measured.push(result.map(|_| self.now - *sent));
             self.requests.remove(&id);
             return;
@@ -178,46 +186,50 @@ impl Cluster {
             (
                 Ok(committed),
                 Some(
-                    request
-                    @ (Request::Operation { data, .. } | Request::Shared(PlainOperation { data, .. })),
+                    request @ (SimClientRequest::Operation { data, .. }
+                    | SimClientRequest::Shared(PlainOperation { data, .. })),
                 ),
             ) => {
                 let index = committed.operation_index;
                 let verdict = self.invariants.acknowledged(data, index);
                 let submitter = request.submitter();
-                self.judge(
+                self.record_check(
                     verdict.and_then(|()| self.invariants.submissions.submitted_by(index, &submitter)),
                 );
             }
-            (_, Some(&Request::Append(attempt))) => self.judge_attempt(attempt, &result),
+            (_, Some(&SimClientRequest::Append(attempt))) => self.check_attempt(attempt, &result),
             _ => {}
         }
         if result == Err(ProposalRejection::SessionExpired) {
             let verdict = self.invariants.expired(self.options.bounds.sessions_max);
-            self.judge(verdict);
+            self.record_check(verdict);
         }
-        if let Err(refusal) = &result {
-            self.count(match refusal {
-                ProposalRejection::NotLeader { .. } => Seen::RefusedNotLeader,
+        if let Err(rejection) = &result {
+            self.count(match rejection {
+                ProposalRejection::NotLeader { .. } => CoveragePoint::RejectedNotLeader,
                 ProposalRejection::NotAppended(_) | ProposalRejection::ForeignSession => {
-                    Seen::RefusedNotAppended
+                    CoveragePoint::RejectedNotAppended
                 }
-                ProposalRejection::InvalidOperation(_) => Seen::ConditionInvalid,
-                ProposalRejection::SequenceReused(_) => Seen::SequenceReused,
-                ProposalRejection::FeatureUnavailable(..) => Seen::FeatureUnavailable,
-                ProposalRejection::ConditionFailed { .. } => Seen::ConditionFailed,
-                ProposalRejection::ConditionTooOld { .. } => Seen::ConditionTooOld,
-                ProposalRejection::KeyReused(_) => Seen::KeyReused,
-                ProposalRejection::KeysFull => Seen::KeysFull,
-                ProposalRejection::Backpressure => Seen::RefusedBackpressure,
-                ProposalRejection::DiskFull => Seen::RefusedDiskFull,
-                ProposalRejection::LogFull => Seen::RefusedLogFull,
-                ProposalRejection::SessionExpired => Seen::RefusedExpired,
-                ProposalRejection::SequenceForgotten => Seen::RefusedForgotten,
-                ProposalRejection::LeadershipLost => Seen::LeadershipLost,
+                ProposalRejection::InvalidOperation(_) => CoveragePoint::ConditionInvalid,
+                ProposalRejection::SequenceReused(_) => CoveragePoint::SequenceReused,
+                ProposalRejection::FeatureUnavailable(..) => CoveragePoint::FeatureUnavailable,
+                ProposalRejection::ConditionFailed { .. } => CoveragePoint::ConditionFailed,
+                ProposalRejection::ConditionTooOld { .. } => CoveragePoint::ConditionTooOld,
+                ProposalRejection::KeyReused(_) => CoveragePoint::KeyReused,
+                ProposalRejection::KeysFull => CoveragePoint::KeysFull,
+                ProposalRejection::Backpressure => CoveragePoint::RejectedBackpressure,
+                ProposalRejection::DiskFull => CoveragePoint::RejectedDiskFull,
+                ProposalRejection::LogFull => CoveragePoint::RejectedLogFull,
+                ProposalRejection::SessionExpired => CoveragePoint::RejectedExpired,
+                ProposalRejection::SequenceForgotten => CoveragePoint::RejectedForgotten,
+                ProposalRejection::LeadershipLost => CoveragePoint::LeadershipLost,
             });
         }
-        self.deliver(Duration::ZERO, Target::World, Happening::Response(id, result));
+        self.deliver(
+            Duration::ZERO,
+            SimEventTarget::Global,
+            SimEvent::Response(id, result),
+        );
     }
 
     pub(super) fn receive_response(
@@ -229,51 +241,54 @@ impl Cluster {
             return;
         };
         match (result, request) {
-            (result, Request::Append(attempt)) => {
+            (result, SimClientRequest::Append(attempt)) => {
                 self.requests.remove(&id);
-                self.attempt_answered(attempt, &result);
+                self.on_attempt_response(attempt, &result);
             }
-            (result, Request::Shared(operation)) => {
+            (result, SimClientRequest::Shared(operation)) => {
                 self.requests.remove(&id);
-                self.call_answered(&operation.data, &result);
+                self.on_call_response(&operation.data, &result);
             }
-            (Ok(committed), Request::Operation { client, sequence, .. }) => {
+            (Ok(committed), SimClientRequest::Operation { client, sequence, .. }) => {
                 self.requests.remove(&id);
                 self.known = self.known.max(committed.operation_index);
                 let client = self.client(client);
                 if client.pending.remove(&sequence).is_some() {
                     client.acknowledged += 1;
-                    self.count(Seen::Acknowledged);
+                    self.count(CoveragePoint::Acknowledged);
                     self.read_everywhere();
                 } else {
-                    self.count(Seen::AcknowledgedAgain);
+                    self.count(CoveragePoint::AcknowledgedAgain);
                 }
             }
-            (Ok(committed), Request::OpenSession { client: number }) => {
+            (Ok(committed), SimClientRequest::OpenSession { client: number }) => {
                 self.requests.remove(&id);
                 let client = self.client(number);
                 client.pending.remove(&0);
                 if client.needs_session() {
                     let id = committed.session_id();
-                    client.session = Session::Opened(Some(id.as_str().into()));
-                    self.count(Seen::SessionOpened);
-                    self.tell(|| format!("client {number} has session {id}"));
+                    client.session = SimClientSession::Opened(Some(id.as_str().into()));
+                    self.count(CoveragePoint::SessionOpened);
+                    self.trace_line(|| format!("client {number} has session {id}"));
                 }
                 if self.has_healed() {
                     self.begin_operation(number);
                 }
             }
-            (Err(refusal), request) => self.refused(id, &request, &refusal),
-            (Ok(_), Request::Read { .. } | Request::Measured { .. }) => {}
+            (Err(rejection), request) => self.rejected(id, &request, &rejection),
+            (Ok(_), SimClientRequest::Read { .. } | SimClientRequest::Measured { .. }) => {}
         }
     }
 
-    /// Retries a refused request. Without a session, an operation that may have been appended is not retried.
-    fn refused(&mut self, id: RequestId, request: &Request, refusal: &ProposalRejection) {
+    /// Retries a rejected request. Without a session, an operation that may have been appended is not retried.
+    fn rejected(&mut self, id: RequestId, request: &SimClientRequest, rejection: &ProposalRejection) {
         let (number, sequence) = match request {
-            Request::Operation { client, sequence, .. } => (*client, *sequence),
-            Request::OpenSession { client } => (*client, 0),
-            Request::Read { .. } | Request::Measured { .. } | Request::Shared(_) | Request::Append(_) => {
+            SimClientRequest::Operation { client, sequence, .. } => (*client, *sequence),
+            SimClientRequest::OpenSession { client } => (*client, 0),
+            SimClientRequest::Read { .. }
+            | SimClientRequest::Measured { .. }
+            | SimClientRequest::Shared(_)
+            | SimClientRequest::Append(_) => {
                 return;
             }
         };
@@ -286,21 +301,23 @@ impl Cluster {
         {
             return;
         }
-        if *refusal == ProposalRejection::SessionExpired {
-            self.tell(|| format!("the session of client {number} has expired"));
+        if *rejection == ProposalRejection::SessionExpired {
+            self.trace_line(|| format!("the session of client {number} has expired"));
             return self.client(number).session_expired();
         }
-        if *refusal == ProposalRejection::LeadershipLost && self.client(number).session == Session::None {
+        if *rejection == ProposalRejection::LeadershipLost
+            && self.client(number).session == SimClientSession::None
+        {
             self.client(number).pending.remove(&sequence);
             return;
         }
-        // With memory for few sessions, they may forget an answer that was lost on its way.
-        if *refusal == ProposalRejection::SequenceForgotten && self.options.expires_sessions() {
+        // With memory for few sessions, they may forget a response that was lost on its way.
+        if *rejection == ProposalRejection::SequenceForgotten && self.options.expires_sessions() {
             self.client(number).pending.remove(&sequence);
             return;
         }
-        let delay = self.span(Duration::from_millis(500));
-        match refusal {
+        let delay = self.random_duration(Duration::from_millis(500));
+        match rejection {
             ProposalRejection::NotLeader { leader: Some(leader) } if !self.one_in(4) => {
                 self.submit_at(number, sequence, leader.node, Duration::ZERO);
             }
@@ -314,8 +331,8 @@ impl Cluster {
     /// Retries a request after its timeout.
     pub(super) fn request_timed_out(&mut self, id: RequestId) {
         let (number, sequence) = match self.requests.get(&id) {
-            Some(Request::Operation { client, sequence, .. }) => (*client, *sequence),
-            Some(Request::OpenSession { client }) => (*client, 0),
+            Some(SimClientRequest::Operation { client, sequence, .. }) => (*client, *sequence),
+            Some(SimClientRequest::OpenSession { client }) => (*client, 0),
             _ => return,
         };
         let client = self.client(number);
@@ -324,14 +341,14 @@ impl Cluster {
             .get(&sequence)
             .is_none_or(|operation| operation.latest != id)
         {
-            // There was an answer or another request in the meantime.
+            // There was a response or another request in the meantime.
             return;
         }
-        if client.session == Session::None {
+        if client.session == SimClientSession::None {
             client.pending.remove(&sequence);
-            return self.count(Seen::TimedOut);
+            return self.count(CoveragePoint::TimedOut);
         }
-        self.count(Seen::TimedOut);
+        self.count(CoveragePoint::TimedOut);
         self.try_submit(number, sequence);
     }
 

@@ -18,12 +18,12 @@ use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::Cluster;
-use crate::consumers::{Server, World};
-use crate::coverage::Seen;
-use crate::fault::Fault;
-use crate::happening::{Happening, Target};
-use crate::verdict::{Verdict, demand};
+use super::SimCluster;
+use crate::consumers::{CheckedConsumerCore, ConsumerSimWorld};
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
+use crate::fault::SimFault;
+use crate::violation::{InvariantResult, check_invariant};
 
 /// The fetches of other clients have lower IDs.
 pub(super) const FIRST_FETCH: u64 = 1 << 63;
@@ -33,19 +33,19 @@ const FETCH_WAIT: Duration = Duration::from_secs(3);
 
 /// A read for the core in this process.
 #[derive(Debug)]
-struct Fetch {
-    reader: Target,
+struct SimConsumerFetch {
+    reader: SimEventTarget,
     read: ConsumerReadRequest,
     until: MonotonicTime,
 }
 
 #[derive(Debug)]
-pub(super) struct Consuming {
-    pub(super) world: World,
+pub(super) struct SimClusterConsumers {
+    pub(super) world: ConsumerSimWorld,
     limits: ConsumerLimits,
-    /// With the number of starts of their replicators.
-    servers: BTreeMap<NodeNumber, (u64, Server)>,
-    fetches: BTreeMap<u64, Fetch>,
+    /// The consumer core of each node, with the incarnation of its replicator.
+    servers: BTreeMap<NodeNumber, (u64, CheckedConsumerCore)>,
+    fetches: BTreeMap<u64, SimConsumerFetch>,
     last_fetch: u64,
     /// All operations up to here had reached each consumer at the last turn without faults.
     delivered: Option<OperationIndex>,
@@ -55,16 +55,16 @@ pub(super) struct Consuming {
     nearly_full: Option<NodeNumber>,
 }
 
-impl Cluster {
+impl SimCluster {
     /// Declares the consumers at the first turn that finds a replicator serving.
     pub(super) fn begin_consumers(&mut self) {
         let random = ChaCha8Rng::seed_from_u64(self.options.seed ^ 0x0063_6f6e_7375_6d65);
-        let mut world = World::new(random, ["orders/0", "orders/2", "orders/1"]);
+        let mut world = ConsumerSimWorld::new(random, ["orders/0", "orders/2", "orders/1"]);
         let limits = ConsumerLimits {
             cache_bytes: world.clients.one_of(&[256 << 10, 8 << 20]),
             ..ConsumerLimits::default()
         };
-        self.consuming = Some(Consuming {
+        self.consumers = Some(SimClusterConsumers {
             world,
             limits,
             servers: BTreeMap::new(),
@@ -74,37 +74,38 @@ impl Cluster {
             last_epoch: None,
             nearly_full: None,
         });
-        self.agenda.add(self.now, Target::World, Happening::ConsumersTurn);
+        self.event_queue
+            .add(self.now, SimEventTarget::Global, SimEvent::ConsumersTurn);
     }
 
     /// The core of a running replicator.
-    fn server(&mut self, number: NodeNumber) -> Option<(&mut Server, &mut World)> {
-        let Consuming {
+    fn server(&mut self, number: NodeNumber) -> Option<(&mut CheckedConsumerCore, &mut ConsumerSimWorld)> {
+        let SimClusterConsumers {
             world,
             limits,
             servers,
             ..
-        } = self.consuming.as_mut()?;
+        } = self.consumers.as_mut()?;
         let pod = &self.pods[&number];
         pod.replicator.as_ref()?;
         if servers
             .get(&number)
-            .is_none_or(|(life, _)| *life != pod.replicator_life)
+            .is_none_or(|(life, _)| *life != pod.replicator_incarnation)
         {
             servers.insert(
                 number,
                 (
-                    pod.replicator_life,
-                    Server::new(*limits, self.options.planted, world),
+                    pod.replicator_incarnation,
+                    CheckedConsumerCore::new(*limits, self.options.planted, world),
                 ),
             );
         }
         Some((&mut servers.get_mut(&number)?.1, world))
     }
 
-    /// Takes over what was committed since the last observation.
+    /// Records what was committed since the last observation.
     pub(super) fn observe_consumers(&mut self) {
-        let Some(Consuming { world, .. }) = &mut self.consuming else {
+        let Some(SimClusterConsumers { world, .. }) = &mut self.consumers else {
             return;
         };
         let has_new_erasure = world.log.last() < self.invariants.erasures.last;
@@ -119,7 +120,7 @@ impl Cluster {
             .checkpoints
             .drain(..)
             .try_for_each(|changes| world.commit(&changes));
-        self.judge(verdict);
+        self.record_check(verdict);
     }
 
     /// Passes on a message of the node. The core is not polled.
@@ -127,15 +128,15 @@ impl Cluster {
         if matches!(control, ConsumersControl::Begin(_)) {
             self.count_epoch(number);
         }
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         if let Some((server, world)) = self.server(number) {
             let verdict = server.control(now, control, world);
-            self.judge(verdict);
+            self.record_check(verdict);
         }
     }
 
     /// Tells the core of a snapshot of its replicator. The core is not polled.
-    pub(super) fn show_snapshot_to_consumers(&mut self, number: NodeNumber, index: OperationIndex) {
+    pub(super) fn report_snapshot_to_consumers(&mut self, number: NodeNumber, index: OperationIndex) {
         if let Some((server, _)) = self.server(number) {
             server.snapshot_taken(index);
         }
@@ -144,18 +145,18 @@ impl Cluster {
     /// Counts why an epoch takes over consumers.
     fn count_epoch(&mut self, number: NodeNumber) -> Option<()> {
         let pod = &self.pods[&number];
-        let consuming = self.consuming.as_mut()?;
+        let consuming = self.consumers.as_mut()?;
         let term = pod.node.as_ref()?.node.raft()?.term();
-        let life = pod.replicator_life;
+        let life = pod.replicator_incarnation;
         let last = consuming.last_epoch.replace((term, life));
         let (last_term, last_life) = last.filter(|_| consuming.world.table().bytes() > 0)?;
         if term != last_term {
-            self.coverage.count(Seen::EpochAfterElection);
+            self.coverage.count(CoveragePoint::EpochAfterElection);
         } else if life != last_life {
-            self.coverage.count(Seen::EpochAfterRestart);
+            self.coverage.count(CoveragePoint::EpochAfterRestart);
         }
         if self.bootstrap.iter().all(|member| Some(member.id) != pod.member) {
-            self.coverage.count(Seen::EpochAtNewMember);
+            self.coverage.count(CoveragePoint::EpochAtNewMember);
         }
         Some(())
     }
@@ -163,32 +164,33 @@ impl Cluster {
     pub(super) fn consumers_turn(&mut self) {
         let is_calm = self.has_healed();
         let last = self.invariants.operations();
-        let Some(Consuming {
+        let Some(SimClusterConsumers {
             world,
             fetches,
             delivered,
             ..
-        }) = &mut self.consuming
+        }) = &mut self.consumers
         else {
             return;
         };
-        world.clients.is_calm = is_calm;
-        world.prints_story = self.prints_story;
+        world.clients.is_fault_free = is_calm;
+        world.prints_trace = self.prints_trace;
         *delivered = (is_calm && world.is_delivered().is_ok()).then_some(last);
         let next = self.now + world.clients.span(if is_calm { 100 } else { 500 });
-        self.agenda.add(next, Target::World, Happening::ConsumersTurn);
+        self.event_queue
+            .add(next, SimEventTarget::Global, SimEvent::ConsumersTurn);
         for (_, fetch) in fetches.extract_if(.., |_, fetch| fetch.until <= self.now) {
-            self.agenda.add(
+            self.event_queue.add(
                 self.now,
                 fetch.reader,
-                Happening::ConsumersFound(Box::new((fetch.read, ConsumerReadResult::Failed))),
+                SimEvent::ConsumersFound(Box::new((fetch.read, ConsumerReadResult::Failed))),
             );
         }
         // A replicator may serve although its node no longer leads.
         let mut serving = Vec::new();
         for number in self.numbers() {
-            let verdict = self.judge_table(number);
-            self.judge(verdict);
+            let verdict = self.check_consumer_table(number);
+            self.record_check(verdict);
             if self.is_awake(number)
                 && self
                     .server(number)
@@ -197,7 +199,7 @@ impl Cluster {
                 serving.push(number);
             }
         }
-        if let Some(consuming) = self.consuming.as_mut().filter(|_| !serving.is_empty()) {
+        if let Some(consuming) = self.consumers.as_mut().filter(|_| !serving.is_empty()) {
             let number = consuming.world.clients.one_of(&serving);
             self.call_consumers(number);
             self.settle(number);
@@ -210,14 +212,14 @@ impl Cluster {
         pod.suspended.is_none() && pod.forged.is_none()
     }
 
-    fn judge_table(&self, number: NodeNumber) -> Verdict {
+    fn check_consumer_table(&self, number: NodeNumber) -> InvariantResult {
         let node = self.pods[&number].node.as_ref().filter(|_| self.is_awake(number));
-        let (Some(own), Some(consuming)) = (node.and_then(|it| it.node.committed_table()), &self.consuming)
+        let (Some(own), Some(consuming)) = (node.and_then(|it| it.node.committed_table()), &self.consumers)
         else {
             return Ok(());
         };
         let expected = consuming.world.table_at(own.revision);
-        demand(expected == Some(&own.table), "members have equal tables", || {
+        check_invariant(expected == Some(&own.table), "members have equal tables", || {
             format!("node {number} has {own:?} instead of {expected:?}")
         })
     }
@@ -231,13 +233,13 @@ impl Cluster {
             .log()
             .committed_operations();
         let now = self.now;
-        let shown = self.shown(number);
+        let shown = self.pod_time(number);
         let first = self.first_kept(number)?;
         let world = self.server(number)?.1;
-        for errand in world.clients.turn(now, commit, &mut world.coverage) {
+        for call in world.clients.turn(now, commit, &mut world.coverage) {
             let (server, world) = self.server(number)?;
-            let verdict = server.call(shown, errand, [first, commit], world);
-            self.judge(verdict);
+            let verdict = server.call(shown, call, [first, commit], world);
+            self.record_check(verdict);
             self.serve_consumers(number);
         }
         self.serve_consumers(number)
@@ -245,20 +247,20 @@ impl Cluster {
 
     /// Sometimes tells the leader that its volume is nearly full, as if other files took the space, and later that it is not.
     fn measure_volume(&mut self) -> Option<()> {
-        let number = self.consuming.as_ref()?.nearly_full.or_else(|| self.leader());
+        let number = self.consumers.as_ref()?.nearly_full.or_else(|| self.leader());
         let number = number.filter(|number| self.is_awake(*number))?;
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let bytes = self.options.volume_bytes;
-        let Consuming {
-            world: World { clients, .. },
+        let SimClusterConsumers {
+            world: ConsumerSimWorld { clients, .. },
             nearly_full,
             ..
-        } = self.consuming.as_mut()?;
+        } = self.consumers.as_mut()?;
         *nearly_full = match nearly_full {
-            None if self.options.faults.contains_key(&Fault::DiskFull) && clients.goes_wrong(100) => {
+            None if self.options.faults.contains_key(&SimFault::DiskFull) && clients.goes_wrong(100) => {
                 Some(number)
             }
-            Some(_) if clients.is_calm || clients.goes_wrong(20) => None,
+            Some(_) if clients.is_fault_free || clients.goes_wrong(20) => None,
             _ => return None,
         };
         let free_bytes = if nearly_full.is_some() { 0 } else { bytes };
@@ -272,7 +274,7 @@ impl Cluster {
 
     /// Polls the core of a replicator, and begins its reads. The caller settles the pod.
     pub(super) fn serve_consumers(&mut self, number: NodeNumber) -> Option<()> {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let (_, commit) = self.searchable(number)?;
         let erasure = self.pods[&number].replicator.as_ref()?.erasure().last;
         let (server, world) = self.server(number)?;
@@ -281,12 +283,12 @@ impl Cluster {
         let reads = server.take_reads(commit, world);
         match (polled, self.pods[&number].stream.id) {
             (Ok(Some(checkpoint)), Some(stream)) => {
-                self.say_to_node(number, stream, FromReplicator::Checkpoint(checkpoint));
+                self.send_to_node(number, stream, FromReplicator::Checkpoint(checkpoint));
                 if self.server(number)?.1.clients.goes_wrong(40) {
-                    self.hit_checkpoint(number);
+                    self.disrupt_checkpoint(number);
                 }
             }
-            (polled, _) => self.judge(polled.map(|_| ())),
+            (polled, _) => self.record_check(polled.map(|_| ())),
         }
         for read in reads {
             self.read_for_consumers(number, read, commit);
@@ -295,13 +297,14 @@ impl Cluster {
     }
 
     /// Faults for a checkpoint that is on its way to the node: no follower gets it, and the stream ends once it is appended.
-    fn hit_checkpoint(&mut self, number: NodeNumber) {
-        if self.options.faults.contains_key(&Fault::Partition) {
+    fn disrupt_checkpoint(&mut self, number: NodeNumber) {
+        if self.options.faults.contains_key(&SimFault::Partition) {
             self.isolate(number, self.options.election_timeout * 6);
         }
-        if self.options.faults.contains_key(&Fault::ReplicatorKill) {
+        if self.options.faults.contains_key(&SimFault::ReplicatorKill) {
             let at = self.now + Duration::from_millis(2);
-            self.agenda.add(at, Target::World, Happening::BreakStream(number));
+            self.event_queue
+                .add(at, SimEventTarget::Global, SimEvent::BreakStream(number));
         }
     }
 
@@ -341,12 +344,12 @@ impl Cluster {
             (other == number || last >= read.from).then_some(first)
         });
         let first = kept.min()?;
-        let reader = Target::Replicator(number, Some(self.pods[&number].replicator_life));
+        let reader = SimEventTarget::Replicator(number, Some(self.pods[&number].replicator_incarnation));
         let to = holder
             .and_then(|holder| self.searchable(holder))
             .map_or(commit, |(_, last)| last);
         let to = to.min(read.to.unwrap_or(commit));
-        let consuming = self.consuming.as_mut()?;
+        let consuming = self.consumers.as_mut()?;
         let found = match (
             holder,
             &read.purpose,
@@ -365,7 +368,9 @@ impl Cluster {
                 consuming.last_fetch += 1;
                 let id = FetchId(consuming.last_fetch);
                 let until = self.now + FETCH_WAIT;
-                consuming.fetches.insert(id.0, Fetch { reader, read, until });
+                consuming
+                    .fetches
+                    .insert(id.0, SimConsumerFetch { reader, read, until });
                 let fetch = ReplicatorCoreEvent::Fetch {
                     id,
                     from,
@@ -374,7 +379,7 @@ impl Cluster {
                 };
                 self.pod(holder).replicator.as_mut()?.handle(fetch);
                 if holder != number {
-                    self.count(Seen::ReadFromOtherMember);
+                    self.count(CoveragePoint::ReadFromOtherMember);
                     self.settle(holder);
                 }
                 return Some(());
@@ -385,7 +390,7 @@ impl Cluster {
 
     /// Takes the operations that a replicator has read, or none if that has failed.
     pub(super) fn fetched_for_consumers(&mut self, id: FetchId, fetched: &[LogOperation]) -> Option<()> {
-        let Fetch { reader, read, .. } = self.consuming.as_mut()?.fetches.remove(&id.0)?;
+        let SimConsumerFetch { reader, read, .. } = self.consumers.as_mut()?.fetches.remove(&id.0)?;
         let mut operations = Vec::new();
         let mut bytes = 0;
         let mut through = None;
@@ -416,13 +421,13 @@ impl Cluster {
 
     fn send_found(
         &mut self,
-        reader: Target,
+        reader: SimEventTarget,
         read: ConsumerReadRequest,
         found: ConsumerReadResult,
     ) -> Option<()> {
-        let at = self.now + self.consuming.as_mut()?.world.clients.span(2);
-        self.agenda
-            .add(at, reader, Happening::ConsumersFound(Box::new((read, found))));
+        let at = self.now + self.consumers.as_mut()?.world.clients.span(2);
+        self.event_queue
+            .add(at, reader, SimEvent::ConsumersFound(Box::new((read, found))));
         Some(())
     }
 
@@ -432,7 +437,7 @@ impl Cluster {
         read: &ConsumerReadRequest,
         found: ConsumerReadResult,
     ) {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         if let Some((server, world)) = self.server(number) {
             server.found(now, read, found, world);
             self.serve_consumers(number);
@@ -441,8 +446,9 @@ impl Cluster {
 
     /// Whether operations still have to reach a consumer. Below their feature level there are none.
     pub(super) fn awaits_consumers(&self) -> bool {
-        let is_behind = |consuming: &Consuming| consuming.delivered != Some(self.invariants.operations());
-        self.consuming.as_ref().is_some_and(is_behind)
+        let is_behind =
+            |consuming: &SimClusterConsumers| consuming.delivered != Some(self.invariants.operations());
+        self.consumers.as_ref().is_some_and(is_behind)
             && self
                 .latest_raft()
                 .is_some_and(|raft| raft.committed_feature_level() >= FeatureLevel::CONSUMERS)

@@ -11,39 +11,40 @@ use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicator::core::{FetchId, ReplicatorCoreEvent};
 use rand::RngExt as _;
 
-use super::Cluster;
-use super::administrator::Stage;
-use super::processes::Process;
-use crate::course::Course;
-use crate::coverage::Seen;
-use crate::happening::{Happening, Target};
+use super::SimCluster;
+use super::administrator::AdminScenarioPhase;
+use super::processes::PodProcessKind;
+use crate::admin_scenario::AdminScenario;
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
 
 /// The longest time between two turns.
 const TURN_MAX: Duration = Duration::from_secs(1);
 /// One in this many turns has an erasure.
-const ERASED_OF: u32 = 12;
+const ERASE_ONE_IN: u32 = 12;
 /// The timer of a replicator ends in one of this many turns.
-const TIMER_OF: u32 = 8;
+const TIMER_ONE_IN: u32 = 8;
 /// The longest time for which a follower learns nothing of an erasure.
 const LAG_MAX: Duration = Duration::from_secs(30);
 
-impl Cluster {
+impl SimCluster {
     pub(super) fn schedule_eraser(&mut self) {
         let at = self.soon(TURN_MAX);
-        self.agenda.add(at, Target::World, Happening::EraserTurn);
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::EraserTurn);
     }
 
     pub(super) fn eraser_turn(&mut self) {
         self.schedule_eraser();
         for number in self.numbers() {
             self.fetch_any(number);
-            if self.one_in(TIMER_OF) {
+            if self.one_in(TIMER_ONE_IN) {
                 self.end_erasure_delay(number);
             }
         }
         if self.has_healed() {
             self.erase_when_idle();
-        } else if self.stage == Stage::Faults && self.one_in(ERASED_OF) {
+        } else if self.admin_phase == AdminScenarioPhase::Faults && self.one_in(ERASE_ONE_IN) {
             let leader = self.any_leader();
             if self.may_erase(leader) {
                 self.hide_erasure(leader);
@@ -57,7 +58,7 @@ impl Cluster {
         let last = self.invariants.erasures.last;
         if last > OperationIndex(0) && last == self.invariants.operations() {
             if std::mem::take(&mut self.awaits_idle_erasure) {
-                self.count(Seen::IdleErasure);
+                self.count(CoveragePoint::IdleErasure);
             }
         } else if self.is_idle() {
             match self.leader().filter(|leader| self.may_erase(*leader)) {
@@ -92,8 +93,8 @@ impl Cluster {
         if self.invariants.submissions.has_begun(&data) {
             return;
         }
-        self.count(Seen::ErasureSent);
-        self.tell(|| format!("node {leader} gets {erasure:?}"));
+        self.count(CoveragePoint::ErasureSent);
+        self.trace_line(|| format!("node {leader} gets {erasure:?}"));
         self.last_request += 1;
         let proposal = Proposal {
             id: self.last_request,
@@ -101,7 +102,7 @@ impl Cluster {
             ..Proposal::default()
         };
         self.invariants.submissions.begin(proposal.clone());
-        self.show_wall_clock(leader);
+        self.report_wall_clock(leader);
         let request = ProposalBatch {
             needs_attributes: true,
             ..ProposalBatch::of([proposal])
@@ -132,7 +133,7 @@ impl Cluster {
             };
         }
         let quoted = self
-            .consuming
+            .consumers
             .as_ref()
             .and_then(|consuming| consuming.world.quoted_operation());
         if let Some(index) = quoted.filter(|index| *index <= erasure.through) {
@@ -193,48 +194,49 @@ impl Cluster {
         }
     }
 
-    /// True once in `of` cases while faults occur. A crowded volume is fault enough.
-    fn hits_erasure(&mut self, of: u32) -> bool {
+    /// True once in `of` cases while faults occur, but never if the shared volume is nearly full, which is already a severe fault.
+    fn disrupts_erasure(&mut self, of: u32) -> bool {
         !self.has_healed()
             && !self.options.faults.is_empty()
-            && self.options.course != Some(Course::Crowd)
+            && self.options.admin_scenario != Some(AdminScenario::Crowd)
             && self.one_in(of)
     }
 
     /// Sometimes keeps the next erasure from all followers, or from one that other members can still copy from.
     fn hide_erasure(&mut self, leader: NodeNumber) {
         let follower = self.any_pod();
-        if self.hits_erasure(10) {
+        if self.disrupts_erasure(10) {
             self.isolate(leader, self.options.election_timeout * 6);
-        } else if follower != leader && self.hits_erasure(4) {
-            self.tell(|| format!("the disk of node {follower} stalls"));
+        } else if follower != leader && self.disrupts_erasure(4) {
+            self.trace_line(|| format!("the disk of node {follower} stalls"));
             let until = self.soon(LAG_MAX);
             self.pod(follower).node_disk.stall(until);
         }
     }
 
     /// Sometimes disturbs the pass that a replicator or a node begins.
-    pub(super) fn hit_pass(&mut self, number: NodeNumber) {
-        let fails_power = self.hits_erasure(12);
+    pub(super) fn disrupt_pass(&mut self, number: NodeNumber) {
+        let fails_power = self.disrupts_erasure(12);
         if fails_power {
-            self.count(Seen::PassHit);
+            self.count(CoveragePoint::PassHit);
             let at = self.soon(self.options.disk_max * 10 + Duration::from_millis(50));
-            self.agenda.add(at, Target::Pod(number), Happening::PowerFails);
-        } else if self.hits_erasure(12) {
+            self.event_queue
+                .add(at, SimEventTarget::Pod(number), SimEvent::PowerFails);
+        } else if self.disrupts_erasure(12) {
             self.fill_replicator_disk(number);
-        } else if self.hits_erasure(30) {
+        } else if self.disrupts_erasure(30) {
             self.fill_disk(number);
         }
     }
 
     /// Sometimes empties the replicator of a member that has finished an erasure, so that it has to copy the history.
-    pub(super) fn hit_finished_member(&mut self, number: NodeNumber) {
-        let erasure = self.promised_erasure(number, Process::Node);
+    pub(super) fn disrupt_finished_member(&mut self, number: NodeNumber) {
+        let erasure = self.promised_erasure(number, PodProcessKind::Node);
         let lags = |other| self.searchable(other).is_some_and(|(_, commit)| commit < erasure);
         let of = if self.numbers().any(lags) { 2 } else { 8 };
-        if self.hits_erasure(of) && !self.has_lost_history(number) && self.may_lose_history(number) {
-            self.count(Seen::EmptiedAfterErasure);
-            self.tell(|| format!("replicator {number} is emptied"));
+        if self.disrupts_erasure(of) && !self.has_lost_history(number) && self.may_lose_history(number) {
+            self.count(CoveragePoint::EmptiedAfterErasure);
+            self.trace_line(|| format!("replicator {number} is emptied"));
             self.empty_replicator(number);
         }
     }

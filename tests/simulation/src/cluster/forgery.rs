@@ -14,11 +14,11 @@ use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{DiskBackend as _, Wal, WalAppend, WalOptions, WalReplayItem};
 use rand::RngExt;
 
-use super::processes::Process;
-use super::{Cluster, violation};
-use crate::coverage::Seen;
+use super::processes::PodProcessKind;
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
 
-impl Cluster {
+impl SimCluster {
     /// Stops a node, which later restarts with a forged log.
     pub(super) fn begin_forgery(&mut self, number: NodeNumber) {
         if self.pods[&number].forged.is_some() || !self.may_be_impaired(number) {
@@ -26,7 +26,7 @@ impl Cluster {
         }
         self.kill_node(number, false);
         self.pod(number).is_to_be_forged = true;
-        self.start_one_soon(number, Process::Node, Duration::from_mins(1));
+        self.start_one_soon(number, PodProcessKind::Node, Duration::from_mins(1));
     }
 
     /// Changes the log of a node before it starts, if this is scheduled and possible.
@@ -59,8 +59,8 @@ impl Cluster {
         change(&mut entries, changed);
         write(&mut pod.node_disk.content, entries, state);
         pod.forged = Some(last.0);
-        self.count(Seen::Forged);
-        self.tell(|| format!("operation {changed} in the log of node {number} was forged"));
+        self.count(CoveragePoint::Forged);
+        self.trace_line(|| format!("operation {changed} in the log of node {number} was forged"));
     }
 
     /// Observes a node with a forged log, for which the other invariants do not hold. Returns whether the log is still forged.
@@ -88,7 +88,7 @@ impl Cluster {
             let what = format!(
                 "the log of node {number} was forged up to entry {through}, and continues to entry {last}"
             );
-            self.judge(violation("node with a forged log stops", what));
+            self.record_check(violation("node with a forged log stops", what));
         }
         true
     }
@@ -98,7 +98,7 @@ impl Cluster {
         let is_connected = |number| {
             let both_ways =
                 |&other| !self.network.is_cut(other, number) && !self.network.is_cut(number, other);
-            self.core.iter().all(both_ways)
+            self.live_pods.iter().all(both_ways)
         };
         let forged = self
             .pods

@@ -9,19 +9,19 @@ use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::RetainedHistory;
 
-use super::processes::Process;
-use super::recovery::Survivor;
-use super::{Cluster, violation};
-use crate::coverage::Seen;
+use super::processes::PodProcessKind;
+use super::recovery::SurvivingNodeDisk;
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
 use crate::durable::{DurableLog, DurableNode, after_power_failure};
 use crate::invariants::retains_all;
-use crate::options::History;
-use crate::verdict::{Verdict, Violation, demand};
+use crate::options::SimRetentionMode;
+use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 
 const NO_GAP: &str = "no member has a gap";
 const READABLE: &str = "acknowledged operations can be read";
 
-impl Cluster {
+impl SimCluster {
     /// Observes where the logs of a pod begin.
     pub(super) fn observe_history(&mut self, number: NodeNumber) {
         let pod = self.pod(number);
@@ -35,11 +35,11 @@ impl Cluster {
             .map(|replicator| replicator.position().log_begins_after());
         let kept_through = pod.kept_through;
         if of_replicator.is_some_and(|after| std::mem::replace(&mut pod.history_after, after) < after) {
-            self.count(Seen::HistoryDropped);
+            self.count(CoveragePoint::HistoryDropped);
         }
         if let Some(kept_after) = self.kept_after {
-            self.judge(retains_all("node", number, of_node, kept_after.max(kept_through)));
-            self.judge(retains_all(
+            self.record_check(retains_all("node", number, of_node, kept_after.max(kept_through)));
+            self.record_check(retains_all(
                 "replicator",
                 number,
                 of_replicator.unwrap_or_default(),
@@ -57,29 +57,29 @@ impl Cluster {
         let Some(raft) = raft.filter(|_| self.kept_after == Some(OperationIndex(0))) else {
             return;
         };
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let holder = raft
             .progress()
             .find_map(|(member, _)| raft.history_holder(now, member));
-        self.judge(demand(
+        self.record_check(check_invariant(
             holder.is_none(),
             "a leader with the whole history sends it",
             || format!("node {number} lets a follower wait for the history of {holder:?}"),
         ));
     }
 
-    /// Takes a replicator's report of what it keeps.
+    /// Records a replicator's report of the history that it keeps.
     pub(super) fn observe_kept(&mut self, number: NodeNumber, kept: RetainedHistory) {
         let pod = self.pod(number);
         if kept.kept_through >= pod.kept_through {
             pod.kept_through = kept.kept_through;
             if std::mem::take(&mut pod.is_emptied) {
-                self.count(Seen::HistoryRegained);
+                self.count(CoveragePoint::HistoryRegained);
             }
         }
     }
 
-    /// Whether replicators may have the only copy of operations. Without snapshots and erasures, a node gives up none.
+    /// Whether replicators may have the only copy of operations. Without snapshots and erasures, a node discards none.
     fn moves_history(&self) -> bool {
         self.kept_after.is_some() && (self.options.snapshot_every > 0 || self.options.erases)
     }
@@ -101,26 +101,26 @@ impl Cluster {
     /// Empties a replicator with a damaged chunk. Damage is a violation unless the disk has rotted.
     pub(super) fn chunk_damaged(&mut self, number: NodeNumber, damaged: &DamagedChunk) {
         if !self.pods[&number].replicator_disk.is_corrupt() {
-            return self.judge(violation(READABLE, format!("pod {number}: {damaged}")));
+            return self.record_check(violation(READABLE, format!("pod {number}: {damaged}")));
         }
-        self.count(Seen::ChunkDamaged);
+        self.count(CoveragePoint::ChunkDamaged);
         self.empty_replicator(number);
     }
 
     pub(super) fn empty_replicator(&mut self, number: NodeNumber) {
         self.kill_replicator(number, true);
         self.wipe_replicator(number);
-        self.start_one_soon(number, Process::Replicator, Duration::from_secs(5));
+        self.start_one_soon(number, PodProcessKind::Replicator, Duration::from_secs(5));
     }
 
     pub(super) fn history_state(&self, number: NodeNumber) -> Option<HistoryState> {
         let process = self.pods[&number].node.as_ref()?;
-        Some(process.node.status(self.shown(number)).retention.history)
+        Some(process.node.status(self.pod_time(number)).retention.history)
     }
 
     /// Whether a pod reports the history that its flags call for.
     pub(super) fn has_settled_history(&self, number: NodeNumber) -> bool {
-        if self.options.history != History::All {
+        if self.options.history != SimRetentionMode::All {
             return true;
         }
         let replicator = self.pods[&number].replicator.as_ref();
@@ -141,13 +141,13 @@ impl Cluster {
             let random = self.random.clone();
             let verdict = self.inspect(number);
             self.random = random;
-            self.judge(verdict);
-            self.search_disk(number, Process::Node);
-            self.search_disk(number, Process::Replicator);
+            self.record_check(verdict);
+            self.search_disk(number, PodProcessKind::Node);
+            self.search_disk(number, PodProcessKind::Replicator);
         }
     }
 
-    fn inspect(&mut self, number: NodeNumber) -> Verdict {
+    fn inspect(&mut self, number: NodeNumber) -> InvariantResult {
         let pod = &self.pods[&number];
         let (Some(kept_after), Some(member)) = (self.kept_after, pod.member) else {
             return Ok(());
@@ -156,7 +156,7 @@ impl Cluster {
             return Ok(());
         }
         let is_emptied = pod.is_emptied;
-        let (survivor, replicator) = self.read_disks(number).map_err(|error| Violation {
+        let (survivor, replicator) = self.read_disks(number).map_err(|error| InvariantViolation {
             invariant: READABLE,
             what: format!("the disks of pod {number} cannot be read: {error}"),
         })?;
@@ -169,8 +169,8 @@ impl Cluster {
             node.history_after
         };
         if after < node.log.after {
-            self.count(Seen::OnlyCopyInspected);
-            demand(
+            self.count(CoveragePoint::OnlyCopyInspected);
+            check_invariant(
                 replicator.after <= after && node.log.after <= replicator.last(),
                 NO_GAP,
                 || {
@@ -186,15 +186,14 @@ impl Cluster {
         }
         let acknowledged = self.invariants.acknowledged_by(member).max(node.log.after);
         for index in (after + 1).through(acknowledged) {
-            let operation = replicator
-                .get(index)
-                .or(node.log.get(index))
-                .ok_or_else(|| Violation {
+            let operation = replicator.get(index).or(node.log.get(index)).ok_or_else(|| {
+                InvariantViolation {
                     invariant: READABLE,
                     what: format!(
                         "node {number} has acknowledged operation {index}, which is on neither of its disks"
                     ),
-                })?;
+                }
+            })?;
             self.invariants.kept(operation)?;
         }
         if after < node.log.after && node.is_listed && (self.survivor.is_none() || self.one_in(3)) {
@@ -203,7 +202,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn read_disks(&mut self, number: NodeNumber) -> anyhow::Result<(Option<Survivor>, DurableLog)> {
+    fn read_disks(&mut self, number: NodeNumber) -> anyhow::Result<(Option<SurvivingNodeDisk>, DurableLog)> {
         let config = NodeConfig {
             supports: FeatureLevelRange::default(),
             ..self.node_config(number)
@@ -215,7 +214,7 @@ impl Cluster {
         let node = DurableNode::read(config, &mut node_disk, random)?;
         let replicator = DurableLog::of_replicator(number, &mut replicator_disk, random)?;
         Ok((
-            node.map(|contents| Survivor {
+            node.map(|contents| SurvivingNodeDisk {
                 number,
                 disk: node_disk,
                 contents,

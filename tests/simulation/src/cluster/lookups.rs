@@ -1,4 +1,4 @@
-//! Answers the questions that a node's runtime asks its replicator outside the stream, from the operations that this replicator has
+//! Serves the queries that a node's runtime sends to its replicator outside the stream, from the operations that this replicator has
 //! committed and retained.
 
 use std::time::Duration;
@@ -7,16 +7,16 @@ use raftlog_application::entry::ContentHash;
 use raftlog_core::{NodeInput, RequestId, SubjectLookupId, SubjectLookupResponse};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 
-use super::Cluster;
-use crate::coverage::Seen;
-use crate::happening::{Happening, Lookup, Target};
+use super::SimCluster;
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget, SimSubjectLookup};
 
 /// The runtime waits this long for a replicator.
 pub(super) const LOOKUP_WAIT: Duration = Duration::from_secs(2);
 /// Maximum interval at which a lookup checks whether the replicator has caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Cluster {
+impl SimCluster {
     /// The first operation and the last committed operation of a running replicator.
     pub(super) fn searchable(&self, number: NodeNumber) -> Option<(OperationIndex, OperationIndex)> {
         let replicator = self.pods[&number].replicator.as_ref()?;
@@ -24,15 +24,15 @@ impl Cluster {
         Some((first, replicator.progress().commit_index))
     }
 
-    pub(super) fn look_up(&mut self, number: NodeNumber, lookup: Lookup) {
-        let target = Target::Node(number, Some(self.pods[&number].node_life));
+    pub(super) fn look_up(&mut self, number: NodeNumber, lookup: SimSubjectLookup) {
+        let target = SimEventTarget::Node(number, Some(self.pods[&number].node_incarnation));
         let held = self
             .searchable(number)
             .filter(|(_, last)| *last >= lookup.through);
         if held.is_none() && self.now < lookup.until {
-            self.count(Seen::LookupWaits);
+            self.count(CoveragePoint::LookupWaits);
             let at = self.soon(POLL_INTERVAL);
-            return self.agenda.add(at, target, Happening::LookUp(lookup));
+            return self.event_queue.add(at, target, SimEvent::LookUp(lookup));
         }
         let found = held.map(|(first_index, commit)| {
             let searched_through = if self.one_in(2) { commit } else { lookup.through };
@@ -51,14 +51,15 @@ impl Cluster {
         });
         let is_disturbed = !self.has_healed() && self.one_in(self.options.late_lookup_of);
         if is_disturbed && self.one_in(8) {
-            return self.count(Seen::LookupLost);
+            return self.count(CoveragePoint::LookupLost);
         }
         let at = self.soon(if is_disturbed {
             self.options.election_timeout * 4 + self.options.rest_max * 4
         } else {
             Duration::from_millis(2)
         });
-        self.agenda.add(at, target, Happening::Found(lookup.id, found));
+        self.event_queue
+            .add(at, target, SimEvent::Found(lookup.id, found));
     }
 
     pub(super) fn subjects_found(
@@ -68,22 +69,22 @@ impl Cluster {
         found: Option<SubjectLookupResponse>,
     ) {
         self.count(match found {
-            _ if !self.leads(number) => Seen::LookupOutdated,
-            Some(_) => Seen::LookupAnswered,
-            None => Seen::LookupTimedOut,
+            _ if !self.leads(number) => CoveragePoint::LookupOutdated,
+            Some(_) => CoveragePoint::LookupAnswered,
+            None => CoveragePoint::LookupTimedOut,
         });
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         if let Some(process) = &mut self.pod(number).node {
             let lookups = |raft: &raftlog_application::RaftReplica| raft.condition_counts().1;
             let before = process.node.raft().map(lookups);
             process.node.handle(now, NodeInput::SubjectsFound { id, found });
             if before > Some(0) && process.node.raft().map(lookups) == before {
-                self.count(Seen::LookupOvertaken);
+                self.count(CoveragePoint::LookupOvertaken);
             }
         }
     }
 
-    /// Hashes the submission that begins with that operation. Every other time, the replicator does not answer.
+    /// Hashes the submission that begins with that operation. Every other time, the replicator does not respond.
     pub(super) fn hash_submission(&mut self, number: NodeNumber, id: RequestId, first: OperationIndex) {
         let is_held = self
             .searchable(number)
@@ -105,9 +106,9 @@ impl Cluster {
             hash.get()
         });
         if hash.is_some() && self.invariants.submissions.continues(first) {
-            self.count(Seen::SubmissionHashed);
+            self.count(CoveragePoint::SubmissionHashed);
         }
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(now, NodeInput::OperationHashed { id, hash });
         }

@@ -15,53 +15,54 @@ use raftlog_replicator::core::{
 };
 use rand::RngExt;
 
-use super::{Cluster, violation};
-use crate::coverage::Seen;
-use crate::happening::{Happening, MachineStep, Target};
-use crate::invariants::SeenRegister;
-use crate::machine::{Link, REGISTERS, Restoring, State};
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget, StateMachineStep};
+use crate::invariants::ObservedRegisterRead;
+use crate::machine::{REGISTERS, RegisterMachineState, SimDriverConnection, SimSnapshotRestore};
 
-impl Cluster {
+impl SimCluster {
     /// Schedules a connection from the driver to the state machine.
     pub(super) fn attach_soon(&mut self, number: NodeNumber, max: Duration) {
         if self.options.state_machine {
-            self.schedule_step(number, max, MachineStep::Attach);
+            self.schedule_step(number, max, StateMachineStep::Attach);
         }
     }
 
-    fn schedule_step(&mut self, number: NodeNumber, max: Duration, step: MachineStep) {
+    fn schedule_step(&mut self, number: NodeNumber, max: Duration, step: StateMachineStep) {
         let at = self.soon(max).max(self.pods[&number].machine.down_until);
         let pod = &self.pods[&number];
-        let target = Target::Replicator(number, Some(pod.replicator_life));
-        self.agenda
-            .add(at, target, Happening::Machine(pod.machine.epoch, step));
+        let target = SimEventTarget::Replicator(number, Some(pod.replicator_incarnation));
+        self.event_queue
+            .add(at, target, SimEvent::Machine(pod.machine.epoch, step));
     }
 
-    pub(super) fn happen_to_machine(&mut self, number: NodeNumber, epoch: u64, step: MachineStep) {
+    pub(super) fn handle_machine_step(&mut self, number: NodeNumber, epoch: u64, step: StateMachineStep) {
         if epoch != self.pods[&number].machine.epoch {
             return;
         }
         match step {
-            MachineStep::Attach => self.attach(number),
-            MachineStep::Apply(through) => self.apply_through(number, through),
-            MachineStep::BeginCopy => self.begin_copy_when_due(number),
-            MachineStep::EndCopy => self.end_copy(number),
-            MachineStep::TakePiece => self.take_piece(number),
-            MachineStep::EndRestore => self.end_restore(number),
-            MachineStep::Outputs(after) => self.answer_with_outputs(number, after),
+            StateMachineStep::Attach => self.attach(number),
+            StateMachineStep::Apply(through) => self.apply_through(number, through),
+            StateMachineStep::BeginCopy => self.begin_copy_when_due(number),
+            StateMachineStep::EndCopy => self.end_copy(number),
+            StateMachineStep::TakePiece => self.take_piece(number),
+            StateMachineStep::EndRestore => self.end_restore(number),
+            StateMachineStep::Outputs(after) => self.respond_with_outputs(number, after),
         }
     }
 
     fn attach(&mut self, number: NodeNumber) {
         let pod = self.pod(number);
-        let (Link::Disconnected, Some(replicator)) = (&pod.machine.link, &mut pod.replicator) else {
+        let (SimDriverConnection::Disconnected, Some(replicator)) = (&pod.machine.link, &mut pod.replicator)
+        else {
             return;
         };
         // The driver has to know the cluster ID first.
         if replicator.position().cluster_id.is_none() {
             return self.attach_soon(number, Duration::from_millis(500));
         }
-        pod.machine.link = Link::Attached;
+        pod.machine.link = SimDriverConnection::Attached;
         let applied = pod.machine.state.applied;
         let cluster = pod.machine.cluster;
         replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::ExecutorAttached {
@@ -70,21 +71,21 @@ impl Cluster {
         }));
         self.report_deadline(number);
         self.report_outputs(number);
-        self.count(Seen::MachineAttached);
-        self.tell(|| format!("state machine {number} attaches at index {applied}"));
-        self.say_executor_status(number);
+        self.count(CoveragePoint::MachineAttached);
+        self.trace_line(|| format!("state machine {number} attaches at index {applied}"));
+        self.send_executor_status(number);
     }
 
     /// The driver tells the node whether its executor is connected.
-    pub(super) fn say_executor_status(&mut self, number: NodeNumber) {
+    pub(super) fn send_executor_status(&mut self, number: NodeNumber) {
         let pod = &self.pods[&number];
-        let is_attached = matches!(pod.machine.link, Link::Attached);
+        let is_attached = matches!(pod.machine.link, SimDriverConnection::Attached);
         let status = ExecutorStatus {
             connected: is_attached || !self.options.state_machine,
             ..ExecutorStatus::default()
         };
         if let Some(stream) = pod.stream.id {
-            self.say_to_node(number, stream, FromReplicator::Executor(status.into()));
+            self.send_to_node(number, stream, FromReplicator::Executor(status.into()));
         }
     }
 
@@ -101,9 +102,11 @@ impl Cluster {
         pod.machine.copy_requested = None;
         pod.machine.copying = None;
         let event = match std::mem::take(&mut pod.machine.link) {
-            Link::Disconnected => None,
-            Link::Attached => Some(ReplicatorCoreEvent::Executor(ExecutorEvent::ExecutorDetached)),
-            Link::Restoring(restoring) => {
+            SimDriverConnection::Disconnected => None,
+            SimDriverConnection::Attached => {
+                Some(ReplicatorCoreEvent::Executor(ExecutorEvent::ExecutorDetached))
+            }
+            SimDriverConnection::Restoring(restoring) => {
                 let restore = restoring.restore;
                 if restoring.is_complete() && is_stored {
                     self.restore(number, &restoring);
@@ -117,7 +120,7 @@ impl Cluster {
         };
         if let (Some(event), Some(replicator), true) = (event, &mut self.pod(number).replicator, notifies) {
             replicator.handle(event);
-            self.say_executor_status(number);
+            self.send_executor_status(number);
         }
     }
 
@@ -126,16 +129,16 @@ impl Cluster {
         if !self.options.state_machine {
             return;
         }
-        self.count(Seen::MachineKilled);
+        self.count(CoveragePoint::MachineKilled);
         self.detach_machine(number, true);
         let downtime_max = Duration::from_secs([1, 10, 60][self.random.random_range(0..3)]);
         let down_until = self.soon(downtime_max);
         let pod = self.pod(number);
         pod.machine.down_until = down_until;
         if loses_state {
-            pod.machine.state = State::default();
+            pod.machine.state = RegisterMachineState::default();
             pod.machine.cluster = None;
-            self.count(Seen::MachineWiped);
+            self.count(CoveragePoint::MachineWiped);
         }
         self.settle(number);
         self.attach_soon(number, Duration::from_millis(100));
@@ -143,7 +146,7 @@ impl Cluster {
 
     /// Sends operations to the state machine, which applies them after up to `latency`.
     pub(super) fn send_to_machine(&mut self, number: NodeNumber, last: OperationIndex, latency: Duration) {
-        self.schedule_step(number, latency, MachineStep::Apply(last));
+        self.schedule_step(number, latency, StateMachineStep::Apply(last));
     }
 
     /// Applies operations and reports them to the replicator. A requested copy starts exactly at its index.
@@ -173,7 +176,7 @@ impl Cluster {
         let operations: Vec<_> = pod.executing.drain(..count).collect();
         let cluster = pod.replicator.as_ref().and_then(|it| it.position().cluster_id);
         for (operation, _) in operations {
-            self.count(Seen::Applied);
+            self.count(CoveragePoint::Applied);
             let machine = &mut self.pod(number).machine;
             let before = machine.state.applied;
             machine.cluster = machine.cluster.or(cluster);
@@ -191,8 +194,8 @@ impl Cluster {
                 .invariants
                 .applied(number, before, operation.index, &operation.data)
                 .and_then(|()| self.invariants.has_state(number, &state));
-            self.judge(verdict);
-            self.judge_attributes(&operation);
+            self.record_check(verdict);
+            self.check_attributes(&operation);
         }
     }
 
@@ -204,7 +207,7 @@ impl Cluster {
             .back()
             .map_or(pod.machine.state.applied, |(last, _)| last.index);
         pod.machine.copy_requested = Some(sent);
-        self.schedule_step(number, Duration::from_millis(5), MachineStep::BeginCopy);
+        self.schedule_step(number, Duration::from_millis(5), StateMachineStep::BeginCopy);
     }
 
     fn begin_copy_when_due(&mut self, number: NodeNumber) {
@@ -218,7 +221,7 @@ impl Cluster {
             pod.machine.copying = Some(state.encode());
             pod.machine.copy_requested = None;
             replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::CopyBegun));
-            self.schedule_step(number, Duration::from_millis(300), MachineStep::EndCopy);
+            self.schedule_step(number, Duration::from_millis(300), StateMachineStep::EndCopy);
         }
     }
 
@@ -236,11 +239,11 @@ impl Cluster {
         let bytes = Some(copy.len() as u64);
         pod.machine.spool = copy;
         replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Copied { bytes }));
-        self.count(Seen::Copied);
+        self.count(CoveragePoint::Copied);
     }
 
     /// Sends the copy to the node in two pieces.
-    pub(super) fn say_copy(
+    pub(super) fn send_state_copy(
         &mut self,
         number: NodeNumber,
         stream: ReplicatorStreamId,
@@ -266,12 +269,12 @@ impl Cluster {
                 offset,
                 data,
             };
-            self.say_to_node(number, stream, FromReplicator::Snapshot(chunk));
+            self.send_to_node(number, stream, FromReplicator::Snapshot(chunk));
         }
     }
 
     /// Carries out an effect of the replicator that concerns the state machine, except for operations.
-    pub(super) fn tell_machine(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
+    pub(super) fn handle_machine_effect(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
             ReplicatorCoreEffect::Executor(ExecutorRequest::Reattach) => {
                 self.detach_machine(number, true);
@@ -279,13 +282,13 @@ impl Cluster {
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::RefuseExecutor(why)) => {
                 let what = format!("replicator {number} rejects its state machine: {why}");
-                self.judge(violation("replicator accepts its state machine", what));
+                self.record_check(violation("replicator accepts its state machine", what));
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::CopyState) => self.copy_state(number),
             ReplicatorCoreEffect::Executor(ExecutorRequest::FetchOutputs { after }) => {
-                // A slow answer may meet a crash, another request or another leader.
+                // A slow response may coincide with a crash, another request or another leader.
                 let takes = Duration::from_millis(if self.one_in(20) { 1_000 } else { 5 });
-                self.schedule_step(number, takes, MachineStep::Outputs(after));
+                self.schedule_step(number, takes, StateMachineStep::Outputs(after));
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreBegin(SnapshotToRestore {
                 id: restore,
@@ -294,7 +297,7 @@ impl Cluster {
                 bytes,
             })) => {
                 self.detach_machine(number, true);
-                self.pod(number).machine.link = Link::Restoring(Restoring {
+                self.pod(number).machine.link = SimDriverConnection::Restoring(SimSnapshotRestore {
                     restore,
                     index: position.index,
                     cluster,
@@ -314,15 +317,16 @@ impl Cluster {
     }
 
     fn send_piece(&mut self, number: NodeNumber, data: Bytes) {
-        if let Link::Restoring(restoring) = &mut self.pod(number).machine.link {
+        if let SimDriverConnection::Restoring(restoring) = &mut self.pod(number).machine.link {
             restoring.pieces.push_back(data);
-            self.schedule_step(number, Duration::from_millis(20), MachineStep::TakePiece);
+            self.schedule_step(number, Duration::from_millis(20), StateMachineStep::TakePiece);
         }
     }
 
     fn take_piece(&mut self, number: NodeNumber) {
         let pod = self.pod(number);
-        let (Link::Restoring(restoring), Some(replicator)) = (&mut pod.machine.link, &mut pod.replicator)
+        let (SimDriverConnection::Restoring(restoring), Some(replicator)) =
+            (&mut pod.machine.link, &mut pod.replicator)
         else {
             return;
         };
@@ -335,14 +339,16 @@ impl Cluster {
             bytes: piece.len(),
         }));
         if restoring.is_complete() {
-            self.schedule_step(number, Duration::from_secs(2), MachineStep::EndRestore);
+            self.schedule_step(number, Duration::from_secs(2), StateMachineStep::EndRestore);
         }
     }
 
     /// Replaces the state with a snapshot, reports this to the replicator, and connects again.
     fn end_restore(&mut self, number: NodeNumber) {
         let link = std::mem::take(&mut self.pod(number).machine.link);
-        let Link::Restoring(restoring) = link else { return };
+        let SimDriverConnection::Restoring(restoring) = link else {
+            return;
+        };
         let restore = restoring.restore;
         self.restore(number, &restoring);
         let pod = self.pod(number);
@@ -354,22 +360,23 @@ impl Cluster {
                 result,
             }));
         }
-        self.count(Seen::MachineRestored);
+        self.count(CoveragePoint::MachineRestored);
         self.attach_soon(number, Duration::from_millis(100));
     }
 
-    fn restore(&mut self, number: NodeNumber, restoring: &Restoring) {
-        let Some(state) = State::decode(&restoring.taken).filter(|state| state.applied == restoring.index)
+    fn restore(&mut self, number: NodeNumber, restoring: &SimSnapshotRestore) {
+        let Some(state) =
+            RegisterMachineState::decode(&restoring.taken).filter(|state| state.applied == restoring.index)
         else {
             let what = format!(
                 "state machine {number} received a snapshot that is not its state at index {}",
                 restoring.index
             );
-            return self.judge(violation("a snapshot is the state at its index", what));
+            return self.record_check(violation("a snapshot is the state at its index", what));
         };
         let verdict = self.invariants.has_state(number, &state);
-        self.judge(verdict);
-        self.tell(|| {
+        self.record_check(verdict);
+        self.trace_line(|| {
             format!(
                 "state machine {number} restores its state at index {}",
                 state.applied
@@ -382,9 +389,9 @@ impl Cluster {
 
     fn abort_restore(&mut self, number: NodeNumber, restore: u64) {
         let link = &self.pods[&number].machine.link;
-        if matches!(link, Link::Restoring(restoring) if restoring.restore == restore) {
+        if matches!(link, SimDriverConnection::Restoring(restoring) if restoring.restore == restore) {
             self.detach_machine(number, false);
-            self.count(Seen::MachineRestoreAborted);
+            self.count(CoveragePoint::MachineRestoreAborted);
             self.attach_soon(number, Duration::from_millis(100));
         }
     }
@@ -397,7 +404,7 @@ impl Cluster {
     ) -> Result<Bytes, ExecutorQueryRejection> {
         let register = self.random.random_range(0..REGISTERS);
         let machine = &self.pods[&number].machine;
-        if !matches!(machine.link, Link::Attached) {
+        if !matches!(machine.link, SimDriverConnection::Attached) {
             return Err(ExecutorQueryRejection {
                 why: QueryRejectionKind::Busy,
                 message: "the state machine is not connected".to_owned(),
@@ -405,11 +412,14 @@ impl Cluster {
         }
         let applied = machine.state.applied;
         let value = machine.state.register(register);
-        let verdict =
-            self.invariants
-                .queried_machine(number, executed, applied, SeenRegister { register, value });
-        self.judge(verdict);
-        self.count(Seen::MachineQueried);
+        let verdict = self.invariants.queried_machine(
+            number,
+            executed,
+            applied,
+            ObservedRegisterRead { register, value },
+        );
+        self.record_check(verdict);
+        self.count(CoveragePoint::MachineQueried);
         Ok(Bytes::copy_from_slice(&value.0.to_le_bytes()))
     }
 }

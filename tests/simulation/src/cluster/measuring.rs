@@ -8,9 +8,9 @@ use raftlog_core::RequestId;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_time::MonotonicTime;
 
-use super::Cluster;
-use crate::client::Request;
-use crate::happening::{Happening, Target};
+use super::SimCluster;
+use crate::client::SimClientRequest;
+use crate::event::{SimEvent, SimEventTarget};
 
 /// Time limit for forming the cluster, electing a leader and transferring leadership.
 const LEADER_TIMEOUT: Duration = Duration::from_mins(5);
@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The operations to measure. They are submitted to the leader.
 #[derive(Debug, Clone, Copy)]
-pub struct Commits {
+pub struct CommitLatencyWorkload {
     /// Number of the leader.
     pub leader: NodeNumber,
     /// Number of operations.
@@ -31,10 +31,10 @@ pub struct Commits {
     pub every: Option<Duration>,
 }
 
-impl Cluster {
+impl SimCluster {
     /// Makes a node the leader and submits operations to it. Returns the latency of each operation, from its arrival at the leader to
     /// the response.
-    pub fn measure(mut self, commits: Commits) -> Result<Vec<Duration>, String> {
+    pub fn measure(mut self, commits: CommitLatencyWorkload) -> Result<Vec<Duration>, String> {
         self.make_leader(commits.leader)?;
         match commits.every {
             None => {
@@ -46,7 +46,7 @@ impl Cluster {
             Some(every) => {
                 let mut at = self.now;
                 for _ in 0..commits.operations {
-                    at = at + self.span(every * 2);
+                    at = at + self.random_duration(every * 2);
                     self.submit_measured(commits.leader, at, commits.bytes);
                 }
                 self.run_until((at - self.now) + RESPONSE_TIMEOUT, |cluster| {
@@ -57,7 +57,7 @@ impl Cluster {
         let measured = std::mem::take(&mut self.measured).into_iter();
         measured
             .collect::<Result<_, _>>()
-            .map_err(|refusal| format!("node {} did not commit: {refusal:?}", commits.leader))
+            .map_err(|rejection| format!("node {} did not commit: {rejection:?}", commits.leader))
     }
 
     fn submit_measured(&mut self, leader: NodeNumber, at: MonotonicTime, bytes: usize) -> RequestId {
@@ -67,9 +67,10 @@ impl Cluster {
         let mut data = format!("{id} ").into_bytes();
         data.resize(data.len().max(bytes), b'x');
         let data = Bytes::from(data);
-        self.requests.insert(id, Request::Measured { data, sent: at });
-        let target = Target::Node(leader, None);
-        self.agenda.add(at, target, Happening::Submit(id));
+        self.requests
+            .insert(id, SimClientRequest::Measured { data, sent: at });
+        let target = SimEventTarget::Node(leader, None);
+        self.event_queue.add(at, target, SimEvent::Submit(id));
         id
     }
 
@@ -110,7 +111,7 @@ impl Cluster {
     ) -> Result<(), String> {
         let deadline = self.now + timeout;
         while !condition(self) {
-            let next = self.agenda.next().filter(|(at, _)| *at <= deadline);
+            let next = self.event_queue.next().filter(|(at, _)| *at <= deadline);
             let Some((at, entry)) = next else {
                 return Err(format!("no result within {timeout:?}"));
             };

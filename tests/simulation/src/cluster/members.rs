@@ -10,12 +10,12 @@ use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 
-use super::processes::{Process, address};
-use super::{Cluster, violation};
-use crate::coverage::Seen;
-use crate::happening::{Happening, Target};
+use super::processes::{PodProcessKind, address};
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
 
-impl Cluster {
+impl SimCluster {
     /// Requests a random membership change, based on the configuration of the leader.
     pub(super) fn change_membership(&mut self) {
         if self.has_healed() {
@@ -31,7 +31,7 @@ impl Cluster {
             return;
         };
         let changes = self.any_changes(&configuration);
-        if !self.is_reasonable(&configuration, &changes) {
+        if !self.keeps_intact_majority(&configuration, &changes) {
             return;
         }
         let stale = u64::from(self.one_in(10) && configuration.version > LogIndex(0));
@@ -42,10 +42,10 @@ impl Cluster {
             force: self.one_in(4),
             dry_run: self.one_in(10),
         };
-        let now = self.shown(receiver);
+        let now = self.pod_time(receiver);
         if let Some(process) = &mut self.pod(receiver).node {
             process.node.handle(now, NodeInput::ChangeMembership(change));
-            self.count(Seen::ChangeAsked);
+            self.count(CoveragePoint::ChangeAsked);
             self.settle(receiver);
             self.disturb_change(receiver);
         }
@@ -55,10 +55,11 @@ impl Cluster {
     fn disturb_change(&mut self, receiver: NodeNumber) {
         let at = self.soon(self.options.delay_max * 4);
         if self.one_in(3) {
-            self.agenda.add(at, Target::World, Happening::ChangeMembership);
+            self.event_queue
+                .add(at, SimEventTarget::Global, SimEvent::ChangeMembership);
         } else if self.one_in(2) {
-            let happening = Happening::Isolate(receiver, self.options.election_timeout * 6);
-            self.agenda.add(at, Target::World, happening);
+            let event = SimEvent::Isolate(receiver, self.options.election_timeout * 6);
+            self.event_queue.add(at, SimEventTarget::Global, event);
         }
     }
 
@@ -102,7 +103,7 @@ impl Cluster {
 
     /// Running nodes that are not in the configuration.
     pub(super) fn non_members(&self, configuration: &MembershipConfig) -> Vec<RaftMember> {
-        let non_member = |(&node, pod): (&NodeNumber, &crate::pod::Pod)| {
+        let non_member = |(&node, pod): (&NodeNumber, &crate::pod::SimPod)| {
             let id = pod.node.as_ref()?.node.member_id();
             configuration.member(id).is_none().then(|| RaftMember {
                 id,
@@ -116,7 +117,7 @@ impl Cluster {
     }
 
     /// Whether the change leaves a majority of members with intact disks.
-    pub(super) fn is_reasonable(
+    pub(super) fn keeps_intact_majority(
         &self,
         configuration: &MembershipConfig,
         changes: &[MemberChangeStep],
@@ -171,9 +172,9 @@ impl Cluster {
 
     /// Selects the pods that must make progress after the phase with faults: all intact pods, or some of them that are a majority of every
     /// configuration. Before the cluster is formed, all initial members are necessary.
-    pub(super) fn choose_core(&mut self) {
-        let is_intact = |pod: &crate::pod::Pod| {
-            !pod.is_given_up && pod.member.is_none_or(|member| !self.lost.contains(&member))
+    pub(super) fn choose_live_pods(&mut self) {
+        let is_intact = |pod: &crate::pod::SimPod| {
+            !pod.is_abandoned && pod.member.is_none_or(|member| !self.lost.contains(&member))
         };
         let pods = self.pods.iter().filter(|(_, pod)| is_intact(pod));
         let mut core: Vec<NodeNumber> = pods.map(|(&number, _)| number).collect();
@@ -188,7 +189,7 @@ impl Cluster {
                 }
             }
         }
-        self.core = core.into_iter().collect();
+        self.live_pods = core.into_iter().collect();
     }
 
     fn is_majority(&self, core: &[NodeNumber]) -> bool {
@@ -216,7 +217,7 @@ impl Cluster {
 
     /// The node with the highest commit index among those that must make progress.
     pub(super) fn latest_raft(&self) -> Option<&RaftReplica> {
-        let rafts = self.core.iter().filter_map(|number| {
+        let rafts = self.live_pods.iter().filter_map(|number| {
             let process = self.pods[number].node.as_ref()?;
             process.node.raft()
         });
@@ -234,12 +235,12 @@ impl Cluster {
         };
         let version = raft.configuration().version;
         if version <= raft.commit() && raft.configuration().member(member).is_none() {
-            self.transmit(voter, candidate, None, Happening::Removed(member, version));
+            self.transmit(voter, candidate, None, SimEvent::Removed(member, version));
         }
     }
 
     /// Checks that a voter of the latest configuration never discards its log.
-    fn judge_removal(&mut self, number: NodeNumber, version: LogIndex) {
+    fn check_removal(&mut self, number: NodeNumber, version: LogIndex) {
         let (Some(latest), Some(member)) = (self.latest_configuration(), self.pods[&number].member) else {
             return;
         };
@@ -248,22 +249,22 @@ impl Cluster {
                 "node {number} discards the log of member {member}, removed by configuration {version}, but it is a voter in {}",
                 latest.version
             );
-            self.judge(violation("voters keep their log", what));
+            self.record_check(violation("voters keep their log", what));
         }
     }
 
     /// Restarts a removed node with an empty directory. `version` is the configuration that removed it.
-    pub(super) fn moves_aside(&mut self, number: NodeNumber, version: LogIndex) {
-        self.judge_removal(number, version);
-        self.count(Seen::MovedAside);
-        self.tell(|| format!("node {number} was removed and starts as a new member"));
+    pub(super) fn restart_removed_node(&mut self, number: NodeNumber, version: LogIndex) {
+        self.check_removal(number, version);
+        self.count(CoveragePoint::MovedAside);
+        self.trace_line(|| format!("node {number} was removed and starts as a new member"));
         self.lost.extend(self.pods[&number].member);
         let pod = self.pod(number);
         pod.node_disk.wipe();
         pod.forged = None;
         let pod = self.pod(number);
         pod.removed = pod.member;
-        self.start_one_soon(number, Process::Node, Duration::from_secs(1));
+        self.start_one_soon(number, PodProcessKind::Node, Duration::from_secs(1));
     }
 }
 

@@ -1,7 +1,6 @@
 //! A run: the cluster, its clients, the faults, and the event loop.
 
 mod administrator;
-mod ambush;
 mod callers;
 mod clients;
 mod consumers;
@@ -23,6 +22,7 @@ mod processes;
 mod recovery;
 mod replicator;
 mod rot;
+mod stale_leader;
 mod ticks;
 mod versions;
 mod volumes;
@@ -45,53 +45,53 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use administrator::Stage;
-use ambush::Ambush;
-use callers::Callers;
-use consumers::Consuming;
-use copies::Copies;
-pub use measuring::Commits;
-pub(crate) use parking::Turn;
-pub(crate) use processes::Process;
-use recovery::Survivor;
-use writers::Writer;
+use administrator::AdminScenarioPhase;
+use callers::SimSharedClient;
+use consumers::SimClusterConsumers;
+use copies::PendingHistoryCopies;
+pub use measuring::CommitLatencyWorkload;
+pub(crate) use parking::SimParkingExecutor;
+pub(crate) use processes::PodProcessKind;
+use recovery::SurvivingNodeDisk;
+use stale_leader::StaleLeaderFault;
+use writers::SimAppendClient;
 
-use crate::calls::Calls;
-use crate::client::{Client, Request};
-use crate::clock::{Clock, TRUE_RATE};
-use crate::course::Course;
-use crate::coverage::{Coverage, Seen};
-use crate::fault::Fault;
-use crate::happening::{Agenda, Entry, Happening, Target};
-use crate::invariants::{Invariants, bounded};
-use crate::network::Network;
-use crate::options::{History, Options};
-use crate::parking::Books;
-use crate::pod::Pod;
-use crate::verdict::{Verdict, Violation};
-use crate::wall_clocks::{Timed, WallClocks};
+use crate::admin_scenario::AdminScenario;
+use crate::calls::ClientCallChecker;
+use crate::client::{SimClient, SimClientRequest};
+use crate::clock::{SimClock, TRUE_RATE};
+use crate::coverage::{CoveragePoint, SimCoverage};
+use crate::event::{ScheduledSimEvent, SimEvent, SimEventQueue, SimEventTarget};
+use crate::fault::SimFault;
+use crate::invariants::{InvariantChecker, bounded};
+use crate::network::SimNetwork;
+use crate::options::{SimOptions, SimRetentionMode};
+use crate::parking::ParkingCheckers;
+use crate::pod::SimPod;
+use crate::violation::{InvariantResult, InvariantViolation};
+use crate::wall_clocks::{LeaderTimestamp, SimWallClocks};
 
-/// Maximum number of log lines to keep.
-const STORY_LINES_MAX: usize = 400;
+/// Maximum number of trace lines to keep.
+const TRACE_LINES_MAX: usize = 400;
 /// Maximum number of events at the same time. More indicate an endless loop, such as a deadline that is never cleared.
 const SIMULTANEOUS_EVENTS_MAX: u64 = 50_000;
 /// Maximum number of scheduled events.
-const AGENDA_MAX: u64 = 200_000;
+const SCHEDULED_EVENTS_MAX: u64 = 200_000;
 
-/// A run.
+/// A simulated cluster with its clients, faults and checkers, for one run.
 #[derive(Debug)]
-pub struct Cluster {
-    options: Options,
+pub struct SimCluster {
+    options: SimOptions,
     now: MonotonicTime,
     random: ChaCha8Rng,
-    agenda: Agenda,
-    network: Network,
+    event_queue: SimEventQueue,
+    network: SimNetwork,
     /// The partition around a new leader.
     leader_cut: Vec<(NodeNumber, NodeNumber)>,
-    /// The current ambush on a leader.
-    ambush: Option<Ambush>,
-    pods: BTreeMap<NodeNumber, Pod>,
-    wall_clocks: WallClocks,
+    /// The stale leader fault in progress.
+    stale_leader: Option<StaleLeaderFault>,
+    pods: BTreeMap<NodeNumber, SimPod>,
+    wall_clocks: SimWallClocks,
     /// The first pod whose wall clock was set.
     wrong_clock: Option<NodeNumber>,
     /// All member IDs that the nodes have had.
@@ -102,55 +102,55 @@ pub struct Cluster {
     bootstrap: Vec<RaftMember>,
     /// Members whose disk was lost or corrupt. The others must be able to continue without them.
     lost: BTreeSet<MemberId>,
-    clients: Vec<Client>,
-    writers: Vec<Writer>,
-    callers: Callers,
-    /// In runs with consumers.
-    consuming: Option<Consuming>,
-    calls: Calls,
-    copies: Copies,
+    clients: Vec<SimClient>,
+    writers: Vec<SimAppendClient>,
+    callers: SimSharedClient,
+    /// The consumers, in runs that have them.
+    consumers: Option<SimClusterConsumers>,
+    calls: ClientCallChecker,
+    copies: PendingHistoryCopies,
     /// The last erasure that each member has reported as done.
     erased_through: BTreeMap<MemberId, OperationIndex>,
     /// The eraser is yet to act in the idle cluster at the end of the run.
     awaits_idle_erasure: bool,
-    stage: Stage,
+    admin_phase: AdminScenarioPhase,
     /// Every member keeps all operations after this one; `None` while members may drop any.
     kept_after: Option<OperationIndex>,
     /// The pods whose disks are checked after this event.
     to_inspect: BTreeSet<NodeNumber>,
     /// The member that is recovered at the end of the run.
-    survivor: Option<Survivor>,
-    requests: BTreeMap<RequestId, Request>,
+    survivor: Option<SurvivingNodeDisk>,
+    requests: BTreeMap<RequestId, SimClientRequest>,
     last_request: RequestId,
     last_stream: u64,
-    /// Results of [`Request::Measured`].
+    /// Results of [`SimClientRequest::Measured`].
     measured: Vec<Result<Duration, ProposalRejection>>,
     /// The highest index that any client knows to be committed.
     known: OperationIndex,
     /// The last tick of each pod: its term, and the clock time of the pod.
     last_ticks: BTreeMap<NodeNumber, (Term, MonotonicTime)>,
     /// The last submission that each pod has appended as leader.
-    last_timed: BTreeMap<NodeNumber, Timed>,
-    invariants: Invariants,
-    books: Books,
-    coverage: Coverage,
-    violation: Option<Violation>,
-    story: VecDeque<String>,
-    prints_story: bool,
+    last_timestamps: BTreeMap<NodeNumber, LeaderTimestamp>,
+    invariants: InvariantChecker,
+    parking_checkers: ParkingCheckers,
+    coverage: SimCoverage,
+    violation: Option<InvariantViolation>,
+    trace_lines: VecDeque<String>,
+    prints_trace: bool,
     trace: DefaultHasher,
     events: u64,
     /// Number of events at the current time.
     simultaneous_events: u64,
     /// Pods that must make progress after the phase with faults; empty before.
-    core: BTreeSet<NodeNumber>,
+    live_pods: BTreeSet<NodeNumber>,
     started: MonotonicTime,
 }
 
 /// The result of a run.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct SimRunOutcome {
     /// The violated invariant, if any.
-    pub violation: Option<Violation>,
+    pub violation: Option<InvariantViolation>,
     /// Virtual duration of the run.
     pub simulated: Duration,
     /// Number of simulated events.
@@ -158,14 +158,14 @@ pub struct Outcome {
     /// Number of committed operations.
     pub operations: OperationIndex,
     /// The count of each fault and path.
-    pub coverage: Coverage,
+    pub coverage: SimCoverage,
     /// A hash of all events and their times.
     pub trace: u64,
-    /// The last log lines of nodes and faults.
-    pub story: Vec<String>,
+    /// The last trace lines of nodes and faults.
+    pub trace_lines: Vec<String>,
 }
 
-impl Outcome {
+impl SimRunOutcome {
     /// Adds the counts and the trace of an earlier run without a violation.
     pub(crate) fn after(mut self, earlier: &Self) -> Self {
         self.simulated += earlier.simulated;
@@ -177,20 +177,21 @@ impl Outcome {
     }
 }
 
-impl Cluster {
+impl SimCluster {
     /// Creates a cluster whose pods start at about the same time with empty disks.
-    pub fn new(options: Options) -> Self {
+    pub fn new(options: SimOptions) -> Self {
         let started = MonotonicTime(1_000_000);
-        let retains_all = options.history == History::All && options.course != Some(Course::BeginLater);
+        let retains_all = options.history == SimRetentionMode::All
+            && options.admin_scenario != Some(AdminScenario::BeginLater);
         let mut cluster = Self {
             now: started,
             random: ChaCha8Rng::seed_from_u64(options.seed),
-            agenda: Agenda::default(),
-            network: Network::default(),
+            event_queue: SimEventQueue::default(),
+            network: SimNetwork::default(),
             leader_cut: Vec::new(),
-            ambush: None,
+            stale_leader: None,
             pods: BTreeMap::new(),
-            wall_clocks: WallClocks::new(options.nodes),
+            wall_clocks: SimWallClocks::new(options.nodes),
             wrong_clock: None,
             members: BTreeMap::new(),
             formed: None,
@@ -198,13 +199,15 @@ impl Cluster {
             lost: BTreeSet::new(),
             clients: Vec::new(),
             writers: Vec::new(),
-            callers: Callers::new(),
-            consuming: None,
-            calls: Calls::default(),
-            copies: Copies::default(),
+            callers: SimSharedClient::new(),
+            consumers: None,
+            calls: ClientCallChecker::default(),
+            copies: PendingHistoryCopies::default(),
             erased_through: BTreeMap::new(),
             awaits_idle_erasure: options.erases,
-            stage: options.course.map_or(Stage::Faults, |_| Stage::Writing),
+            admin_phase: options
+                .admin_scenario
+                .map_or(AdminScenarioPhase::Faults, |_| AdminScenarioPhase::Writing),
             kept_after: retains_all.then_some(OperationIndex(0)),
             to_inspect: BTreeSet::new(),
             survivor: None,
@@ -214,28 +217,28 @@ impl Cluster {
             measured: Vec::new(),
             known: OperationIndex(0),
             last_ticks: BTreeMap::new(),
-            last_timed: BTreeMap::new(),
-            invariants: Invariants::new(options.bounds.sessions_max * KEYS_PER_SESSION),
-            books: Books::new(),
-            coverage: Coverage::default(),
+            last_timestamps: BTreeMap::new(),
+            invariants: InvariantChecker::new(options.bounds.sessions_max * KEYS_PER_SESSION),
+            parking_checkers: ParkingCheckers::new(),
+            coverage: SimCoverage::default(),
             violation: None,
-            story: VecDeque::new(),
-            prints_story: false,
+            trace_lines: VecDeque::new(),
+            prints_trace: false,
             trace: DefaultHasher::new(),
             events: 0,
             simultaneous_events: 0,
-            core: BTreeSet::new(),
+            live_pods: BTreeSet::new(),
             started,
             options,
         };
         for number in cluster.numbers() {
             let shown = MonotonicTime(cluster.random.random_range(1..10_000_000_000));
-            let clock = Clock::new(cluster.now, shown, cluster.any_rate());
-            let mut pod = Pod::new(clock, cluster.options.volume_bytes);
+            let clock = SimClock::new(cluster.now, shown, cluster.any_rate());
+            let mut pod = SimPod::new(clock, cluster.options.volume_bytes);
             if cluster.options.planted.has(Bug::FsyncSkipped) {
                 pod.node_disk.content.skip_fsync();
             }
-            if cluster.options.faults.contains_key(&Fault::Upgrade) {
+            if cluster.options.faults.contains_key(&SimFault::Upgrade) {
                 if cluster.one_in(2) {
                     pod.supports = FeatureLevelRange::UNSTATED;
                 }
@@ -244,9 +247,10 @@ impl Cluster {
                 }
             }
             if retains_all {
-                pod.retaining.extend([Process::Node, Process::Replicator]);
+                pod.retaining
+                    .extend([PodProcessKind::Node, PodProcessKind::Replicator]);
             }
-            if cluster.options.course == Some(Course::Raise) {
+            if cluster.options.admin_scenario == Some(AdminScenario::Raise) {
                 pod.replicator_level = FeatureLevel::AUTOMATIC_WITH_HISTORY;
                 pod.supports = FeatureLevelRange::new(FeatureLevel::FIRST, pod.replicator_level)
                     .expect("no level is below the first");
@@ -255,7 +259,7 @@ impl Cluster {
             cluster.pods.insert(number, pod);
             cluster.start_soon(number, Duration::from_millis(500));
         }
-        for fault in cluster.options.faults.keys().copied().collect::<Vec<Fault>>() {
+        for fault in cluster.options.faults.keys().copied().collect::<Vec<SimFault>>() {
             cluster.schedule_fault(fault);
         }
         cluster.begin_clients();
@@ -263,30 +267,32 @@ impl Cluster {
         if cluster.options.consumers {
             cluster.begin_consumers();
         }
-        if cluster.options.course.is_some() {
+        if cluster.options.admin_scenario.is_some() {
             cluster.schedule_administrator();
         }
         if cluster.options.erases {
             cluster.schedule_eraser();
         }
         let end = cluster.now + cluster.options.safety;
-        cluster.agenda.add(end, Target::World, Happening::EndFaults);
+        cluster
+            .event_queue
+            .add(end, SimEventTarget::Global, SimEvent::EndFaults);
         cluster
     }
 
-    /// Prints the log lines during the run.
+    /// Prints the trace lines during the run.
     #[must_use]
-    pub fn printing_story(mut self) -> Self {
-        self.prints_story = true;
+    pub fn printing_trace(mut self) -> Self {
+        self.prints_trace = true;
         self
     }
 
     /// Runs the simulation, first with faults and then without, until all operations are acknowledged and executed, or an invariant is
     /// violated.
-    pub fn run(mut self) -> Outcome {
+    pub fn run(mut self) -> SimRunOutcome {
         while self.violation.is_none() && !self.is_done() {
-            let Some((at, entry)) = self.agenda.next() else {
-                self.judge(violation("progress", "no events are scheduled".to_owned()));
+            let Some((at, entry)) = self.event_queue.next() else {
+                self.record_check(violation("progress", "no events are scheduled".to_owned()));
                 break;
             };
             self.step(at, entry);
@@ -294,21 +300,21 @@ impl Cluster {
         self.recover_survivor();
         self.to_inspect.extend(self.numbers());
         self.inspect_disks();
-        if let Some(consuming) = &self.consuming {
+        if let Some(consuming) = &self.consumers {
             self.coverage.add(&consuming.world.coverage);
         }
-        Outcome {
+        SimRunOutcome {
             violation: self.violation,
             simulated: self.now - self.started,
             events: self.events,
             operations: self.invariants.operations(),
             coverage: self.coverage,
             trace: self.trace.finish(),
-            story: self.story.into(),
+            trace_lines: self.trace_lines.into(),
         }
     }
 
-    fn step(&mut self, at: MonotonicTime, entry: Entry) {
+    fn step(&mut self, at: MonotonicTime, entry: ScheduledSimEvent) {
         self.simultaneous_events = if at == self.now {
             self.simultaneous_events + 1
         } else {
@@ -316,21 +322,25 @@ impl Cluster {
         };
         self.now = at;
         self.events += 1;
-        self.judge(bounded(
+        self.record_check(bounded(
             "simultaneous events",
             self.simultaneous_events,
             SIMULTANEOUS_EVENTS_MAX,
         ));
-        self.judge(bounded("scheduled events", self.agenda.len() as u64, AGENDA_MAX));
+        self.record_check(bounded(
+            "scheduled events",
+            self.event_queue.len() as u64,
+            SCHEDULED_EVENTS_MAX,
+        ));
         let limit = self.started + self.options.safety + self.liveness_limit();
         if at > limit {
             let what = self.describe_missing_progress();
-            self.judge(violation("progress", what));
+            self.record_check(violation("progress", what));
             return;
         }
         self.trace.write_u64(at.0);
         entry.hash(&mut self.trace);
-        self.happen(entry);
+        self.handle_event(entry);
         self.inspect_disks();
     }
 
@@ -340,70 +350,75 @@ impl Cluster {
         Duration::from_mins(2) + self.options.election_timeout * 40
     }
 
-    fn happen(&mut self, entry: Entry) {
-        let Entry { target, happening } = entry;
-        let (Target::Node(number, _) | Target::Replicator(number, _) | Target::Pod(number)) = target else {
-            return self.happen_to_world(happening);
+    fn handle_event(&mut self, entry: ScheduledSimEvent) {
+        let ScheduledSimEvent { target, event } = entry;
+        let (SimEventTarget::Node(number, _)
+        | SimEventTarget::Replicator(number, _)
+        | SimEventTarget::Pod(number)) = target
+        else {
+            return self.handle_global_event(event);
         };
         let is_power = matches!(
-            happening,
-            Happening::PowerFails | Happening::Resume | Happening::FreeDiskSpace
+            event,
+            SimEvent::PowerFails | SimEvent::Resume | SimEvent::FreeDiskSpace
         );
         let pod = self.pod(number);
         if let Some(deferred) = &mut pod.suspended
             && !is_power
         {
-            deferred.push_back(Entry { target, happening });
+            deferred.push_back(ScheduledSimEvent { target, event });
             return;
         }
         let is_alive = match target {
-            Target::Node(_, life) => life.is_none_or(|life| pod.node.is_some() && life == pod.node_life),
-            Target::Replicator(_, life) => {
-                life.is_none_or(|life| pod.replicator.is_some() && life == pod.replicator_life)
+            SimEventTarget::Node(_, life) => {
+                life.is_none_or(|life| pod.node.is_some() && life == pod.node_incarnation)
             }
-            Target::Pod(_) | Target::World => true,
+            SimEventTarget::Replicator(_, life) => {
+                life.is_none_or(|life| pod.replicator.is_some() && life == pod.replicator_incarnation)
+            }
+            SimEventTarget::Pod(_) | SimEventTarget::Global => true,
         };
         if !is_alive {
             return;
         }
-        if matches!(happening, Happening::Disk | Happening::Tick | Happening::Start) {
+        if matches!(event, SimEvent::Disk | SimEvent::Tick | SimEvent::Start) {
             self.update_free_space(number);
         }
         match target {
-            Target::Node(..) => self.happen_to_node(number, happening),
-            Target::Replicator(..) => self.happen_to_replicator(number, happening),
-            _ => self.happen_to_pod(number, &happening),
+            SimEventTarget::Node(..) => self.handle_node_event(number, event),
+            SimEventTarget::Replicator(..) => self.handle_replicator_event(number, event),
+            _ => self.handle_pod_event(number, &event),
         }
         if self.options.erases {
             self.observe_erasures(number);
         }
     }
 
-    fn happen_to_world(&mut self, happening: Happening) {
-        match happening {
-            Happening::ClientTurn(client) => self.client_turn(client),
-            Happening::WriterTurn(writer) => self.writer_turn(writer),
-            Happening::AdministratorTurn => self.administrator_turn(),
-            Happening::EraserTurn => self.eraser_turn(),
-            Happening::CallersTurn => self.callers_turn(),
-            Happening::ConsumersTurn => self.consumers_turn(),
-            Happening::BreakStream(number) => self.break_stream(number),
-            Happening::Response(id, result) => self.receive_response(id, result),
-            Happening::RequestTimeout(id) => self.request_timed_out(id),
-            Happening::ReadCompleted(index) => self.known = self.known.max(index),
-            Happening::Fault(fault) => self.inject(fault),
-            Happening::HitLeader(number) => self.hit_leader(number),
-            Happening::Isolate(number, longest) => {
+    fn handle_global_event(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::ClientTurn(client) => self.client_turn(client),
+            SimEvent::WriterTurn(writer) => self.writer_turn(writer),
+            SimEvent::AdministratorTurn => self.administrator_turn(),
+            SimEvent::EraserTurn => self.eraser_turn(),
+            SimEvent::CallersTurn => self.callers_turn(),
+            SimEvent::ConsumersTurn => self.consumers_turn(),
+            SimEvent::BreakStream(number) => self.break_stream(number),
+            SimEvent::Response(id, result) => self.receive_response(id, result),
+            SimEvent::RequestTimeout(id) => self.request_timed_out(id),
+            SimEvent::ReadCompleted(index) => self.known = self.known.max(index),
+            SimEvent::Fault(fault) => self.inject(fault),
+            SimEvent::DisruptLeader(number) => self.disrupt_leader(number),
+            SimEvent::Isolate(number, longest) => {
                 self.isolate(number, longest);
                 self.submit_from_all_clients();
             }
-            Happening::Ambush(stage) => self.continue_ambush(stage),
-            Happening::ChangeMembership => self.change_membership(),
-            Happening::EndLeaderPartition(cut) if cut == self.leader_cut => self.reconnect_leader(),
+            SimEvent::StaleLeader(stage) => self.continue_stale_leader(stage),
+            SimEvent::ChangeMembership => self.change_membership(),
+            SimEvent::EndLeaderPartition(cut) if cut == self.leader_cut => self.reconnect_leader(),
             // After the phase with faults, earlier partitions have ended already, and the remaining partitions are
             // permanent.
-            Happening::EndPartition(directions) if !self.has_healed() => self.network.mend(&directions),
-            Happening::EndFaults => self.end_faults(),
+            SimEvent::EndPartition(directions) if !self.has_healed() => self.network.heal(&directions),
+            SimEvent::EndFaults => self.end_faults(),
             _ => {}
         }
     }
@@ -413,9 +428,9 @@ impl Cluster {
     }
 
     fn is_idle(&self) -> bool {
-        !self.core.is_empty()
+        !self.live_pods.is_empty()
             && self.are_clients_done()
-            && self.core.iter().all(|&number| self.has_caught_up(number))
+            && self.live_pods.iter().all(|&number| self.has_caught_up(number))
             && self.running_with_forged_log().is_none()
             && !self.awaits_level()
             && !self.awaits_consumers()
@@ -432,7 +447,10 @@ impl Cluster {
         let operations = self.invariants.operations();
         let node = pod.node.as_ref().and_then(|process| process.node.raft());
         node.is_some_and(|raft| raft.log().operation_index_at(raft.commit()) == operations)
-            && !pod.turn.as_ref().is_some_and(Turn::has_parked)
+            && !pod
+                .parking_executor
+                .as_ref()
+                .is_some_and(SimParkingExecutor::has_parked)
             && pod.replicator.as_ref().is_some_and(|replicator| {
                 let progress = replicator.progress();
                 progress.executed_index == operations && progress.durable_executed_index == operations
@@ -442,7 +460,7 @@ impl Cluster {
 
     fn describe_missing_progress(&self) -> String {
         let behind: Vec<String> = self
-            .core
+            .live_pods
             .iter()
             .filter(|&&number| !self.has_caught_up(number))
             .map(|number| {
@@ -450,7 +468,7 @@ impl Cluster {
                 let node = pod
                     .node
                     .as_ref()
-                    .map(|process| process.node.status(pod.clock.shown(self.now)));
+                    .map(|process| process.node.status(pod.clock.local_time(self.now)));
                 let node = node.map_or("node stopped".to_owned(), |status| {
                     format!(
                         "{} of term {}, commit {}, history {:?}, {}",
@@ -482,57 +500,57 @@ impl Cluster {
             self.awaits_level(),
             self.awaited_deadline(),
             self.awaited_output(),
-            self.consuming
+            self.consumers
                 .as_ref()
                 .map(|consuming| consuming.world.is_delivered()),
             self.unfinished_erasure()
         )
     }
 
-    fn judge(&mut self, verdict: Verdict) {
+    fn record_check(&mut self, verdict: InvariantResult) {
         if let Err(violation) = verdict
             && self.violation.is_none()
         {
-            self.tell(|| format!("VIOLATION {violation}"));
+            self.trace_line(|| format!("VIOLATION {violation}"));
             self.violation = Some(violation);
         }
     }
 
-    fn count(&mut self, seen: Seen) {
+    fn count(&mut self, seen: CoveragePoint) {
         self.coverage.count(seen);
     }
 
-    fn tell(&mut self, line: impl FnOnce() -> String) {
+    fn trace_line(&mut self, line: impl FnOnce() -> String) {
         let line = format!(
             "{:>12.6} {}",
             Duration::from_micros(self.now.0).as_secs_f64(),
             line()
         );
-        if self.prints_story {
+        if self.prints_trace {
             println!("{line}");
         }
-        if self.story.len() >= STORY_LINES_MAX {
-            self.story.pop_front();
+        if self.trace_lines.len() >= TRACE_LINES_MAX {
+            self.trace_lines.pop_front();
         }
-        self.story.push_back(line);
+        self.trace_lines.push_back(line);
     }
 
-    fn pod(&mut self, number: NodeNumber) -> &mut Pod {
+    fn pod(&mut self, number: NodeNumber) -> &mut SimPod {
         self.pods.get_mut(&number).expect("the pod exists")
     }
 
     /// The clock time of a pod.
-    fn shown(&self, number: NodeNumber) -> MonotonicTime {
-        self.pods[&number].clock.shown(self.now)
+    fn pod_time(&self, number: NodeNumber) -> MonotonicTime {
+        self.pods[&number].clock.local_time(self.now)
     }
 
-    fn span(&mut self, max: Duration) -> Duration {
+    fn random_duration(&mut self, max: Duration) -> Duration {
         let micros = u64::try_from(max.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(self.random.random_range(0..=micros))
     }
 
     fn soon(&mut self, max: Duration) -> MonotonicTime {
-        self.now + self.span(max)
+        self.now + self.random_duration(max)
     }
 
     /// Returns true once in `of` cases, and never for 0.
@@ -552,7 +570,7 @@ impl Cluster {
 
     /// The leader with the highest term.
     fn leader(&self) -> Option<NodeNumber> {
-        let leads = |(&number, pod): (&NodeNumber, &Pod)| {
+        let leads = |(&number, pod): (&NodeNumber, &SimPod)| {
             let raft = pod.node.as_ref()?.node.raft()?;
             (raft.role() == RaftRole::Leader).then(|| (raft.term(), number))
         };
@@ -582,10 +600,10 @@ impl Cluster {
     }
 
     fn has_healed(&self) -> bool {
-        !self.core.is_empty()
+        !self.live_pods.is_empty()
     }
 }
 
-fn violation(invariant: &'static str, what: String) -> Verdict {
-    Err(Violation { invariant, what })
+fn violation(invariant: &'static str, what: String) -> InvariantResult {
+    Err(InvariantViolation { invariant, what })
 }

@@ -8,110 +8,111 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
 
-use super::Cluster;
-use super::administrator::Stage;
-use super::processes::Process;
-use crate::coverage::Seen;
-use crate::disk::Corruption;
-use crate::fault::Fault;
-use crate::happening::{Happening, Target};
+use super::SimCluster;
+use super::administrator::AdminScenarioPhase;
+use super::processes::PodProcessKind;
+use crate::coverage::CoveragePoint;
+use crate::disk::SimDiskCorruption;
+use crate::event::{SimEvent, SimEventTarget};
+use crate::fault::SimFault;
 use crate::wall_clocks::YEAR;
 
-impl Cluster {
+impl SimCluster {
     /// Schedules the next fault of a kind.
-    pub(super) fn schedule_fault(&mut self, fault: Fault) {
+    pub(super) fn schedule_fault(&mut self, fault: SimFault) {
         let Some(&mean) = self
             .options
             .faults
             .get(&fault)
-            .filter(|_| fault != Fault::FreshLeader)
+            .filter(|_| fault != SimFault::FreshLeader)
         else {
             return;
         };
         let at = self.soon(mean * 2);
-        self.agenda.add(at, Target::World, Happening::Fault(fault));
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::Fault(fault));
     }
 
-    pub(super) fn inject(&mut self, fault: Fault) {
+    pub(super) fn inject(&mut self, fault: SimFault) {
         if self.has_healed() {
             return;
         }
         self.schedule_fault(fault);
-        if self.stage != Stage::Faults {
+        if self.admin_phase != AdminScenarioPhase::Faults {
             return;
         }
         let number = self.any_victim();
-        self.tell(|| format!("FAULT {} (pod {number})", fault.name()));
+        self.trace_line(|| format!("FAULT {} (pod {number})", fault.name()));
         match fault {
-            Fault::PowerFailure => self.fail_power(number, Duration::from_secs(20)),
-            Fault::PowerFailureOfAll => self.fail_power_of_all(),
-            Fault::NodeKill => self.kill_and_restart(number, Process::Node),
-            Fault::ReplicatorKill => self.kill_and_restart(number, Process::Replicator),
-            Fault::CrashLoop => {
-                self.count(Seen::CrashLooped);
+            SimFault::PowerFailure => self.fail_power(number, Duration::from_secs(20)),
+            SimFault::PowerFailureOfAll => self.fail_power_of_all(),
+            SimFault::NodeKill => self.kill_and_restart(number, PodProcessKind::Node),
+            SimFault::ReplicatorKill => self.kill_and_restart(number, PodProcessKind::Replicator),
+            SimFault::CrashLoop => {
+                self.count(CoveragePoint::CrashLooped);
                 self.pod(number).crash_loops_until = self.soon(Duration::from_mins(1));
                 self.fail_power(number, Duration::from_secs(2));
             }
-            Fault::Partition => self.partition(number),
-            Fault::LinkBreak => {
+            SimFault::Partition => self.partition(number),
+            SimFault::LinkBreak => {
                 let other = self.any_pod();
                 if other != number {
-                    self.count(Seen::LinkBroken);
+                    self.count(CoveragePoint::LinkBroken);
                     self.break_link(number, other);
                 }
             }
-            Fault::Suspension => self.suspend(number),
-            Fault::ClockJump => self.jump_clock(number),
-            Fault::ClockDrift => {
-                self.count(Seen::ClockDrifted);
+            SimFault::Suspension => self.suspend(number),
+            SimFault::ClockJump => self.jump_clock(number),
+            SimFault::ClockDrift => {
+                self.count(CoveragePoint::ClockDrifted);
                 let now = self.now;
                 let rate = self.any_rate();
                 self.pod(number).clock.drift(now, rate);
                 self.settle(number);
             }
-            Fault::WallClock => self.disturb_wall_clock(number),
-            Fault::DiskStall => self.stall_disk(number),
-            Fault::DiskFull => self.fill_disk(number),
-            Fault::WriteError => {
-                self.count(Seen::WriteFailed);
+            SimFault::WallClock => self.disturb_wall_clock(number),
+            SimFault::DiskStall => self.stall_disk(number),
+            SimFault::DiskFull => self.fill_disk(number),
+            SimFault::WriteError => {
+                self.count(CoveragePoint::WriteFailed);
                 self.any_disk(number).fail_next();
             }
             // The replicator might recover operations from a forged log, which only a majority can repair.
-            Fault::Rot | Fault::Wipe if self.pods[&number].forged.is_some() => {}
-            Fault::Rot => self.rot(number),
-            Fault::Wipe => self.wipe(number),
-            Fault::SlowExecutor => {
-                self.count(Seen::ReplicatorSlowed);
+            SimFault::BitRot | SimFault::Wipe if self.pods[&number].forged.is_some() => {}
+            SimFault::BitRot => self.rot(number),
+            SimFault::Wipe => self.wipe(number),
+            SimFault::SlowExecutor => {
+                self.count(CoveragePoint::ReplicatorSlowed);
                 self.pod(number).executor_slow_until = self.soon(Duration::from_mins(1));
             }
-            Fault::Transfer => self.transfer(number),
-            Fault::LogLoss => self.lose_log(number),
-            Fault::Forgery => self.begin_forgery(number),
-            Fault::Membership => self.change_membership(),
-            Fault::Upgrade => self.change_version(number),
-            Fault::Ambush => self.begin_ambush(),
-            Fault::MachineKill => self.kill_machine(number, false),
-            Fault::MachineWipe => self.kill_machine(number, true),
+            SimFault::Transfer => self.transfer(number),
+            SimFault::LogLoss => self.lose_log(number),
+            SimFault::Forgery => self.begin_forgery(number),
+            SimFault::Membership => self.change_membership(),
+            SimFault::Upgrade => self.change_version(number),
+            SimFault::StaleLeader => self.begin_stale_leader(),
+            SimFault::MachineKill => self.kill_machine(number, false),
+            SimFault::MachineWipe => self.kill_machine(number, true),
             // Scheduled after elections.
-            Fault::FreshLeader => {}
+            SimFault::FreshLeader => {}
         }
     }
 
-    pub(super) fn happen_to_pod(&mut self, number: NodeNumber, happening: &Happening) {
-        match happening {
-            Happening::PowerFails => self.fail_power(number, Duration::from_secs(2)),
-            Happening::Resume => {
+    pub(super) fn handle_pod_event(&mut self, number: NodeNumber, event: &SimEvent) {
+        match event {
+            SimEvent::PowerFails => self.fail_power(number, Duration::from_secs(2)),
+            SimEvent::Resume => {
                 let deferred = self.pod(number).suspended.take();
                 for entry in deferred.into_iter().flatten() {
-                    self.happen(entry);
+                    self.handle_event(entry);
                 }
             }
-            Happening::Upgrade => {
-                self.install(number, Process::Node, FeatureLevel::LATEST);
-                self.install(number, Process::Replicator, FeatureLevel::LATEST);
+            SimEvent::Upgrade => {
+                self.install(number, PodProcessKind::Node, FeatureLevel::LATEST);
+                self.install(number, PodProcessKind::Replicator, FeatureLevel::LATEST);
             }
-            Happening::RollBack => self.install(number, Process::Node, FeatureLevel::FIRST),
-            Happening::FreeDiskSpace => {
+            SimEvent::RollBack => self.install(number, PodProcessKind::Node, FeatureLevel::FIRST),
+            SimEvent::FreeDiskSpace => {
                 let volume = self.options.volume_bytes;
                 let pod = self.pod(number);
                 pod.node_disk.limit_to(volume);
@@ -121,7 +122,7 @@ impl Cluster {
         }
     }
 
-    fn any_disk(&mut self, number: NodeNumber) -> &mut crate::disk::QueuedDisk {
+    fn any_disk(&mut self, number: NodeNumber) -> &mut crate::disk::SimDisk {
         let of_node = self.random.random_bool(0.7);
         let pod = self.pod(number);
         if of_node {
@@ -132,13 +133,13 @@ impl Cluster {
     }
 
     fn fail_power(&mut self, number: NodeNumber, downtime_max: Duration) {
-        self.count(Seen::PowerFailed);
+        self.count(CoveragePoint::PowerFailed);
         self.power_fails(number);
         self.start_soon(number, downtime_max);
     }
 
     fn fail_power_of_all(&mut self) {
-        self.count(Seen::AllPowerFailed);
+        self.count(CoveragePoint::AllPowerFailed);
         for number in self.numbers() {
             self.power_fails(number);
             self.start_soon(number, Duration::from_secs(3));
@@ -149,19 +150,20 @@ impl Cluster {
     pub(super) fn crash_again(&mut self, number: NodeNumber) {
         if self.now < self.pods[&number].crash_loops_until {
             let at = self.soon(Duration::from_secs(2));
-            self.agenda.add(at, Target::Pod(number), Happening::PowerFails);
+            self.event_queue
+                .add(at, SimEventTarget::Pod(number), SimEvent::PowerFails);
         }
     }
 
-    fn kill_and_restart(&mut self, number: NodeNumber, process: Process) {
+    fn kill_and_restart(&mut self, number: NodeNumber, process: PodProcessKind) {
         let downtime_max = Duration::from_secs([1, 10, 60][self.random.random_range(0..3)]);
         match process {
-            Process::Node => {
-                self.count(Seen::NodeKilled);
+            PodProcessKind::Node => {
+                self.count(CoveragePoint::NodeKilled);
                 self.kill_node(number, false);
             }
-            Process::Replicator => {
-                self.count(Seen::ReplicatorKilled);
+            PodProcessKind::Replicator => {
+                self.count(CoveragePoint::ReplicatorKilled);
                 self.kill_replicator(number, false);
             }
         }
@@ -172,12 +174,12 @@ impl Cluster {
         let pods: Vec<NodeNumber> = self.numbers().collect();
         let isolation = if self.leader() == Some(number) { 0.8 } else { 0.5 };
         let (kind, side): (_, Vec<NodeNumber>) = if self.random.random_bool(isolation) {
-            (Seen::Isolated, vec![number])
+            (CoveragePoint::Isolated, vec![number])
         } else {
             let mut shuffled = pods.clone();
             shuffled.shuffle(&mut self.random);
             shuffled.truncate(pods.len() / 2);
-            (Seen::Partitioned, shuffled)
+            (CoveragePoint::Partitioned, shuffled)
         };
         let ways = self.random.random_range(0..3);
         let mut cut = Vec::new();
@@ -189,35 +191,37 @@ impl Cluster {
         }
         self.count(kind);
         if ways > 0 {
-            self.count(Seen::OneWay);
+            self.count(CoveragePoint::OneWay);
         }
-        self.tell(|| format!("partition {cut:?}"));
+        self.trace_line(|| format!("partition {cut:?}"));
         self.network.cut(&cut);
         let at = self.soon(Duration::from_secs(40));
-        self.agenda.add(at, Target::World, Happening::EndPartition(cut));
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::EndPartition(cut));
     }
 
     /// Schedules a fault for a new leader. The most critical cases are those in which only some followers have received its first
     /// entries.
     pub(super) fn leader_elected(&mut self, number: NodeNumber) {
-        self.ambush_succeeds(number);
-        let is_hit = self.options.faults.contains_key(&Fault::FreshLeader) && !self.has_healed();
+        self.on_successor_elected(number);
+        let is_hit = self.options.faults.contains_key(&SimFault::FreshLeader) && !self.has_healed();
         if is_hit && !self.one_in(4) {
             let delay = self.options.delay_max;
             let disk = self.options.disk_max;
             let delay_max =
                 [Duration::ZERO, delay / 2, delay * 2, delay * 6 + disk * 4][self.random.random_range(0..4)];
             let at = self.soon(delay_max);
-            self.agenda.add(at, Target::World, Happening::HitLeader(number));
+            self.event_queue
+                .add(at, SimEventTarget::Global, SimEvent::DisruptLeader(number));
         }
     }
 
-    pub(super) fn hit_leader(&mut self, number: NodeNumber) {
+    pub(super) fn disrupt_leader(&mut self, number: NodeNumber) {
         if self.has_healed() {
             return;
         }
-        self.count(Seen::FreshLeaderHit);
-        self.tell(|| format!("FAULT fresh-leader (pod {number})"));
+        self.count(CoveragePoint::FreshLeaderHit);
+        self.trace_line(|| format!("FAULT fresh-leader (pod {number})"));
         if self.one_in(4) {
             return self.fail_power(number, self.options.election_timeout * 4);
         }
@@ -227,13 +231,17 @@ impl Cluster {
         self.network.cut(&cut);
         self.leader_cut.clone_from(&cut);
         let at = self.soon(self.options.election_timeout * 6);
-        self.agenda
-            .add(at, Target::World, Happening::EndLeaderPartition(cut));
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::EndLeaderPartition(cut));
         if self.one_in(3) {
             // Its uncommitted operations are replaced while it is stopped.
-            self.count(Seen::ReplicatorKilled);
+            self.count(CoveragePoint::ReplicatorKilled);
             self.kill_replicator(number, false);
-            self.start_one_soon(number, Process::Replicator, self.options.election_timeout * 20);
+            self.start_one_soon(
+                number,
+                PodProcessKind::Replicator,
+                self.options.election_timeout * 20,
+            );
         }
         let other = self.any_pod();
         if other != number && self.one_in(2) {
@@ -243,7 +251,7 @@ impl Cluster {
 
     pub(super) fn reconnect_leader(&mut self) {
         let cut = std::mem::take(&mut self.leader_cut);
-        self.network.mend(&cut);
+        self.network.heal(&cut);
     }
 
     fn all_links(&self, number: NodeNumber) -> Vec<(NodeNumber, NodeNumber)> {
@@ -258,21 +266,23 @@ impl Cluster {
         if self.has_healed() {
             return;
         }
-        self.count(Seen::Isolated);
-        self.tell(|| format!("pod {number} is isolated"));
+        self.count(CoveragePoint::Isolated);
+        self.trace_line(|| format!("pod {number} is isolated"));
         let cut = self.all_links(number);
         self.network.cut(&cut);
         let at = self.soon(duration_max);
-        self.agenda.add(at, Target::World, Happening::EndPartition(cut));
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::EndPartition(cut));
     }
 
     fn suspend(&mut self, number: NodeNumber) {
         let seconds_max = [1, 5, 30][self.random.random_range(0..3)];
         let at = self.soon(Duration::from_secs(seconds_max));
         if self.pods[&number].suspended.is_none() {
-            self.count(Seen::Suspended);
+            self.count(CoveragePoint::Suspended);
             self.pod(number).suspended = Some(std::collections::VecDeque::new());
-            self.agenda.add(at, Target::Pod(number), Happening::Resume);
+            self.event_queue
+                .add(at, SimEventTarget::Pod(number), SimEvent::Resume);
         }
     }
 
@@ -280,8 +290,8 @@ impl Cluster {
         // Leases require that the clocks of voters do not jump. A jump of the leader's clock only shortens its lease.
         let leader = self.numbers().find(|&number| self.leads(number));
         let number = leader.filter(|_| self.options.lease_reads).unwrap_or(number);
-        self.count(Seen::ClockJumped);
-        let ahead = self.span(Duration::from_secs(10));
+        self.count(CoveragePoint::ClockJumped);
+        let ahead = self.random_duration(Duration::from_secs(10));
         let now = self.now;
         self.pod(number).clock.jump(now, ahead);
         self.wall_clocks.monotonic_clock_jumped(ahead);
@@ -297,11 +307,11 @@ impl Cluster {
         };
         let years = self.random.random_range(-1..=1);
         match years {
-            1 => self.count(Seen::WallClockAhead),
-            -1 => self.count(Seen::WallClockBehind),
+            1 => self.count(CoveragePoint::WallClockAhead),
+            -1 => self.count(CoveragePoint::WallClockBehind),
             _ => {}
         }
-        self.tell(|| format!("the wall clock of pod {number} is {years} years ahead"));
+        self.trace_line(|| format!("the wall clock of pod {number} is {years} years ahead"));
         self.set_wall_clock(number, years);
     }
 
@@ -312,18 +322,19 @@ impl Cluster {
     }
 
     fn stall_disk(&mut self, number: NodeNumber) {
-        self.count(Seen::DiskStalled);
+        self.count(CoveragePoint::DiskStalled);
         let until = self.soon(self.options.election_timeout * 6);
         self.any_disk(number).stall(until);
     }
 
     pub(super) fn fill_disk(&mut self, number: NodeNumber) {
-        self.count(Seen::DiskFilled);
+        self.count(CoveragePoint::DiskFilled);
         let disk = self.any_disk(number);
         let used = disk.content.used_bytes();
         disk.limit_to(used);
         let at = self.soon(Duration::from_mins(1));
-        self.agenda.add(at, Target::Pod(number), Happening::FreeDiskSpace);
+        self.event_queue
+            .add(at, SimEventTarget::Pod(number), SimEvent::FreeDiskSpace);
     }
 
     /// Deletes the log files of a node.
@@ -331,10 +342,10 @@ impl Cluster {
         if !self.may_be_impaired(number) {
             return;
         }
-        self.count(Seen::LogLost);
+        self.count(CoveragePoint::LogLost);
         self.power_fails(number);
         let disk = &mut self.pod(number).node_disk;
-        disk.corrupt(Corruption::Evident);
+        disk.corrupt(SimDiskCorruption::Detectable);
         for file in disk.content.names() {
             if file.to_string().starts_with("log-") {
                 disk.content.remove(file);
@@ -352,13 +363,13 @@ impl Cluster {
         } else if self.may_be_impaired(number) {
             self.kill_node(number, true);
             self.wipe_node(number);
-            self.start_one_soon(number, Process::Node, Duration::from_secs(5));
+            self.start_one_soon(number, PodProcessKind::Node, Duration::from_secs(5));
         }
     }
 
     /// Deletes the data of a node, which then starts as a new member.
     pub(super) fn wipe_node(&mut self, number: NodeNumber) {
-        self.count(Seen::NodeWiped);
+        self.count(CoveragePoint::NodeWiped);
         let pod = self.pod(number);
         let member = pod.member;
         pod.node_disk.wipe();
@@ -368,12 +379,12 @@ impl Cluster {
     }
 
     pub(super) fn wipe_replicator(&mut self, number: NodeNumber) {
-        self.count(Seen::ReplicatorWiped);
+        self.count(CoveragePoint::ReplicatorWiped);
         let pod = self.pod(number);
         pod.replicator_disk.wipe();
         pod.replicator_erased_through = OperationIndex(0);
         pod.is_emptied = pod.kept_through > OperationIndex(0);
-        self.books.remove(&number);
+        self.parking_checkers.remove(&number);
     }
 
     /// Requests a transfer of leadership, usually from the leader.
@@ -388,17 +399,17 @@ impl Cluster {
         if self.one_in(2) {
             // Isolated before it learns the result.
             let at = self.soon(self.options.delay_max * 4);
-            let happening = Happening::Isolate(leader, self.options.election_timeout);
-            self.agenda.add(at, Target::World, happening);
+            let event = SimEvent::Isolate(leader, self.options.election_timeout);
+            self.event_queue.add(at, SimEventTarget::Global, event);
         }
     }
 
     pub(super) fn request_transfer(&mut self, leader: NodeNumber, target: Option<NodeNumber>) {
-        let now = self.shown(leader);
+        let now = self.pod_time(leader);
         if let Some(process) = &mut self.pod(leader).node {
             let transfer = NodeInput::TransferLeadership { id: 0, target };
             process.node.handle(now, transfer);
-            self.count(Seen::TransferAsked);
+            self.count(CoveragePoint::TransferAsked);
             self.settle(leader);
         }
     }
@@ -414,14 +425,14 @@ impl Cluster {
 
     /// Ends all faults for a majority. The other pods may remain stopped or partitioned.
     pub(super) fn end_faults(&mut self) {
-        self.tell(|| "faults end".to_owned());
+        self.trace_line(|| "faults end".to_owned());
         for number in self.numbers() {
             self.heal_pod(number);
         }
-        self.choose_core();
+        self.choose_live_pods();
         self.network = std::mem::take(&mut self.network).healed();
         self.leader_cut.clear();
-        self.ambush = None;
+        self.stale_leader = None;
         self.options.lost_of = 0;
         self.options.duplicated_of = 0;
         self.options.late_of = 0;
@@ -429,7 +440,7 @@ impl Cluster {
             .pods
             .keys()
             .copied()
-            .filter(|number| !self.core.contains(number))
+            .filter(|number| !self.live_pods.contains(number))
             .collect();
         for number in others {
             self.leave_impaired(number);
@@ -454,7 +465,7 @@ impl Cluster {
         pod.node_disk.heal(volume);
         pod.replicator_disk.heal(volume);
         if self.pods[&number].suspended.is_some() {
-            self.happen_to_pod(number, &Happening::Resume);
+            self.handle_pod_event(number, &SimEvent::Resume);
         }
         self.start_soon(number, Duration::from_secs(2));
     }
@@ -465,7 +476,7 @@ impl Cluster {
         let cut: Vec<_> = match kind {
             0 => {
                 self.power_fails(number);
-                self.pod(number).is_given_up = true;
+                self.pod(number).is_abandoned = true;
                 return;
             }
             1 => others.map(|other| (other, number)).collect(),

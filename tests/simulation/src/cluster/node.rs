@@ -19,35 +19,35 @@ use raftlog_storage::DiskIoOp;
 use raftlog_time::MonotonicTime;
 
 use super::lookups::LOOKUP_WAIT;
-use super::processes::{Process, address};
-use super::{Cluster, violation};
-use crate::coverage::Seen;
-use crate::disk::Completion;
-use crate::distances::Distances;
-use crate::happening::{Happening, Lookup, SnapshotMessage, Target};
-use crate::invariants::Invariants;
-use crate::verdict::malformed_message;
+use super::processes::{PodProcessKind, address};
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
+use crate::disk::SimDiskCompletion;
+use crate::event::{SimEvent, SimEventTarget, SimSubjectLookup, SnapshotMessage};
+use crate::invariants::InvariantChecker;
+use crate::latency_matrix::LatencyMatrix;
+use crate::violation::malformed_message;
 
-/// Time limit for the answer to a query.
+/// Time limit for the response to a query.
 const QUERY_WAIT: Duration = Duration::from_secs(5);
 
-impl Cluster {
-    pub(super) fn happen_to_node(&mut self, number: NodeNumber, happening: Happening) {
-        if matches!(happening, Happening::Start) {
+impl SimCluster {
+    pub(super) fn handle_node_event(&mut self, number: NodeNumber, happening: SimEvent) {
+        if matches!(happening, SimEvent::Start) {
             return self.start_node(number);
         }
-        self.show_wall_clock(number);
+        self.report_wall_clock(number);
         let true_time = self.now;
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let Some(process) = &mut self.pod(number).node else {
             return;
         };
         let node = &mut process.node;
         let is_new = node.cluster_id().is_none();
         match happening {
-            // An earlier tick has replaced it. It would otherwise schedule ticks of its own for the rest of the run.
-            Happening::Tick if true_time < process.tick_at => return,
-            Happening::Tick => {
+            // An earlier tick has replaced this one, which would otherwise schedule ticks of its own for the rest of the run.
+            SimEvent::Tick if true_time < process.tick_at => return,
+            SimEvent::Tick => {
                 process.tick_at = MonotonicTime::NEVER;
                 if node.deadline() <= now {
                     node.handle(now, NodeInput::Tick);
@@ -56,7 +56,7 @@ impl Cluster {
                 self.observe_bounds(number);
                 self.observe_history_holders(number);
             }
-            Happening::Message {
+            SimEvent::Message {
                 from,
                 epoch,
                 cluster,
@@ -64,7 +64,7 @@ impl Cluster {
             } if node.cluster_id() == Some(cluster) && node.member_id() == message.to => {
                 self.receive(number, from, epoch, NodeInput::Message(message));
             }
-            Happening::Snapshot {
+            SimEvent::Snapshot {
                 from,
                 epoch,
                 cluster,
@@ -72,18 +72,18 @@ impl Cluster {
             } if node.cluster_id() == Some(cluster) && node.member_id() == message.to() => {
                 self.receive(number, from, epoch, message.input());
             }
-            Happening::Message { cluster, message, .. }
+            SimEvent::Message { cluster, message, .. }
                 if is_new
                     && node.member_id() == message.to
                     && matches!(message.body, ReplicaMessageBody::AppendEntries(_)) =>
             {
                 self.invite(number, cluster, message.level);
             }
-            Happening::Removed(member, version) if node.member_id() == member => {
+            SimEvent::Removed(member, version) if node.member_id() == member => {
                 node.handle(now, NodeInput::Removed { version });
-                self.count(Seen::ToldOfRemoval);
+                self.count(CoveragePoint::ToldOfRemoval);
             }
-            Happening::LinkBroken(other) => {
+            SimEvent::LinkBroken(other) => {
                 let ids = self.members.iter().filter(|(_, number)| **number == other);
                 let ids: Vec<_> = ids.map(|(&id, _)| id).collect();
                 if let Some(process) = &mut self.pod(number).node {
@@ -92,12 +92,15 @@ impl Cluster {
                     }
                 }
             }
-            Happening::Disk => self.node_disk_done(number),
-            Happening::StatusRequest { by, life } => self.send_status(number, by, life),
-            Happening::StatusResponse(peer, report) => {
+            SimEvent::Disk => self.node_disk_done(number),
+            SimEvent::StatusRequest {
+                by,
+                incarnation: life,
+            } => self.send_status(number, by, life),
+            SimEvent::StatusResponse(peer, report) => {
                 node.handle(now, NodeInput::PeerReport { node: peer, report });
             }
-            Happening::Bootstrap(cluster_id, to_member, members) => {
+            SimEvent::Bootstrap(cluster_id, to_member, members) => {
                 let bootstrap = NodeInput::Bootstrap {
                     id: 0,
                     cluster_id,
@@ -106,23 +109,21 @@ impl Cluster {
                 };
                 node.handle(now, bootstrap);
             }
-            Happening::Said => {
+            SimEvent::StreamMessage => {
                 if let Some(event) = self.pod(number).stream.to_node.pop_front()
                     && let Some(process) = &mut self.pod(number).node
                 {
                     process.node.handle(now, NodeInput::Replicator(event));
                 }
             }
-            Happening::CopyRequested(call) => self.copy_requested(number, *call),
-            Happening::Copied(id, operations) => {
-                node.handle(now, NodeInput::HistoryCopied { id, operations })
-            }
-            Happening::Connect => self.connect(number),
-            Happening::Submit(id) => self.submit(number, id),
-            Happening::Append(ids) => self.append(number, &ids),
-            Happening::LookUp(lookup) => self.look_up(number, lookup),
-            Happening::Found(id, found) => self.subjects_found(number, id, found),
-            Happening::Read(id) => {
+            SimEvent::CopyRequested(call) => self.copy_requested(number, *call),
+            SimEvent::Copied(id, operations) => node.handle(now, NodeInput::HistoryCopied { id, operations }),
+            SimEvent::Connect => self.connect(number),
+            SimEvent::Submit(id) => self.submit(number, id),
+            SimEvent::Append(ids) => self.append(number, &ids),
+            SimEvent::LookUp(lookup) => self.look_up(number, lookup),
+            SimEvent::Found(id, found) => self.subjects_found(number, id, found),
+            SimEvent::Read(id) => {
                 let query = StateMachineQuery {
                     id,
                     query: Bytes::from_static(b"last"),
@@ -137,9 +138,9 @@ impl Cluster {
     }
 
     /// Reports the wall clock to a node, unless it is of the earlier version, whose messages have none.
-    pub(super) fn show_wall_clock(&mut self, number: NodeNumber) {
-        let now = self.shown(number);
-        let wall_clock = self.wall_clocks.shown(number, self.now);
+    pub(super) fn report_wall_clock(&mut self, number: NodeNumber) {
+        let now = self.pod_time(number);
+        let wall_clock = self.wall_clocks.local_time(number, self.now);
         let pod = self.pod(number);
         if let Some(process) = &mut pod.node
             && pod.supports.max() >= FeatureLevel::ATTRIBUTES
@@ -150,8 +151,8 @@ impl Cluster {
 
     /// Invites a new member to the cluster when the first message of a leader arrives.
     fn invite(&mut self, number: NodeNumber, cluster_id: ClusterId, level: FeatureLevel) {
-        self.count(Seen::Invited);
-        let now = self.shown(number);
+        self.count(CoveragePoint::Invited);
+        let now = self.pod_time(number);
         let bootstrap = self.bootstrap.clone();
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(
@@ -166,11 +167,11 @@ impl Cluster {
     }
 
     fn receive(&mut self, number: NodeNumber, from: NodeNumber, epoch: u64, input: NodeInput) {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         if !self.network.is_current(from, number, epoch) {
-            return self.count(Seen::MessageLost);
+            return self.count(CoveragePoint::MessageLost);
         }
-        self.count(Seen::MessageDelivered);
+        self.count(CoveragePoint::MessageDelivered);
         if let NodeInput::Message(message) = &input
             && matches!(message.body, ReplicaMessageBody::RequestVote(_))
         {
@@ -182,28 +183,28 @@ impl Cluster {
     }
 
     fn node_disk_done(&mut self, number: NodeNumber) {
-        self.search_next_write(number, Process::Node);
+        self.search_next_write(number, PodProcessKind::Node);
         let now = self.now;
-        let shown = self.shown(number);
+        let shown = self.pod_time(number);
         let Some(pod) = self.pods.get_mut(&number) else {
             return;
         };
         match pod.node_disk.complete(now, &mut self.random) {
-            Completion::Done(id, result) => {
+            SimDiskCompletion::Done(id, result) => {
                 if let Some(process) = &mut pod.node {
                     process.node.handle(shown, NodeInput::Disk(id, result));
                 }
             }
-            Completion::Later(at) => {
-                let target = Target::Node(number, Some(pod.node_life));
-                self.agenda.add(at, target, Happening::Disk);
+            SimDiskCompletion::Later(at) => {
+                let target = SimEventTarget::Node(number, Some(pod.node_incarnation));
+                self.event_queue.add(at, target, SimEvent::Disk);
             }
-            Completion::Nothing => {}
+            SimDiskCompletion::Nothing => {}
         }
     }
 
     fn submit(&mut self, number: NodeNumber, id: RequestId) {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let proposal = self.requests.get(&id).and_then(|request| {
             Some(Proposal {
                 submitter: request.submitter(),
@@ -219,7 +220,7 @@ impl Cluster {
     }
 
     fn append(&mut self, number: NodeNumber, ids: &[RequestId]) {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let request = self.appends(ids);
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(
@@ -232,42 +233,56 @@ impl Cluster {
         }
     }
 
-    pub(super) fn carry_out(&mut self, number: NodeNumber, output: NodeOutput) {
+    pub(super) fn handle_node_output(&mut self, number: NodeNumber, output: NodeOutput) {
         match output {
             NodeOutput::Disk(id, op) => {
                 match &op {
-                    DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } => self.count(Seen::EntriesReadBack),
+                    DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } => {
+                        self.count(CoveragePoint::EntriesReadBack)
+                    }
                     DiskIoOp::Create { file, .. } if !file.to_string().starts_with("map-") => {
-                        self.count(Seen::SegmentBegun);
+                        self.count(CoveragePoint::SegmentBegun);
                     }
                     DiskIoOp::Rename { to, .. } if to.to_string().starts_with("log-") => {
-                        self.count(Seen::SegmentRecycled);
+                        self.count(CoveragePoint::SegmentRecycled);
                     }
                     _ => {}
                 }
-                let latency = self.disk_takes();
+                let latency = self.disk_latency();
                 let now = self.now;
                 let pod = self.pod(number);
                 let at = pod.node_disk.submit(id, op, now, latency);
-                let target = Target::Node(number, Some(pod.node_life));
-                self.agenda.add(at, target, Happening::Disk);
+                let target = SimEventTarget::Node(number, Some(pod.node_incarnation));
+                self.event_queue.add(at, target, SimEvent::Disk);
             }
             NodeOutput::Send(message) => self.send(number, &message),
             NodeOutput::InstallSnapshot(piece) => self.send_snapshot(number, &SnapshotMessage::Piece(piece)),
             NodeOutput::InstallSnapshotResponse(answer) => {
-                self.send_snapshot(number, &SnapshotMessage::Answer(answer));
+                self.send_snapshot(number, &SnapshotMessage::Response(answer));
             }
             NodeOutput::ProposalResponse { id, result } => self.send_response(id, result),
             NodeOutput::Transferred { result, .. } => self.count(match result {
-                Ok(_) => Seen::TransferDone,
-                Err(_) => Seen::TransferRefused,
+                Ok(_) => CoveragePoint::TransferDone,
+                Err(_) => CoveragePoint::TransferRejected,
             }),
             NodeOutput::QueryResponse { id, result } => {
-                self.read_ready(id, result.ok().map(|answer| answer.index), Seen::ReadByNode);
+                self.read_ready(
+                    id,
+                    result.ok().map(|answer| answer.index),
+                    CoveragePoint::ReadByNode,
+                );
             }
             NodeOutput::ProbePeer { node, .. } => {
-                let life = self.pods[&number].node_life;
-                self.transmit(number, node, None, Happening::StatusRequest { by: number, life });
+                let life = self.pods[&number].node_incarnation;
+                self.transmit(
+                    number,
+                    node,
+                    None,
+                    SimEvent::StatusRequest {
+                        by: number,
+                        incarnation: life,
+                    },
+                );
             }
             NodeOutput::SendBootstrap {
                 node,
@@ -279,7 +294,7 @@ impl Cluster {
                 number,
                 node,
                 None,
-                Happening::Bootstrap(cluster_id, to_member, members),
+                SimEvent::Bootstrap(cluster_id, to_member, members),
             ),
             NodeOutput::Replicator(message) => self.send_to_replicator(number, message),
             NodeOutput::LookUpSubjects {
@@ -290,7 +305,7 @@ impl Cluster {
                 let until = self.now + LOOKUP_WAIT;
                 self.look_up(
                     number,
-                    Lookup {
+                    SimSubjectLookup {
                         id,
                         through,
                         conditions,
@@ -301,11 +316,11 @@ impl Cluster {
             NodeOutput::CopyHistory(request) => self.request_copy(number, *request),
             NodeOutput::HashOperation { id, index } => self.hash_submission(number, id, index),
             NodeOutput::EndReplicatorStream(end) => self.end_replicator_stream(number, &end),
-            NodeOutput::Notice(notice) => self.notice(number, &notice),
+            NodeOutput::Notice(notice) => self.handle_notice(number, &notice),
             NodeOutput::Stop(why) => self.node_stops(number, &why),
             NodeOutput::MembershipChanged { result, .. } => self.count(match result {
-                Ok(_) => Seen::ChangeDone,
-                Err(_) => Seen::ChangeRefused,
+                Ok(_) => CoveragePoint::ChangeDone,
+                Err(_) => CoveragePoint::ChangeRejected,
             }),
             // The simulation sends no such requests.
             NodeOutput::Bootstrapped { .. }
@@ -319,7 +334,7 @@ impl Cluster {
         self.count_message(message);
         if self.options.prints_messages {
             let to = self.members.get(&message.to).copied().unwrap_or_default();
-            self.tell(|| {
+            self.trace_line(|| {
                 format!(
                     "{from} -> {to} in term {}: {}",
                     message.term,
@@ -327,7 +342,7 @@ impl Cluster {
                 )
             });
         }
-        self.send_on_link(from, message.to, |epoch, cluster| Happening::Message {
+        self.send_on_link(from, message.to, |epoch, cluster| SimEvent::Message {
             from,
             epoch,
             cluster,
@@ -337,10 +352,10 @@ impl Cluster {
 
     fn send_snapshot(&mut self, from: NodeNumber, message: &SnapshotMessage) {
         self.count(match message {
-            SnapshotMessage::Piece(_) => Seen::SnapshotPieceSent,
-            SnapshotMessage::Answer(_) => Seen::SnapshotPieceAnswered,
+            SnapshotMessage::Piece(_) => CoveragePoint::SnapshotPieceSent,
+            SnapshotMessage::Response(_) => CoveragePoint::SnapshotPieceAnswered,
         });
-        self.send_on_link(from, message.to(), |epoch, cluster| Happening::Snapshot {
+        self.send_on_link(from, message.to(), |epoch, cluster| SimEvent::Snapshot {
             from,
             epoch,
             cluster,
@@ -353,17 +368,17 @@ impl Cluster {
         &mut self,
         from: NodeNumber,
         to: MemberId,
-        happening: impl Fn(u64, ClusterId) -> Happening,
+        happening: impl Fn(u64, ClusterId) -> SimEvent,
     ) {
         let Some(&to) = self.members.get(&to) else {
             return;
         };
         let Some(cluster) = self.formed else { return };
         let Some(epoch) = self.network.epoch(from, to, self.now) else {
-            return self.count(Seen::MessageLost);
+            return self.count(CoveragePoint::MessageLost);
         };
         let times = if self.one_in(self.options.duplicated_of) {
-            self.count(Seen::MessageDuplicated);
+            self.count(CoveragePoint::MessageDuplicated);
             2
         } else {
             1
@@ -379,33 +394,34 @@ impl Cluster {
         from: NodeNumber,
         to: NodeNumber,
         life: Option<u64>,
-        happening: Happening,
+        happening: SimEvent,
     ) {
         if self.network.is_cut(from, to) {
-            return self.count(Seen::MessageCut);
+            return self.count(CoveragePoint::MessageCut);
         }
         if self.one_in(self.options.lost_of) {
-            return self.count(Seen::MessageLost);
+            return self.count(CoveragePoint::MessageLost);
         }
         let mut max = self.options.delay_max;
         if self.one_in(self.options.late_of) {
-            self.count(Seen::MessageLate);
+            self.count(CoveragePoint::MessageLate);
             max *= 20;
         }
-        let distance = self.options.distances.as_ref();
+        let distance = self.options.latency_matrix.as_ref();
         let at = match distance.map(|distances| distances.one_way(from, to)) {
             Some(latency) => self.now + latency,
             None => self.soon(max),
         };
-        let at = at + self.ambush_delay(to);
-        self.agenda.add(at, Target::Node(to, life), happening);
+        let at = at + self.stale_leader_delay(to);
+        self.event_queue
+            .add(at, SimEventTarget::Node(to, life), happening);
     }
 
     /// Latency of the next disk operation.
-    pub(super) fn disk_takes(&mut self) -> Duration {
-        match self.options.distances.as_ref().map(Distances::sync) {
+    pub(super) fn disk_latency(&mut self) -> Duration {
+        match self.options.latency_matrix.as_ref().map(LatencyMatrix::sync) {
             Some(latency) => latency,
-            None => self.span(self.options.disk_max),
+            None => self.random_duration(self.options.disk_max),
         }
     }
 
@@ -414,28 +430,28 @@ impl Cluster {
             ReplicaMessageBody::Vote {
                 pre_vote: true,
                 response: VoteResponse::Rejected,
-            } => self.count(Seen::PreVoteRefused),
+            } => self.count(CoveragePoint::PreVoteRejected),
             ReplicaMessageBody::Vote {
                 pre_vote: false,
                 response: answer,
             } => self.count(match answer {
-                VoteResponse::Granted => Seen::VoteGranted,
-                VoteResponse::GrantedIfAll => Seen::VoteGrantedIfAll,
-                VoteResponse::Rejected => Seen::VoteRefused,
+                VoteResponse::Granted => CoveragePoint::VoteGranted,
+                VoteResponse::GrantedIfAll => CoveragePoint::VoteGrantedIfAll,
+                VoteResponse::Rejected => CoveragePoint::VoteRejected,
             }),
-            ReplicaMessageBody::CompareHashResponse(_) => self.count(Seen::Compared),
+            ReplicaMessageBody::CompareHashResponse(_) => self.count(CoveragePoint::Compared),
             ReplicaMessageBody::AppendEntriesResponse(response) if response.conflict.is_some() => {
-                self.count(Seen::Conflicted);
+                self.count(CoveragePoint::Conflicted);
             }
             ReplicaMessageBody::AppendEntriesResponse(response) if response.full.log => {
-                self.count(Seen::LogFull)
+                self.count(CoveragePoint::LogFull)
             }
             _ => {}
         }
     }
 
     fn send_status(&mut self, number: NodeNumber, by: NodeNumber, life: u64) {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let Some(process) = &self.pods[&number].node else {
             return;
         };
@@ -458,24 +474,24 @@ impl Cluster {
                 client_address: address(number),
             },
         };
-        self.transmit(number, by, Some(life), Happening::StatusResponse(number, report));
+        self.transmit(number, by, Some(life), SimEvent::StatusResponse(number, report));
     }
 
     fn end_replicator_stream(&mut self, number: NodeNumber, end: &FeedCloseReason) {
         match end {
             FeedCloseReason::Restart { .. } => {
-                self.count(Seen::StartedOver);
+                self.count(CoveragePoint::StartedOver);
                 self.close_stream(number);
             }
             FeedCloseReason::Close { .. } if self.pods[&number].forged.is_some() => self.close_stream(number),
             FeedCloseReason::Close { .. } if self.has_outdated_replicator(number) => {
-                self.count(Seen::ReplicatorTooOld);
+                self.count(CoveragePoint::ReplicatorTooOld);
                 self.close_stream(number);
                 self.upgrade_soon(number);
             }
             FeedCloseReason::Close { why } => {
                 let what = format!("node {number} closes the stream to its replicator: {why}");
-                self.judge(violation("node and replicator agree", what));
+                self.record_check(violation("node and replicator agree", what));
             }
         }
     }
@@ -487,7 +503,7 @@ impl Cluster {
     }
 
     /// Checks that a replicator of the earlier version gets no attributes, which it would drop.
-    fn judge_version(&mut self, number: NodeNumber, message: &ToReplicator) {
+    fn check_version(&mut self, number: NodeNumber, message: &ToReplicator) {
         let has_attributes = match message {
             ToReplicator::Feed { operations, .. } => {
                 operations.last().is_some_and(|last| last.attributes.is_some())
@@ -501,7 +517,7 @@ impl Cluster {
         let pod = &self.pods[&number];
         if has_attributes && pod.stream.id.is_some() && pod.replicator_level < FeatureLevel::ATTRIBUTES {
             let what = format!("node {number} sends attributes to a replicator of the earlier version");
-            self.judge(violation("the version supports the feature level", what));
+            self.record_check(violation("the version supports the feature level", what));
         }
     }
 
@@ -510,14 +526,14 @@ impl Cluster {
         let at = self.soon(Duration::from_millis(1));
         let pod = self.pod(number);
         pod.stream.to_node.push_back(event);
-        let target = Target::Node(number, Some(pod.node_life));
-        self.agenda.add(at, target, Happening::Said);
+        let target = SimEventTarget::Node(number, Some(pod.node_incarnation));
+        self.event_queue.add(at, target, SimEvent::StreamMessage);
     }
 
     /// The message is encoded and decoded, as on its way through a socket.
     fn send_to_replicator(&mut self, number: NodeNumber, message: raftlog_core::ToReplicator) {
         if let ToReplicator::Copied(operations) = &message {
-            self.judge_copied(number, operations);
+            self.check_copied(number, operations);
         }
         let mut request = message.encode();
         if self.pods[&number].replicator_level < FeatureLevel::LATEST {
@@ -525,7 +541,7 @@ impl Cluster {
         }
         let message = match ToReplicator::decode(request) {
             Ok(message) => message,
-            Err(malformed) => return self.judge(malformed_message(number, malformed)),
+            Err(malformed) => return self.record_check(malformed_message(number, malformed)),
         };
         if let ToReplicator::Start {
             action:
@@ -535,26 +551,26 @@ impl Cluster {
         } = &message
         {
             let verdict = self.invariants.restores(number, position.index);
-            self.judge(verdict);
-            self.judge_snapshot(*position);
+            self.record_check(verdict);
+            self.check_snapshot(*position);
         }
-        self.judge_version(number, &message);
+        self.check_version(number, &message);
         match &message {
             ToReplicator::Start { action, .. } => self.count(match action {
-                ReplicatorStartAction::ResumeFrom(_) => Seen::Resumed,
-                ReplicatorStartAction::TruncateTo(_) => Seen::Cut,
-                ReplicatorStartAction::WaitUntil(_) => Seen::Waits,
-                ReplicatorStartAction::Restore(_) => Seen::Restored,
-                ReplicatorStartAction::BeginAfter(_) => Seen::CopyBeginsLater,
+                ReplicatorStartAction::ResumeFrom(_) => CoveragePoint::Resumed,
+                ReplicatorStartAction::TruncateTo(_) => CoveragePoint::Cut,
+                ReplicatorStartAction::WaitUntil(_) => CoveragePoint::Waits,
+                ReplicatorStartAction::Restore(_) => CoveragePoint::Restored,
+                ReplicatorStartAction::BeginAfter(_) => CoveragePoint::CopyBeginsLater,
             }),
-            ToReplicator::TakeSnapshot { .. } => self.count(Seen::SnapshotOrdered),
+            ToReplicator::TakeSnapshot { .. } => self.count(CoveragePoint::SnapshotOrdered),
             ToReplicator::Restore { .. } => self.report_taken(number, ReplicatorEvent::RestoreTaken),
             ToReplicator::Consumers(ConsumersControl::Load(_)) => {
                 self.report_taken(number, ReplicatorEvent::LoadTaken);
             }
             ToReplicator::Leading(leading) => {
                 if leading.leads.is_some() && leading.execute_after > OperationIndex(0) {
-                    self.count(Seen::ExecutionMarked);
+                    self.count(CoveragePoint::ExecutionMarked);
                 }
             }
             ToReplicator::Feed { .. }
@@ -572,49 +588,53 @@ impl Cluster {
         let pod = self.pod(number);
         if pod.stream.id.is_some() {
             pod.stream.to_replicator.push_back(message);
-            let target = Target::Replicator(number, Some(pod.replicator_life));
-            self.agenda.add(at, target, Happening::Said);
+            let target = SimEventTarget::Replicator(number, Some(pod.replicator_incarnation));
+            self.event_queue.add(at, target, SimEvent::StreamMessage);
         }
     }
 
-    fn notice(&mut self, number: NodeNumber, notice: &NodeLogNotice) {
-        self.tell(|| notice.to_string());
+    fn handle_notice(&mut self, number: NodeNumber, notice: &NodeLogNotice) {
+        self.trace_line(|| notice.to_string());
         match notice {
             NodeLogNotice::Formed { cluster, .. } => {
-                self.count(Seen::ClusterFormed);
-                self.judge_cluster(number, *cluster);
+                self.count(CoveragePoint::ClusterFormed);
+                self.check_cluster_id(number, *cluster);
             }
-            NodeLogNotice::SnapshotTaken { .. } => self.count(Seen::SnapshotTaken),
+            NodeLogNotice::SnapshotTaken { .. } => self.count(CoveragePoint::SnapshotTaken),
             NodeLogNotice::Consensus(RaftNotice::BecameLeader { by, .. }) => {
                 self.count(match by {
-                    ElectionCause::Election => Seen::Elected,
-                    ElectionCause::Transfer => Seen::ElectedByTransfer,
+                    ElectionCause::Election => CoveragePoint::Elected,
+                    ElectionCause::Transfer => CoveragePoint::ElectedByTransfer,
                 });
-                self.judge_leases(number);
+                self.check_leases(number);
                 self.leader_elected(number);
             }
-            NodeLogNotice::Consensus(RaftNotice::CampaignStarted { .. }) => self.count(Seen::Campaigned),
+            NodeLogNotice::Consensus(RaftNotice::CampaignStarted { .. }) => {
+                self.count(CoveragePoint::Campaigned)
+            }
             NodeLogNotice::Consensus(RaftNotice::SteppedDown { why, .. }) => {
-                self.count(Seen::SteppedDown);
+                self.count(CoveragePoint::SteppedDown);
                 if why.contains("disk") {
-                    self.count(Seen::SteppedDownByDisk);
+                    self.count(CoveragePoint::SteppedDownByDisk);
                 } else if why.contains("majority") {
-                    self.count(Seen::SteppedDownByQuorum);
+                    self.count(CoveragePoint::SteppedDownByQuorum);
                 }
             }
             NodeLogNotice::Consensus(RaftNotice::TransferStarted { why: Some(why), .. }) => {
                 if why.contains("disk") {
-                    self.count(Seen::MadeWayForDisk);
+                    self.count(CoveragePoint::MadeWayForDisk);
                 } else if why.starts_with("its own replicator") {
-                    self.count(Seen::MadeWayForExecution);
+                    self.count(CoveragePoint::MadeWayForExecution);
                 } else if why.contains("no voter") {
-                    self.count(Seen::LeaderRemoved);
+                    self.count(CoveragePoint::LeaderRemoved);
                 }
             }
-            NodeLogNotice::Consensus(RaftNotice::DiskStalled { .. }) => self.count(Seen::StallNoticed),
+            NodeLogNotice::Consensus(RaftNotice::DiskStalled { .. }) => {
+                self.count(CoveragePoint::StallNoticed)
+            }
             NodeLogNotice::Consensus(RaftNotice::FeatureLevelRaised { .. }) => self.raised_level(number),
             NodeLogNotice::Consensus(RaftNotice::FeatureLevelUnsupported { .. }) => {
-                self.count(Seen::LeftBehind);
+                self.count(CoveragePoint::LeftBehind);
                 self.upgrade_soon(number);
             }
             // A new node of the earlier version does not join a cluster of the later version.
@@ -622,37 +642,37 @@ impl Cluster {
             NodeLogNotice::Consensus(RaftNotice::EntriesRejected { .. })
                 if self.pods[&number].forged.is_none() =>
             {
-                self.judge(violation("log matching", notice.to_string()));
+                self.record_check(violation("log matching", notice.to_string()));
             }
             _ => {}
         }
     }
 
-    fn judge_leases(&mut self, elected: NodeNumber) {
+    fn check_leases(&mut self, elected: NodeNumber) {
         let raft = |number| self.pods[&number].node.as_ref()?.node.raft();
         let Some(term) = raft(elected).map(|raft| raft.term()) else {
             return;
         };
         let lease = |number| {
-            let raft = raft(number).filter(|raft| raft.has_lease(self.shown(number)))?;
+            let raft = raft(number).filter(|raft| raft.has_lease(self.pod_time(number)))?;
             Some((number, raft.term()))
         };
         let others = self.numbers().filter(|&number| number != elected);
         let holders: Vec<_> = others.filter_map(lease).collect();
-        self.judge(Invariants::elected_beside_leases((elected, term), &holders));
+        self.record_check(InvariantChecker::elected_beside_leases((elected, term), &holders));
     }
 
     /// Checks that all nodes join the same cluster.
-    fn judge_cluster(&mut self, number: NodeNumber, cluster: ClusterId) {
+    fn check_cluster_id(&mut self, number: NodeNumber, cluster: ClusterId) {
         let first = *self.formed.get_or_insert(cluster);
         if first != cluster {
             let what = format!("node {number} is in cluster {cluster}, others are in {first}");
-            return self.judge(violation("one cluster", what));
+            return self.record_check(violation("one cluster", what));
         }
         let Some(process) = &self.pods[&number].node else {
             return;
         };
-        let status = process.node.status(self.shown(number));
+        let status = process.node.status(self.pod_time(number));
         if let Some(bootstrap) = status.bootstrap {
             self.bootstrap = bootstrap.members().to_vec();
         }
@@ -661,23 +681,23 @@ impl Cluster {
     /// Handles a node that stops itself. This is a violation unless its disk has failed, its log differs from the others, or its version
     /// is too old.
     fn node_stops(&mut self, number: NodeNumber, why: &str) {
-        self.tell(|| format!("node {number} stops: {why}"));
+        self.trace_line(|| format!("node {number} stops: {why}"));
         if self.pods[&number].forged.is_some() && why.contains("raftctl member replace") {
-            self.count(Seen::MinorityStopped);
+            self.count(CoveragePoint::MinorityStopped);
             self.kill_node(number, false);
-            return self.give_up_directory(number);
+            return self.discard_directory(number);
         }
         let disk = &self.pods[&number].node_disk;
         if disk.has_failed || disk.is_corrupt() {
-            self.count(Seen::NodeStopped);
+            self.count(CoveragePoint::NodeStopped);
             self.kill_node(number, false);
-            self.start_one_soon(number, Process::Node, Duration::from_secs(5));
+            self.start_one_soon(number, PodProcessKind::Node, Duration::from_secs(5));
         } else if self.is_too_old(number, why) {
             self.kill_node(number, false);
             self.upgrade_soon(number);
         } else {
             let what = format!("node {number} stops: {why}");
-            self.judge(violation("a process stops only with a cause", what));
+            self.record_check(violation("a process stops only with a cause", what));
         }
     }
 }

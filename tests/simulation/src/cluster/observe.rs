@@ -14,12 +14,14 @@ use raftlog_time::UnixMicros;
 
 use raftlog_core::NodeLimits;
 
-use super::Cluster;
-use crate::coverage::Seen;
-use crate::fault::Fault;
-use crate::invariants::{Invariants, SeenBase, SeenEntry, SeenOperation, SeenState, bounded};
-use crate::options::History;
-use crate::verdict::Verdict;
+use super::SimCluster;
+use crate::coverage::CoveragePoint;
+use crate::fault::SimFault;
+use crate::invariants::{
+    InvariantChecker, ObservedLogBase, ObservedLogEntry, ObservedOperation, ObservedReplicatedState, bounded,
+};
+use crate::options::SimRetentionMode;
+use crate::violation::InvariantResult;
 
 /// Tolerance for the size of the log in memory: a few operations.
 const MEMORY_TOLERANCE_BYTES: usize = 4 << 20;
@@ -37,7 +39,7 @@ const TERM_BYTES: u64 = 4 * 512;
 /// Maximum number of pending disk operations of a process.
 const PENDING_DISK_OPERATIONS_MAX: u64 = 64;
 
-impl Cluster {
+impl SimCluster {
     /// Observes a node after an event.
     pub(super) fn observe(&mut self, number: NodeNumber) {
         if self.observe_forged(number) {
@@ -54,18 +56,18 @@ impl Cluster {
         let level = raft.feature_level();
         let checkpoints = raft.log().replicated_state().table_revision;
         let has_lost_checkpoint =
-            self.consuming.is_some() && Some(checkpoints) < self.invariants.known_checkpoints(member);
+            self.consumers.is_some() && Some(checkpoints) < self.invariants.known_checkpoints(member);
         if base.index > LogIndex(0) && self.invariants.known_term(member, base.index) != Some(base.term) {
-            self.coverage.count(Seen::StartedFromSnapshot);
+            self.coverage.count(CoveragePoint::StartedFromSnapshot);
             self.to_inspect.insert(number);
             if checkpoints > 0 {
-                self.coverage.count(Seen::TableFromSnapshot);
+                self.coverage.count(CoveragePoint::TableFromSnapshot);
             }
             if level_before < Some(level) && level == raft.committed_feature_level() {
-                self.coverage.count(Seen::LevelFromSnapshot);
+                self.coverage.count(CoveragePoint::LevelFromSnapshot);
             }
         } else if base.index > self.invariants.base(member) {
-            self.coverage.count(Seen::Compacted);
+            self.coverage.count(CoveragePoint::Compacted);
         }
         let before = self.invariants.known(member).0;
         let configuration = self.invariants.configuration(member);
@@ -81,26 +83,26 @@ impl Cluster {
         if let Ok(kept) = verdict {
             self.observe_ticks(number, kept);
         }
-        self.judge(verdict.map(|_| ()));
+        self.record_check(verdict.map(|_| ()));
         self.observe_consumers();
         if is_truncated && has_lost_checkpoint {
-            self.count(Seen::CheckpointTruncated);
+            self.count(CoveragePoint::CheckpointTruncated);
         }
         self.pod(number).has_formed = true;
         if joined && !was_joint {
-            self.count(Seen::Joint);
+            self.count(CoveragePoint::Joint);
         }
         if version < earlier {
-            self.count(Seen::ConfigurationRewound);
+            self.count(CoveragePoint::ConfigurationRewound);
         }
         if is_truncated {
-            self.count(Seen::LogTruncated);
+            self.count(CoveragePoint::LogTruncated);
         }
         if Some(level) < level_before {
-            self.count(Seen::LevelRewound);
+            self.count(CoveragePoint::LevelRewound);
         }
         self.count_reads(number);
-        self.count_forgotten_answers(number);
+        self.count_forgotten_responses(number);
         self.count_evictions(number);
     }
 
@@ -110,11 +112,11 @@ impl Cluster {
         };
         let subjects = process.node.raft().map_or(0, |raft| raft.condition_counts().0);
         if std::mem::replace(&mut process.subjects, subjects) > subjects && self.leads(number) {
-            self.count(Seen::SubjectsEvicted);
+            self.count(CoveragePoint::SubjectsEvicted);
         }
     }
 
-    fn count_forgotten_answers(&mut self, number: NodeNumber) {
+    fn count_forgotten_responses(&mut self, number: NodeNumber) {
         let Some(process) = self.pods.get_mut(&number).and_then(|pod| pod.node.as_mut()) else {
             return;
         };
@@ -122,9 +124,9 @@ impl Cluster {
             .node
             .raft()
             .map(|raft| raft.log().state().session_responses_forgotten());
-        if forgotten.is_some_and(|forgotten| forgotten > process.answers_forgotten) {
-            process.answers_forgotten = forgotten.unwrap_or_default();
-            self.count(Seen::AnswersForgotten);
+        if forgotten.is_some_and(|forgotten| forgotten > process.responses_forgotten) {
+            process.responses_forgotten = forgotten.unwrap_or_default();
+            self.count(CoveragePoint::AnswersForgotten);
         }
     }
 
@@ -137,10 +139,10 @@ impl Cluster {
         };
         let before = std::mem::replace(&mut process.reads, now);
         for _ in before.by_lease..now.by_lease {
-            self.count(Seen::ReadByLease);
+            self.count(CoveragePoint::ReadByLease);
         }
         for _ in before.by_round..now.by_round {
-            self.count(Seen::ReadByRound);
+            self.count(CoveragePoint::ReadByRound);
         }
     }
 
@@ -152,9 +154,9 @@ impl Cluster {
             .and_then(|process| process.node.raft());
         let leader = raft.filter(|raft| raft.role() == RaftRole::Leader);
         if let Some((raft, since)) = leader.and_then(|raft| Some((raft, raft.disk_behind_since()?))) {
-            let behind = self.shown(number) - since;
+            let behind = self.pod_time(number) - since;
             let timeout = raft.config().election_timeout_max;
-            self.judge(Invariants::leads_with_stalled_disk(number, behind, timeout));
+            self.record_check(InvariantChecker::leads_with_stalled_disk(number, behind, timeout));
         }
     }
 
@@ -174,7 +176,7 @@ impl Cluster {
             .and_then(|process| process.node.raft())
             .map_or(0, |raft| raft.log().replicated_state().sessions.len() as u64);
         let volume = self.options.volume_bytes;
-        self.judge(bounded(
+        self.record_check(bounded(
             "pending disk operations",
             pending,
             PENDING_DISK_OPERATIONS_MAX,
@@ -185,10 +187,10 @@ impl Cluster {
             sessions_max,
             ..
         } = self.options.bounds;
-        self.judge(bounded("sessions", sessions, sessions_max as u64));
+        self.record_check(bounded("sessions", sessions, sessions_max as u64));
         let memory_max = (recent_bytes_max + uncommitted_bytes_max + MEMORY_TOLERANCE_BYTES) as u64;
-        self.judge(bounded("bytes of the log in memory", memory, memory_max));
-        self.judge(bounded("bytes on a volume", used, volume));
+        self.record_check(bounded("bytes of the log in memory", memory, memory_max));
+        self.record_check(bounded("bytes on a volume", used, volume));
         self.observe_log_files(number);
         self.observe_log_bytes(number);
         self.observe_kept_log(number);
@@ -201,24 +203,25 @@ impl Cluster {
         let Some((process, raft)) = process.and_then(|process| Some((process, process.node.raft()?))) else {
             return;
         };
-        let is_limited = every > 0 && self.options.snapshot_every > 0 && self.options.history != History::All;
-        if !is_limited || self.options.faults.contains_key(&Fault::Membership) {
+        let is_limited =
+            every > 0 && self.options.snapshot_every > 0 && self.options.history != SimRetentionMode::All;
+        if !is_limited || self.options.faults.contains_key(&SimFault::Membership) {
             return;
         }
-        let found = process.node.status(self.shown(number)).retention.log_bytes;
+        let found = process.node.status(self.pod_time(number)).retention.log_bytes;
         let operation = (self.options.entry_bytes_max() + ENTRY_OVERHEAD_BYTES) as u64;
         let in_transit = (every / ENTRY_BYTES_MIN + 2) * operation;
         let limit = every * LOG_PER_SNAPSHOT + in_transit + raft.term().0 * TERM_BYTES;
-        self.judge(bounded("bytes of the log", found, limit));
+        self.record_check(bounded("bytes of the log", found, limit));
     }
 
     fn observe_kept_log(&mut self, number: NodeNumber) {
         let process = self.pods.get(&number).and_then(|pod| pod.node.as_ref());
-        let Some(status) = process.map(|process| process.node.status(self.shown(number))) else {
+        let Some(status) = process.map(|process| process.node.status(self.pod_time(number))) else {
             return;
         };
         if status.progress.iter().any(|member| member.log_kept_entries > 0) {
-            self.count(Seen::LogKeptForMember);
+            self.count(CoveragePoint::LogKeptForMember);
         }
     }
 
@@ -235,8 +238,8 @@ impl Cluster {
         };
         // A full disk, or a queue of operations, delays the release of segments. With all history, none is released.
         if pod.node_disk.pending() > 0
-            || self.options.faults.contains_key(&Fault::DiskFull)
-            || self.options.history == History::All
+            || self.options.faults.contains_key(&SimFault::DiskFull)
+            || self.options.history == SimRetentionMode::All
         {
             return;
         }
@@ -251,18 +254,18 @@ impl Cluster {
         let entries = log.last().index - log.base().position.index + 2 * every;
         let entry = (self.options.entry_bytes_max() + ENTRY_OVERHEAD_BYTES) as u64;
         let limit = entries * entry + self.options.volume_bytes / 16 * SPARE_SEGMENTS;
-        self.judge(bounded("bytes of log files", found as u64, limit));
+        self.record_check(bounded("bytes of log files", found as u64, limit));
     }
 }
 
 /// Passes the changes of a node to the invariants. Returns the last entry of the known log that is unchanged.
 fn observe_changes(
-    seen: &mut Invariants,
+    seen: &mut InvariantChecker,
     member: MemberId,
     number: NodeNumber,
     raft: &RaftReplica,
     times: &RangeInclusive<UnixMicros>,
-) -> Result<LogIndex, crate::verdict::Violation> {
+) -> Result<LogIndex, crate::violation::InvariantViolation> {
     let log = raft.log();
     let leads = raft.role() == RaftRole::Leader;
     if !leads {
@@ -273,14 +276,14 @@ fn observe_changes(
         seen.starts_from_snapshot(member, base.index, base.term)?;
     }
     if base.index != seen.base(member) {
-        seen.compacted(member, &seen_base(log))?;
+        seen.compacted(member, &observed_base(log))?;
     }
     let kept = unchanged_through(seen, member, log);
     if kept < seen.known(member).0 {
         seen.truncated(member, kept + 1)?;
     }
     for index in (kept + 1).through(log.last().index) {
-        seen.appended(member, &seen_entry(log, index))?;
+        seen.appended(member, &observed_entry(log, index))?;
         let own = log
             .entry(index)
             .filter(|entry| leads && entry.term == raft.term());
@@ -299,7 +302,7 @@ fn observe_changes(
     let last = log.last();
     let supports = raft.config().supported_levels;
     seen.replicated_state(member, last, supports, || {
-        seen_replicated_state(log.replicated_state())
+        observed_replicated_state(log.replicated_state())
     })?;
     let version = raft.configuration().version;
     let is_configuration = |entry: &LogEntry| matches!(entry.payload, Payload::Configuration(_));
@@ -317,7 +320,7 @@ fn observe_changes(
 }
 
 /// The last entry of the known log that is unchanged. An equal term is sufficient, as log matching has been checked.
-fn unchanged_through(seen: &Invariants, member: MemberId, log: &ReplicaLog) -> LogIndex {
+fn unchanged_through(seen: &InvariantChecker, member: MemberId, log: &ReplicaLog) -> LogIndex {
     let mut index = seen.known(member).0.min(log.last().index);
     while index > LogIndex(0) && log.term_at(index) != seen.known_term(member, index) {
         index = index - 1;
@@ -325,8 +328,8 @@ fn unchanged_through(seen: &Invariants, member: MemberId, log: &ReplicaLog) -> L
     index
 }
 
-fn seen_replicated_state(replicated_state: &ReplicatedState) -> SeenState {
-    SeenState {
+fn observed_replicated_state(replicated_state: &ReplicatedState) -> ObservedReplicatedState {
+    ObservedReplicatedState {
         feature_level: replicated_state.feature_level,
         attributes: (replicated_state.attributes_from, replicated_state.attributes_hash),
         time: replicated_state.time,
@@ -341,9 +344,9 @@ fn seen_replicated_state(replicated_state: &ReplicatedState) -> SeenState {
     }
 }
 
-fn seen_base(log: &ReplicaLog) -> SeenBase {
+fn observed_base(log: &ReplicaLog) -> ObservedLogBase {
     let base = log.base();
-    SeenBase {
+    ObservedLogBase {
         index: base.position.index,
         term: base.position.term,
         operation_index: base.operation_index,
@@ -351,12 +354,12 @@ fn seen_base(log: &ReplicaLog) -> SeenBase {
     }
 }
 
-fn seen_entry(log: &ReplicaLog, index: LogIndex) -> SeenEntry {
+fn observed_entry(log: &ReplicaLog, index: LogIndex) -> ObservedLogEntry {
     let entry = log.entry(index).expect("new entries are in memory");
     let mut session = entry
         .session()
         .map(|stamp| (stamp.client_id.clone(), stamp.sequence));
-    let mut seen = |data: Bytes| SeenOperation {
+    let mut seen = |data: Bytes| ObservedOperation {
         data,
         session: session.take(),
     };
@@ -368,7 +371,7 @@ fn seen_entry(log: &ReplicaLog, index: LogIndex) -> SeenEntry {
         ),
         _ => (Vec::new(), None),
     };
-    SeenEntry {
+    ObservedLogEntry {
         index,
         term: entry.term,
         previous_term: log.term_at(index - 1).unwrap_or(Term(0)),
@@ -391,11 +394,11 @@ fn seen_entry(log: &ReplicaLog, index: LogIndex) -> SeenEntry {
 
 /// Passes the recovered log of a restarted node to the invariants.
 pub(super) fn observe_restart(
-    seen: &mut Invariants,
+    seen: &mut InvariantChecker,
     member: MemberId,
     raft: &RaftReplica,
     is_aware: bool,
-) -> Verdict {
+) -> InvariantResult {
     let log = raft.log();
     // Entries in snapshots are checked with the next observation.
     let kept = unchanged_through(seen, member, log).max(log.base().position.index);
@@ -405,7 +408,7 @@ pub(super) fn observe_restart(
         if log.entry(index).is_none() {
             break;
         }
-        seen.recovered(member, &seen_entry(log, index))?;
+        seen.recovered(member, &observed_entry(log, index))?;
     }
     Ok(())
 }

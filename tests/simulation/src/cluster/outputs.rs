@@ -7,11 +7,11 @@ use raftlog_replicate_log::OutputBatch;
 use raftlog_replicator::core::ReplicatorCoreEvent;
 use rand::RngExt;
 
-use super::Cluster;
-use crate::coverage::Seen;
+use super::SimCluster;
+use crate::coverage::CoveragePoint;
 use crate::options::OUTPUTS_MAX;
 
-impl Cluster {
+impl SimCluster {
     /// The driver passes on the number of the newest output.
     pub(super) fn report_outputs(&mut self, number: NodeNumber) {
         let has_outputs = self.options.outputs;
@@ -22,10 +22,10 @@ impl Cluster {
         }
     }
 
-    /// The state machine answers with some of its outputs.
-    pub(super) fn answer_with_outputs(&mut self, number: NodeNumber, after: u64) {
+    /// The state machine responds with some of its outputs.
+    pub(super) fn respond_with_outputs(&mut self, number: NodeNumber, after: u64) {
         let count = self.random.random_range(1..=OUTPUTS_MAX);
-        self.count(Seen::OutputsFetched);
+        self.count(CoveragePoint::OutputsFetched);
         let pod = self.pod(number);
         if let Some(replicator) = &mut pod.replicator {
             let outputs = OutputBatch::new(after, pod.machine.state.outputs(after, count));
@@ -38,7 +38,7 @@ impl Cluster {
         if !self.options.outputs || self.latest_raft()?.committed_feature_level() < FeatureLevel::OUTPUTS {
             return None;
         }
-        let members = self.core.iter().filter(|&&number| self.belongs(number));
+        let members = self.live_pods.iter().filter(|&&number| self.belongs(number));
         let last = members
             .map(|number| self.pods[number].machine.state.last_output)
             .max()?;

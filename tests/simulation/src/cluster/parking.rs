@@ -18,11 +18,11 @@ use raftlog_replicator::core::{
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
-use super::{Cluster, violation};
-use crate::coverage::Seen;
-use crate::happening::{Happening, Target};
-use crate::parking::Book;
-use crate::verdict::demand;
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
+use crate::parking::ParkingChecker;
+use crate::violation::check_invariant;
 
 /// An executor parks no more than this many operations.
 const PARKED_MAX: usize = 24;
@@ -31,12 +31,12 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// An executor, from its takeover until it is revoked or killed.
 #[derive(Debug, Default)]
-pub(crate) struct Turn {
+pub(crate) struct SimParkingExecutor {
     /// Identifies its timer.
     number: u64,
     term: Option<Term>,
     parked: BTreeSet<OperationIndex>,
-    /// Operations that it passes when a run has them: all that were parked, dropped or skipped.
+    /// Operations that the executor ignores when it gets them again: all that were parked, dropped or skipped.
     passed: BTreeSet<OperationIndex>,
     may_park: bool,
     is_loading: bool,
@@ -44,19 +44,19 @@ pub(crate) struct Turn {
     drops: BTreeMap<ExecutorCommandId, OperationIndex>,
 }
 
-impl Turn {
+impl SimParkingExecutor {
     pub(super) fn has_parked(&self) -> bool {
         !self.parked.is_empty()
     }
 }
 
-impl Cluster {
-    fn book(&mut self, number: NodeNumber) -> &mut Book {
+impl SimCluster {
+    fn parking_checker(&mut self, number: NodeNumber) -> &mut ParkingChecker {
         let owner = if self.options.execute_on_leader { 0 } else { number };
-        self.books.entry(owner).or_default()
+        self.parking_checkers.entry(owner).or_default()
     }
 
-    fn tell_replicator(&mut self, number: NodeNumber, event: ReplicatorCoreEvent) {
+    fn notify_replicator(&mut self, number: NodeNumber, event: ReplicatorCoreEvent) {
         if let Some(replicator) = &mut self.pod(number).replicator {
             replicator.handle(event);
         }
@@ -68,7 +68,7 @@ impl Cluster {
                 changes,
                 ..SchedulerReport::default()
             };
-            self.tell_replicator(
+            self.notify_replicator(
                 number,
                 ReplicatorCoreEvent::Executor(ExecutorEvent::Report(report)),
             );
@@ -76,17 +76,17 @@ impl Cluster {
     }
 
     /// Carries out an effect of the replicator that concerns parked operations.
-    pub(super) fn carry_out_parking(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
+    pub(super) fn handle_parking_effect(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
             ReplicatorCoreEffect::Parking(stream, report) => {
-                self.say_to_node(number, stream, FromReplicator::Parking(report));
+                self.send_to_node(number, stream, FromReplicator::Parking(report));
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver {
                 takeover,
                 leader_term,
             }) => self.take_over(number, takeover, leader_term),
             ReplicatorCoreEffect::Executor(ExecutorRequest::MayPark(may_park)) => {
-                if let Some(turn) = &mut self.pod(number).turn {
+                if let Some(turn) = &mut self.pod(number).parking_executor {
                     turn.may_park = may_park;
                 }
             }
@@ -97,21 +97,21 @@ impl Cluster {
                 self.apply_command(number, id, &command)
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::Decided(decided)) => {
-                if let Some(term) = self.pod(number).turn.as_ref().map(|turn| turn.term) {
+                if let Some(term) = self.pod(number).parking_executor.as_ref().map(|turn| turn.term) {
                     for (index, _) in decided {
-                        self.book(number).confirmed(index, term);
+                        self.parking_checker(number).confirmed(index, term);
                     }
                 }
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::CommandResult(id, result)) => {
                 let dropped = self
                     .pod(number)
-                    .turn
+                    .parking_executor
                     .as_mut()
                     .and_then(|turn| Some((turn.drops.remove(&id)?, turn.term)));
                 if let (Some((index, term)), Ok(_)) = (dropped, result) {
-                    self.count(Seen::DropConfirmed);
-                    self.book(number).confirmed(index, term);
+                    self.count(CoveragePoint::DropConfirmed);
+                    self.parking_checker(number).confirmed(index, term);
                 }
             }
             other => unreachable!("{other:?} does not concern parked operations"),
@@ -123,34 +123,39 @@ impl Cluster {
             return;
         };
         let executed = replicator.progress().executed_index;
-        let verdict = self.book(number).taken_over(number, &takeover, term, executed);
-        self.judge(verdict);
+        let verdict = self
+            .parking_checker(number)
+            .taken_over(number, &takeover, term, executed);
+        self.record_check(verdict);
         let parked: BTreeSet<_> = takeover.parked.iter().map(|entry| entry.index).collect();
         if !parked.is_empty() {
-            self.count(Seen::ParkedTakenOver);
+            self.count(CoveragePoint::ParkedTakenOver);
         }
-        self.pod(number).turn = Some(Turn {
+        self.pod(number).parking_executor = Some(SimParkingExecutor {
             number: self.events,
             term,
             passed: parked.iter().copied().chain(takeover.settled).collect(),
             parked,
             may_park: takeover.may_park,
-            ..Turn::default()
+            ..SimParkingExecutor::default()
         });
-        self.attend_to_parked_soon(number, self.events);
+        self.process_parked_soon(number, self.events);
     }
 
-    fn attend_to_parked_soon(&mut self, number: NodeNumber, turn: u64) {
+    fn process_parked_soon(&mut self, number: NodeNumber, turn: u64) {
         let at = self.soon(Duration::from_secs(if self.has_healed() { 1 } else { 8 }));
-        let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
-        self.agenda.add(at, target, Happening::AttendToParked(turn));
+        let target = SimEventTarget::Replicator(number, Some(self.pods[&number].replicator_incarnation));
+        self.event_queue.add(at, target, SimEvent::ProcessParked(turn));
     }
 
     /// Retries a few parked operations, or lets an administrator drop one.
-    pub(super) fn attend_to_parked(&mut self, number: NodeNumber, turn_number: u64) {
+    pub(super) fn process_parked(&mut self, number: NodeNumber, turn_number: u64) {
         let drops = self.one_in(4);
         let id = ExecutorCommandId(self.events);
-        let turn = self.pods.get_mut(&number).and_then(|pod| pod.turn.as_mut());
+        let turn = self
+            .pods
+            .get_mut(&number)
+            .and_then(|pod| pod.parking_executor.as_mut());
         let Some(turn) = turn.filter(|turn| turn.number == turn_number) else {
             return;
         };
@@ -161,7 +166,7 @@ impl Cluster {
             .sample(&mut self.random, if drops { 1 } else { 4 });
         chosen.sort_unstable();
         if drops && !chosen.is_empty() {
-            self.tell_replicator(
+            self.notify_replicator(
                 number,
                 ReplicatorCoreEvent::Executor(ExecutorEvent::Command(
                     id,
@@ -169,17 +174,17 @@ impl Cluster {
                 )),
             );
         } else if !chosen.is_empty() && !std::mem::replace(&mut turn.is_loading, true) {
-            self.tell_replicator(
+            self.notify_replicator(
                 number,
                 ReplicatorCoreEvent::Executor(ExecutorEvent::LoadParked(chosen)),
             );
         }
-        self.attend_to_parked_soon(number, turn_number);
+        self.process_parked_soon(number, turn_number);
     }
 
     fn apply_command(&mut self, number: NodeNumber, id: ExecutorCommandId, command: &ExecutorAdminCommand) {
         let (ExecutorAdminCommand::Drop(ParkedOperationSelection::Indexes(indexes)), Some(turn)) =
-            (command, &mut self.pod(number).turn)
+            (command, &mut self.pod(number).parking_executor)
         else {
             return;
         };
@@ -187,7 +192,7 @@ impl Cluster {
         let mut report = SchedulerReport::default();
         if turn.parked.remove(&index) {
             turn.drops.insert(id, index);
-            self.book(number).closed(index);
+            self.parking_checker(number).closed(index);
             report.changes.push(SchedulerParkingChange::Dropped(index));
             report.responses.push((id, Ok(1)));
         } else {
@@ -195,7 +200,7 @@ impl Cluster {
                 .responses
                 .push((id, Err(ExecutorCommandRejection::NotParked(index))));
         }
-        self.tell_replicator(
+        self.notify_replicator(
             number,
             ReplicatorCoreEvent::Executor(ExecutorEvent::Report(report)),
         );
@@ -206,13 +211,13 @@ impl Cluster {
         for operation in operations {
             let index = operation.index;
             let verdict = self.invariants.acknowledged(&operation.data, index);
-            self.judge(verdict);
-            self.judge_attributes(&operation);
+            self.record_check(verdict);
+            self.check_attributes(&operation);
             let succeeds = self.has_healed() || self.one_in(3);
             let status = self.any_status();
             let Some(turn) = self
                 .pod(number)
-                .turn
+                .parking_executor
                 .as_mut()
                 .filter(|turn| turn.parked.contains(&index))
             else {
@@ -220,14 +225,14 @@ impl Cluster {
             };
             if succeeds {
                 turn.parked.remove(&index);
-                self.book(number).delivered(index);
-                self.count(Seen::ParkedDelivered);
+                self.parking_checker(number).delivered(index);
+                self.count(CoveragePoint::ParkedDelivered);
                 changes.push(SchedulerParkingChange::Executed(index));
             } else {
                 changes.push(SchedulerParkingChange::Status { index, status });
             }
         }
-        if let Some(turn) = &mut self.pod(number).turn {
+        if let Some(turn) = &mut self.pod(number).parking_executor {
             turn.is_loading = false;
         }
         self.report_changes(number, changes);
@@ -250,7 +255,7 @@ impl Cluster {
     ) -> Option<SchedulerParkingChange> {
         if !self.options.parks
             || self.pods[&number]
-                .turn
+                .parking_executor
                 .as_ref()?
                 .passed
                 .contains(&operation.index)
@@ -260,12 +265,12 @@ impl Cluster {
         let index = operation.index;
         let fails = !self.has_healed() && self.one_in(6);
         if fails && self.one_in(20) {
-            self.book(number).closed(index);
+            self.parking_checker(number).closed(index);
             return Some(SchedulerParkingChange::Skipped(index));
         }
         let parked = if fails { self.park(number, operation) } else { None };
         if parked.is_none() {
-            self.book(number).delivered(index);
+            self.parking_checker(number).delivered(index);
         }
         parked
     }
@@ -282,52 +287,52 @@ impl Cluster {
     fn park(&mut self, number: NodeNumber, operation: &LogOperation) -> Option<SchedulerParkingChange> {
         let index = operation.index;
         let status = self.any_status();
-        let turn = self.pod(number).turn.as_mut()?;
+        let turn = self.pod(number).parking_executor.as_mut()?;
         if !turn.may_park || turn.parked.len() >= PARKED_MAX || !turn.passed.insert(index) {
             return None;
         }
         turn.parked.insert(index);
-        self.count(Seen::Parked);
-        self.book(number).parked(index);
+        self.count(CoveragePoint::Parked);
+        self.parking_checker(number).parked(index);
         if self.options.execute_on_leader {
-            self.book(number).owe(index);
+            self.parking_checker(number).require_parked(index);
         }
         let operation = operation.clone();
         Some(SchedulerParkingChange::Parked { operation, status })
     }
 
     /// Checks what a replicator would tell clients, after it has reported progress.
-    pub(super) fn judge_parked(&mut self, number: NodeNumber) {
+    pub(super) fn check_parked(&mut self, number: NodeNumber) {
         let pod = &self.pods[&number];
         let (Some(replicator), true) = (&pod.replicator, self.options.parks) else {
             return;
         };
         let progress = replicator.progress();
         let owner = if self.options.execute_on_leader { 0 } else { number };
-        let book = self.books.entry(owner).or_default();
+        let book = self.parking_checkers.entry(owner).or_default();
         // A replicator that executes for itself may lose what is not durable, and skip it with a snapshot.
         for &index in pod
-            .turn
+            .parking_executor
             .iter()
             .flat_map(|turn| turn.parked.range(..=progress.durable_executed_index))
         {
-            book.owe(index);
+            book.require_parked(index);
         }
         let wrong = book
             .undelivered(progress.executed_index)
             .find(|&index| replicator.parking().cause(index).is_none());
-        self.judge(demand(wrong.is_none(), "only executed operations are reported as executed", || {
+        self.record_check(check_invariant(wrong.is_none(), "only executed operations are reported as executed", || {
             format!("replicator {number} reports operation {wrong:?} as executed, but it was parked, dropped or skipped")
         }));
     }
 
     pub(super) fn copies_missing(&mut self, number: NodeNumber, last: OperationIndex) {
         let what = format!("replicator {number} executes without a copy of the parked operation {last}");
-        self.judge(violation("no parked operation is lost", what));
+        self.record_check(violation("no parked operation is lost", what));
     }
 
     /// Sends a snapshot of an executor without state, in several chunks if it has parked operations.
-    pub(super) fn say_snapshot(
+    pub(super) fn send_executor_snapshot(
         &mut self,
         number: NodeNumber,
         stream: ReplicatorStreamId,
@@ -336,7 +341,7 @@ impl Cluster {
         let (mut state, chunk_bytes) = match snapshot.state {
             ExecutorSnapshotState::Whole(state) => (state, usize::MAX),
             ExecutorSnapshotState::Parked { head, file, bytes } => {
-                self.count(Seen::ParkedInSnapshot);
+                self.count(CoveragePoint::ParkedInSnapshot);
                 let file = self.pods[&number]
                     .replicator_disk
                     .content
@@ -363,7 +368,7 @@ impl Cluster {
                 offset,
                 data,
             };
-            self.say_to_node(number, stream, FromReplicator::Snapshot(chunk));
+            self.send_to_node(number, stream, FromReplicator::Snapshot(chunk));
             offset = next;
         }
     }

@@ -16,20 +16,20 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::observe::observe_restart;
-use super::{Cluster, violation};
-use crate::coverage::Seen;
-use crate::disk::Corruption;
-use crate::happening::{Happening, Target};
-use crate::options::History;
-use crate::pod::{NodeProcess, Stream};
-use crate::verdict::malformed_message;
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
+use crate::disk::SimDiskCorruption;
+use crate::event::{SimEvent, SimEventTarget};
+use crate::options::SimRetentionMode;
+use crate::pod::{SimNodeProcess, SimReplicatorStream};
+use crate::violation::malformed_message;
 
 /// The smallest size of a segment.
 const SHORT_SEGMENT_BYTES: u64 = 2 << 20;
 
 /// A process of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Process {
+pub(crate) enum PodProcessKind {
     Node,
     Replicator,
 }
@@ -38,26 +38,26 @@ pub(super) fn address(number: NodeNumber) -> String {
     format!("node{number}:5001")
 }
 
-impl Cluster {
+impl SimCluster {
     /// Schedules the start of both processes of a pod.
     pub(super) fn start_soon(&mut self, number: NodeNumber, max: Duration) {
-        for process in [Process::Node, Process::Replicator] {
+        for process in [PodProcessKind::Node, PodProcessKind::Replicator] {
             self.start_one_soon(number, process, max);
         }
     }
 
-    pub(super) fn start_one_soon(&mut self, number: NodeNumber, process: Process, max: Duration) {
+    pub(super) fn start_one_soon(&mut self, number: NodeNumber, process: PodProcessKind, max: Duration) {
         let at = self.soon(max);
         let target = match process {
-            Process::Node => Target::Node(number, None),
-            Process::Replicator => Target::Replicator(number, None),
+            PodProcessKind::Node => SimEventTarget::Node(number, None),
+            PodProcessKind::Replicator => SimEventTarget::Replicator(number, None),
         };
-        self.agenda.add(at, target, Happening::Start);
+        self.event_queue.add(at, target, SimEvent::Start);
     }
 
     pub(super) fn start_node(&mut self, number: NodeNumber) {
-        let now = self.shown(number);
-        if self.pods[&number].node.is_some() || self.pods[&number].is_given_up {
+        let now = self.pod_time(number);
+        if self.pods[&number].node.is_some() || self.pods[&number].is_abandoned {
             return;
         }
         self.forge(number);
@@ -69,29 +69,29 @@ impl Cluster {
         match NodeCore::open(config, &mut pod.node_disk.content, now, random) {
             Ok(node) => {
                 if let Some(version) = node.removed_by() {
-                    return self.moves_aside(number, version);
+                    return self.restart_removed_node(number, version);
                 }
-                pod.node_life += 1;
+                pod.node_incarnation += 1;
                 let suspect = node.raft().is_some_and(|raft| raft.is_suspect());
                 let member = node.member_id();
                 let waits = node.raft().is_none() && pod.has_formed;
                 pod.member = Some(member);
-                pod.node = Some(NodeProcess {
+                pod.node = Some(SimNodeProcess {
                     node,
                     tick_at: MonotonicTime::NEVER,
                     was_suspect: suspect,
                     reads: ReadIndexCounts::default(),
-                    answers_forgotten: 0,
+                    responses_forgotten: 0,
                     subjects: 0,
                 });
-                self.count(Seen::NodeStarted);
+                self.count(CoveragePoint::NodeStarted);
                 if suspect {
-                    self.count(Seen::NodeSuspect);
+                    self.count(CoveragePoint::NodeSuspect);
                 }
                 if waits {
-                    self.count(Seen::NodeWaits);
+                    self.count(CoveragePoint::NodeWaits);
                 }
-                self.tell(|| {
+                self.trace_line(|| {
                     format!(
                         "node {number} starts as member {member}{}",
                         if suspect { ", suspect" } else { "" }
@@ -101,26 +101,26 @@ impl Cluster {
                 let supports = self.pods[&number].supports;
                 self.invariants.runs_version(member, supports);
                 let is_aware = match corruption {
-                    Corruption::None => false,
-                    Corruption::Evident => suspect,
-                    Corruption::LooksUnwritten => true,
+                    SimDiskCorruption::None => false,
+                    SimDiskCorruption::Detectable => suspect,
+                    SimDiskCorruption::LooksUnwritten => true,
                 };
                 if self.pods[&number].forged.is_none() {
                     self.node_restarted(number, is_aware);
                 }
-                self.show_wall_clock(number);
+                self.report_wall_clock(number);
                 self.settle(number);
                 self.crash_again(number);
             }
             Err(error) if self.is_too_old(number, &error.to_string()) => {
-                self.tell(|| format!("node {number} refuses its directory: {error}"));
+                self.trace_line(|| format!("node {number} refuses its directory: {error}"));
                 self.upgrade_soon(number);
             }
             // A forged log may contradict a snapshot.
-            Err(error) if corruption > Corruption::None || forged => {
-                self.node_refused(number, &error.to_string());
+            Err(error) if corruption > SimDiskCorruption::None || forged => {
+                self.node_rejected(number, &error.to_string());
             }
-            Err(error) => self.could_not_start(number, Process::Node, &error.to_string()),
+            Err(error) => self.could_not_start(number, PodProcessKind::Node, &error.to_string()),
         }
     }
 
@@ -160,7 +160,7 @@ impl Cluster {
             planted: self.options.planted,
             feature_level_delay: self.options.feature_level_delay,
             bootstrap_wait: self.options.founding_wait,
-            retain_all: self.pods[&number].retaining.contains(&Process::Node),
+            retain_all: self.pods[&number].retaining.contains(&PodProcessKind::Node),
         }
     }
 
@@ -169,10 +169,10 @@ impl Cluster {
         let supports = self.pods[&number].supports;
         // A cluster that keeps its history stays at the lower of these levels until a command raises it.
         let levels = [FeatureLevel::AUTOMATIC_WITH_HISTORY, FeatureLevel::LATEST];
-        let mut refusals = levels.into_iter().filter_map(|level| supports.check(level).err());
-        let is_too_old = refusals.any(|refusal| why.contains(&refusal.to_string()));
+        let mut rejections = levels.into_iter().filter_map(|level| supports.check(level).err());
+        let is_too_old = rejections.any(|rejection| why.contains(&rejection.to_string()));
         if is_too_old {
-            self.count(Seen::VersionRefused);
+            self.count(CoveragePoint::VersionRejected);
         }
         is_too_old
     }
@@ -185,35 +185,35 @@ impl Cluster {
         let member = process.node.member_id();
         let known = self.invariants.known(process.node.member_id()).0;
         if raft.log().last().index < known {
-            self.coverage.count(Seen::LogShortened);
+            self.coverage.count(CoveragePoint::LogShortened);
         }
         let verdict = observe_restart(&mut self.invariants, member, raft, is_aware);
-        self.judge(verdict);
+        self.record_check(verdict);
     }
 
-    fn node_refused(&mut self, number: NodeNumber, why: &str) {
-        self.count(Seen::NodeRefused);
-        self.tell(|| format!("node {number} refuses its directory: {why}"));
-        self.give_up_directory(number);
+    fn node_rejected(&mut self, number: NodeNumber, why: &str) {
+        self.count(CoveragePoint::NodeRejected);
+        self.trace_line(|| format!("node {number} refuses its directory: {why}"));
+        self.discard_directory(number);
     }
 
     /// Replaces a corrupt directory with an empty directory, or leaves the pod stopped.
-    pub(super) fn give_up_directory(&mut self, number: NodeNumber) {
+    pub(super) fn discard_directory(&mut self, number: NodeNumber) {
         if self.random.random_bool(0.5) && !self.has_healed() {
             self.wipe_node(number);
-            self.start_one_soon(number, Process::Node, Duration::from_secs(30));
+            self.start_one_soon(number, PodProcessKind::Node, Duration::from_secs(30));
         } else {
-            self.pod(number).is_given_up = true;
+            self.pod(number).is_abandoned = true;
         }
     }
 
     /// Retries the start if the disk is full. Any other error is a violation.
-    fn could_not_start(&mut self, number: NodeNumber, process: Process, why: &str) {
+    fn could_not_start(&mut self, number: NodeNumber, process: PodProcessKind, why: &str) {
         if why.contains("(Full)") {
             self.start_one_soon(number, process, Duration::from_secs(5));
         } else {
             let what = format!("{process:?} {number} does not start: {why}");
-            self.judge(violation("processes restart", what));
+            self.record_check(violation("processes restart", what));
         }
     }
 
@@ -222,11 +222,11 @@ impl Cluster {
         let planted = self.options.planted;
         // Little is kept for clients, so that logs are compacted.
         let (trailing_bytes, segment_bytes) = match self.options.history {
-            History::Short => (Some(0), Some(SHORT_SEGMENT_BYTES)),
-            History::All => (Some(0), None),
-            History::Long => (Some(self.options.volume_bytes / 16), None),
+            SimRetentionMode::Short => (Some(0), Some(SHORT_SEGMENT_BYTES)),
+            SimRetentionMode::All => (Some(0), None),
+            SimRetentionMode::Long => (Some(self.options.volume_bytes / 16), None),
         };
-        let retain_all = self.pods[&number].retaining.contains(&Process::Replicator);
+        let retain_all = self.pods[&number].retaining.contains(&PodProcessKind::Replicator);
         let chunk_operations = self.options.chunk_operations;
         let executing_operations_max = self.options.executing_max;
         let parks = self.options.parks;
@@ -270,7 +270,7 @@ impl Cluster {
     }
 
     pub(super) fn start_replicator(&mut self, number: NodeNumber) {
-        if self.pods[&number].replicator.is_some() || self.pods[&number].is_given_up {
+        if self.pods[&number].replicator.is_some() || self.pods[&number].is_abandoned {
             return;
         }
         let mut random = ChaCha8Rng::from_rng(&mut self.random);
@@ -279,19 +279,19 @@ impl Cluster {
         let corrupt = pod.replicator_disk.is_corrupt();
         match ReplicatorCore::open(config, &mut pod.replicator_disk.content, &mut random) {
             Ok(replicator) => {
-                pod.replicator_life += 1;
+                pod.replicator_incarnation += 1;
                 pod.replicator = Some(replicator);
-                self.count(Seen::ReplicatorStarted);
+                self.count(CoveragePoint::ReplicatorStarted);
                 self.settle(number);
                 self.attach_soon(number, Duration::from_millis(500));
             }
             Err(error) if corrupt => {
-                self.count(Seen::ReplicatorRefused);
-                self.tell(|| format!("replicator {number} refuses its directory: {error}"));
+                self.count(CoveragePoint::ReplicatorRejected);
+                self.trace_line(|| format!("replicator {number} refuses its directory: {error}"));
                 self.wipe_replicator(number);
-                self.start_one_soon(number, Process::Replicator, Duration::from_secs(5));
+                self.start_one_soon(number, PodProcessKind::Replicator, Duration::from_secs(5));
             }
-            Err(error) => self.could_not_start(number, Process::Replicator, &error.to_string()),
+            Err(error) => self.could_not_start(number, PodProcessKind::Replicator, &error.to_string()),
         }
     }
 
@@ -305,7 +305,7 @@ impl Cluster {
         }
         self.to_inspect.insert(number);
         if pod.node_disk.abandon(power_fails, &mut self.random) {
-            self.coverage.count(Seen::SectorsDisordered);
+            self.coverage.count(CoveragePoint::SectorsDisordered);
         }
         self.close_stream(number);
         for other in self.numbers().filter(|&other| other != number) {
@@ -322,9 +322,9 @@ impl Cluster {
         }
         self.to_inspect.insert(number);
         if pod.replicator_disk.abandon(power_fails, &mut self.random) {
-            self.coverage.count(Seen::SectorsDisordered);
+            self.coverage.count(CoveragePoint::SectorsDisordered);
         }
-        self.execution_breaks_off(number);
+        self.abort_execution(number);
         self.close_stream(number);
     }
 
@@ -338,16 +338,16 @@ impl Cluster {
         let pod = self.pod(number);
         pod.suspended = None;
         // The clock of a pod starts with its host.
-        pod.clock = crate::clock::Clock::new(now, shown, rate);
+        pod.clock = crate::clock::SimClock::new(now, shown, rate);
     }
 
     /// Ends the stream between node and replicator, and notifies the processes that are running.
     pub(super) fn close_stream(&mut self, number: NodeNumber) {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let pod = self.pod(number);
-        let Stream { id, .. } = std::mem::take(&mut pod.stream);
+        let SimReplicatorStream { id, .. } = std::mem::take(&mut pod.stream);
         if let Some(stream) = id {
-            self.invariants.leads_no_more(number);
+            self.invariants.leadership_ended(number);
             self.control_consumers(number, ConsumersControl::End);
             let pod = self.pod(number);
             if let Some(process) = &mut pod.node {
@@ -369,8 +369,8 @@ impl Cluster {
         for (number, peer) in [(one, other), (other, one)] {
             let pod = &self.pods[&number];
             if pod.node.is_some() {
-                let target = Target::Node(number, Some(pod.node_life));
-                self.agenda.add(known_at, target, Happening::LinkBroken(peer));
+                let target = SimEventTarget::Node(number, Some(pod.node_incarnation));
+                self.event_queue.add(known_at, target, SimEvent::LinkBroken(peer));
             }
         }
     }
@@ -379,7 +379,7 @@ impl Cluster {
     pub(super) fn connect(&mut self, number: NodeNumber) {
         self.last_stream += 1;
         let stream = ReplicatorStreamId(self.last_stream);
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let pod = self.pod(number);
         pod.stream.connecting = false;
         let (None, Some(process), Some(replicator)) = (pod.stream.id, &mut pod.node, &mut pod.replicator)
@@ -398,7 +398,7 @@ impl Cluster {
         };
         let hello = match NodeHandshake::decode(&hello.encode()) {
             Ok(hello) => hello,
-            Err(malformed) => return self.judge(malformed_message(number, malformed)),
+            Err(malformed) => return self.record_check(malformed_message(number, malformed)),
         };
         pod.stream.id = Some(stream);
         process
@@ -410,7 +410,7 @@ impl Cluster {
     /// Carries out the outputs of both processes of a pod until there are none.
     pub(super) fn settle(&mut self, number: NodeNumber) {
         loop {
-            let now = self.shown(number);
+            let now = self.pod_time(number);
             let pod = self.pod(number);
             let outputs = pod
                 .node
@@ -428,26 +428,26 @@ impl Cluster {
                 break;
             }
             // An output may stop the process.
-            let lives = self.lives(number);
+            let lives = self.incarnations(number);
             for output in outputs {
-                if self.lives(number).0 == lives.0 {
-                    self.carry_out(number, output);
+                if self.incarnations(number).0 == lives.0 {
+                    self.handle_node_output(number, output);
                 }
             }
             for effect in effects {
-                if self.lives(number).1 == lives.1 {
-                    self.carry_out_of_replicator(number, effect);
+                if self.incarnations(number).1 == lives.1 {
+                    self.handle_replicator_effect(number, effect);
                 }
             }
         }
         self.schedule(number);
     }
 
-    fn lives(&self, number: NodeNumber) -> (Option<u64>, Option<u64>) {
+    fn incarnations(&self, number: NodeNumber) -> (Option<u64>, Option<u64>) {
         let pod = &self.pods[&number];
         (
-            pod.node.as_ref().map(|_| pod.node_life),
-            pod.replicator.as_ref().map(|_| pod.replicator_life),
+            pod.node.as_ref().map(|_| pod.node_incarnation),
+            pod.replicator.as_ref().map(|_| pod.replicator_incarnation),
         )
     }
 
@@ -455,8 +455,8 @@ impl Cluster {
         let now = self.now;
         let pod = self.pod(number);
         let Some(process) = &mut pod.node else { return };
-        let target = Target::Node(number, Some(pod.node_life));
-        let deadline = pod.clock.when(process.node.deadline()).max(now);
+        let target = SimEventTarget::Node(number, Some(pod.node_incarnation));
+        let deadline = pod.clock.true_time_of(process.node.deadline()).max(now);
         let is_earlier = deadline < process.tick_at;
         if is_earlier {
             process.tick_at = deadline;
@@ -469,14 +469,14 @@ impl Cluster {
             && !pod.stream.connecting;
         pod.stream.connecting |= connects;
         if is_earlier {
-            self.agenda.add(deadline, target, Happening::Tick);
+            self.event_queue.add(deadline, target, SimEvent::Tick);
         }
         if repaired {
-            self.count(Seen::NodeRepaired);
+            self.count(CoveragePoint::NodeRepaired);
         }
         if connects {
             let at = self.soon(Duration::from_millis(50));
-            self.agenda.add(at, target, Happening::Connect);
+            self.event_queue.add(at, target, SimEvent::Connect);
         }
     }
 }

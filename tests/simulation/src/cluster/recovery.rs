@@ -23,8 +23,8 @@ use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Cluster, violation};
-use crate::coverage::Seen;
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
 use crate::durable::{DurableLog, DurableNode, after_power_failure};
 use crate::secrets;
 
@@ -34,14 +34,14 @@ const ROUNDS_MAX: u32 = 2_000;
 
 /// The directory of a node after a crash.
 #[derive(Debug)]
-pub(super) struct Survivor {
+pub(super) struct SurvivingNodeDisk {
     pub(super) number: NodeNumber,
     pub(super) disk: MemoryDisk,
     pub(super) contents: DurableNode,
 }
 
 /// The recovered node and its replicator. Their disks take no time, and the executor does nothing.
-struct Pair {
+struct SimRecoveredMember {
     node: NodeCore,
     node_disk: MemoryDisk,
     config: ReplicatorCoreConfig,
@@ -52,7 +52,7 @@ struct Pair {
     random: ChaCha8Rng,
 }
 
-impl Cluster {
+impl SimCluster {
     pub(super) fn recover_survivor(&mut self) {
         let Some(survivor) = self.survivor.take().filter(|_| self.violation.is_none()) else {
             return;
@@ -62,15 +62,15 @@ impl Cluster {
             && !self.has_lost_history(number)
             && let Err(error) = self.recover(survivor)
         {
-            self.judge(violation(
+            self.record_check(violation(
                 "a recovery keeps the history",
                 format!("pod {number}: {error}"),
             ));
         }
     }
 
-    fn recover(&mut self, survivor: Survivor) -> anyhow::Result<()> {
-        let Survivor {
+    fn recover(&mut self, survivor: SurvivingNodeDisk) -> anyhow::Result<()> {
+        let SurvivingNodeDisk {
             number,
             disk: mut node_disk,
             contents,
@@ -89,7 +89,7 @@ impl Cluster {
             ..self.node_config(number)
         };
         let config = self.replicator_config(number);
-        let mut pair = Pair {
+        let mut pair = SimRecoveredMember {
             node: NodeCore::open(
                 node_config,
                 &mut node_disk,
@@ -131,41 +131,41 @@ impl Cluster {
             );
         }
         if expected.iter().any(|operation| operation.is_erased) {
-            self.count(Seen::RecoveredWithStubs);
+            self.count(CoveragePoint::RecoveredWithStubs);
             self.finish_erasures(&mut pair, &expected)?;
         }
         if before.last() > last {
-            self.count(Seen::RecoveredBehindReplicator);
+            self.count(CoveragePoint::RecoveredBehindReplicator);
         }
         Ok(())
     }
 
-    /// The replicator has to remove the data of all its stubs, and the node those of the erasures that the new cluster has.
-    fn finish_erasures(&self, pair: &mut Pair, history: &[LogOperation]) -> anyhow::Result<()> {
+    /// The replicator has to remove the data of all its tombstones, and the node those of the erasures that the new cluster has.
+    fn finish_erasures(&self, pair: &mut SimRecoveredMember, history: &[LogOperation]) -> anyhow::Result<()> {
         let last = history
             .iter()
             .rfind(|operation| ErasureSelection::of(operation).is_some());
         let last = last.map_or(OperationIndex(0), |erasure| erasure.index);
-        // A node waits for its consumers, which a pair does not serve.
+        // A node waits for its consumers, which are not simulated in a recovered member.
         let includes_node = !self.options.consumers;
         pair.run_until_erased(last, includes_node)?;
         let mask = mask_of(history);
         let of_replicator = secrets::on_disk(&pair.replicator_disk);
         let of_node = secrets::on_disk(&pair.node_disk);
-        for stub in history.iter().filter(|operation| operation.is_erased) {
-            let original = self.invariants.operation(stub.index);
+        for tombstone in history.iter().filter(|operation| operation.is_erased) {
+            let original = self.invariants.operation(tombstone.index);
             let secret = original.and_then(|original| secrets::at_start(&original.data));
-            let binds_node = includes_node && mask.selects(stub.index, stub.subject());
+            let binds_node = includes_node && mask.selects(tombstone.index, tombstone.subject());
             let mut found = of_replicator.iter().chain(of_node.iter().filter(|_| binds_node));
             if let Some((file, _)) = found.find(|(_, found)| Some(found.as_str()) == secret) {
-                bail!("{file} has the data of the erased operation {}", stub.index);
+                bail!("{file} has the data of the erased operation {}", tombstone.index);
             }
         }
         Ok(())
     }
 }
 
-/// Whether a replicator keeps this operation of a node, or its stub.
+/// Whether a replicator keeps this operation of a node, or its tombstone.
 fn is_same(own: &LogOperation, kept: &LogOperation) -> bool {
     let mut own = own.clone();
     if kept.is_erased {
@@ -179,7 +179,7 @@ fn mask_of(history: &[LogOperation]) -> ErasureMask {
     erasures.iter().collect()
 }
 
-/// The history after a recovery. It obeys its own erasures, and keeps the replicator's stubs up to `shared`.
+/// The history after a recovery. Its own erasures are applied, and it keeps the replicator's tombstones up to `shared`.
 fn expected_history(
     node: &DurableNode,
     replicator: &DurableLog,
@@ -187,8 +187,9 @@ fn expected_history(
 ) -> Vec<LogOperation> {
     let expected = |index| {
         let kept = replicator.get(index);
-        let stub = kept.filter(|kept| kept.is_erased && index <= shared);
-        stub.or(node.log.get(index))
+        let tombstone = kept.filter(|kept| kept.is_erased && index <= shared);
+        tombstone
+            .or(node.log.get(index))
             .or(kept)
             .expect("the member has no gap")
             .clone()
@@ -201,7 +202,7 @@ fn expected_history(
     history
 }
 
-impl Pair {
+impl SimRecoveredMember {
     /// Runs until the replicator belongs to the new cluster, and has exactly the operations up to `last` on its disk.
     fn run_until_kept(&mut self, last: OperationIndex) -> anyhow::Result<()> {
         self.connect();
@@ -240,8 +241,8 @@ impl Pair {
     fn run_round(&mut self) -> anyhow::Result<()> {
         self.now = self.now + ROUND;
         self.node.handle(self.now, NodeInput::Tick);
-        self.carry_out_outputs()?;
-        self.carry_out_effects()
+        self.handle_outputs()?;
+        self.handle_effects()
     }
 
     fn connect(&mut self) {
@@ -265,7 +266,7 @@ impl Pair {
         });
     }
 
-    fn carry_out_outputs(&mut self) -> anyhow::Result<()> {
+    fn handle_outputs(&mut self) -> anyhow::Result<()> {
         let stream = self.stream;
         for output in self.node.outputs(self.now) {
             match output {
@@ -285,7 +286,7 @@ impl Pair {
         Ok(())
     }
 
-    fn carry_out_effects(&mut self) -> anyhow::Result<()> {
+    fn handle_effects(&mut self) -> anyhow::Result<()> {
         for effect in self.replicator.effects() {
             match effect {
                 ReplicatorCoreEffect::Disk(id, op) => self
@@ -297,17 +298,17 @@ impl Pair {
                 ReplicatorCoreEffect::Search(search) => self
                     .replicator
                     .handle(ReplicatorCoreEvent::Searched(search.by_range())),
-                ReplicatorCoreEffect::Snapshot(stream, snapshot) => self.say_snapshot(stream, snapshot),
+                ReplicatorCoreEffect::Snapshot(stream, snapshot) => self.send_snapshot(stream, snapshot),
                 ReplicatorCoreEffect::WakeIn(_) => self.replicator.handle(ReplicatorCoreEvent::Wake),
                 ReplicatorCoreEffect::Position(stream, position) => {
-                    self.say(stream, FromReplicator::Position(position))
+                    self.send_to_node(stream, FromReplicator::Position(position))
                 }
                 ReplicatorCoreEffect::Progress(stream, progress) => {
-                    self.say(stream, FromReplicator::Progress(progress))
+                    self.send_to_node(stream, FromReplicator::Progress(progress))
                 }
                 ReplicatorCoreEffect::Quarantine { fork, .. } => return self.quarantine(fork),
-                ReplicatorCoreEffect::Close(_, refusal) => {
-                    bail!("the replicator refuses its node: {refusal}")
+                ReplicatorCoreEffect::Close(_, rejection) => {
+                    bail!("the replicator refuses its node: {rejection}")
                 }
                 ReplicatorCoreEffect::Fatal(why) => bail!("the replicator stops: {why}"),
                 _ => {}
@@ -317,7 +318,7 @@ impl Pair {
     }
 
     /// Only an erasure waits for a snapshot, and its executor has no state.
-    fn say_snapshot(&mut self, stream: ReplicatorStreamId, snapshot: OutgoingExecutorSnapshot) {
+    fn send_snapshot(&mut self, stream: ReplicatorStreamId, snapshot: OutgoingExecutorSnapshot) {
         if let ExecutorSnapshotState::Whole(data) = snapshot.state {
             let description = StateSnapshot {
                 position: snapshot.position,
@@ -329,11 +330,11 @@ impl Pair {
                 offset: 0,
                 data,
             };
-            self.say(stream, FromReplicator::Snapshot(chunk));
+            self.send_to_node(stream, FromReplicator::Snapshot(chunk));
         }
     }
 
-    fn say(&mut self, stream: ReplicatorStreamId, message: FromReplicator) {
+    fn send_to_node(&mut self, stream: ReplicatorStreamId, message: FromReplicator) {
         if stream == self.stream {
             self.node.handle(
                 self.now,

@@ -20,72 +20,72 @@ use rand::RngExt;
 
 use super::consumers::FIRST_FETCH;
 use super::copies::COPY_FETCHES_AFTER;
-use super::processes::Process;
-use super::{Cluster, violation};
-use crate::coverage::Seen;
-use crate::disk::{Completion, is_chunk};
-use crate::for_all::SeenProgress;
-use crate::happening::{Happening, Target};
-use crate::options::History;
-use crate::verdict::malformed_message;
+use super::processes::PodProcessKind;
+use super::{SimCluster, violation};
+use crate::coverage::CoveragePoint;
+use crate::disk::{SimDiskCompletion, is_chunk};
+use crate::event::{SimEvent, SimEventTarget};
+use crate::leader_execution::ObservedExecutionProgress;
+use crate::options::SimRetentionMode;
+use crate::violation::malformed_message;
 
-impl Cluster {
-    pub(super) fn happen_to_replicator(&mut self, number: NodeNumber, happening: Happening) {
-        if matches!(happening, Happening::Start) {
+impl SimCluster {
+    pub(super) fn handle_replicator_event(&mut self, number: NodeNumber, event: SimEvent) {
+        if matches!(event, SimEvent::Start) {
             return self.start_replicator(number);
         }
         let Some(replicator) = &mut self.pod(number).replicator else {
             return;
         };
-        match happening {
-            Happening::Disk => self.replicator_disk_done(number),
-            Happening::Said => self.node_said(number),
-            Happening::Executed(through) => self.execution_done(number, through),
-            Happening::Machine(epoch, step) => self.happen_to_machine(number, epoch, step),
-            Happening::TakenBack => self.execution_taken_back(number),
-            Happening::AttendToParked(turn) => self.attend_to_parked(number, turn),
-            Happening::ConsumersFound(result) => self.consumers_found(number, &result.0, result.1),
-            Happening::Compress(work) => replicator.handle(ReplicatorCoreEvent::Compressed(work.run())),
-            Happening::Search(search) => replicator.handle(ReplicatorCoreEvent::Searched(search.by_range())),
-            Happening::Wake => replicator.handle(ReplicatorCoreEvent::Wake),
-            Happening::Read(id) => replicator.handle(ReplicatorCoreEvent::ReadIndex { id: ReadIndexId(id) }),
+        match event {
+            SimEvent::Disk => self.replicator_disk_done(number),
+            SimEvent::StreamMessage => self.deliver_node_message(number),
+            SimEvent::Executed(through) => self.execution_done(number, through),
+            SimEvent::Machine(epoch, step) => self.handle_machine_step(number, epoch, step),
+            SimEvent::ExecutionRevoked => self.execution_revoked(number),
+            SimEvent::ProcessParked(turn) => self.process_parked(number, turn),
+            SimEvent::ConsumersFound(result) => self.consumers_found(number, &result.0, result.1),
+            SimEvent::Compress(work) => replicator.handle(ReplicatorCoreEvent::Compressed(work.run())),
+            SimEvent::Search(search) => replicator.handle(ReplicatorCoreEvent::Searched(search.by_range())),
+            SimEvent::Wake => replicator.handle(ReplicatorCoreEvent::Wake),
+            SimEvent::Read(id) => replicator.handle(ReplicatorCoreEvent::ReadIndex { id: ReadIndexId(id) }),
             _ => {}
         }
         self.settle(number);
     }
 
     fn replicator_disk_done(&mut self, number: NodeNumber) {
-        self.search_next_write(number, Process::Replicator);
+        self.search_next_write(number, PodProcessKind::Replicator);
         let now = self.now;
         let Some(pod) = self.pods.get_mut(&number) else {
             return;
         };
         match pod.replicator_disk.complete(now, &mut self.random) {
-            Completion::Done(id, result) => {
+            SimDiskCompletion::Done(id, result) => {
                 if let Some(replicator) = &mut pod.replicator {
                     replicator.handle(ReplicatorCoreEvent::Disk(id, result));
                 }
             }
-            Completion::Later(at) => {
-                let target = Target::Replicator(number, Some(pod.replicator_life));
-                self.agenda.add(at, target, Happening::Disk);
+            SimDiskCompletion::Later(at) => {
+                let target = SimEventTarget::Replicator(number, Some(pod.replicator_incarnation));
+                self.event_queue.add(at, target, SimEvent::Disk);
             }
-            Completion::Nothing => {}
+            SimDiskCompletion::Nothing => {}
         }
     }
 
     /// Delivers the next message of the node. Flow control keeps it in the stream while the replicator takes
     /// none.
-    fn node_said(&mut self, number: NodeNumber) {
+    fn deliver_node_message(&mut self, number: NodeNumber) {
         let again = self.now + Duration::from_millis(20);
         let pod = self.pod(number);
         let (Some(stream), Some(replicator)) = (pod.stream.id, &mut pod.replicator) else {
             return;
         };
         if !replicator.accepts_feed() && !pod.stream.to_replicator.is_empty() {
-            let target = Target::Replicator(number, Some(pod.replicator_life));
-            self.agenda.add(again, target, Happening::Said);
-            return self.count(Seen::FeedHeldBack);
+            let target = SimEventTarget::Replicator(number, Some(pod.replicator_incarnation));
+            self.event_queue.add(again, target, SimEvent::StreamMessage);
+            return self.count(CoveragePoint::FeedHeldBack);
         }
         let Some(said) = pod.stream.to_replicator.pop_front() else {
             return;
@@ -95,7 +95,7 @@ impl Cluster {
             self.serve_consumers(number);
             return;
         }
-        let life = pod.replicator_life;
+        let life = pod.replicator_incarnation;
         let executed = replicator.progress().executed_index;
         let leading = match &said {
             ToReplicator::Leading(leading) => Some(*leading),
@@ -104,11 +104,13 @@ impl Cluster {
         if matches!(said, ToReplicator::TakeSnapshot { .. })
             && self.invariants.submissions.continues(executed)
         {
-            self.count(Seen::SnapshotInSubmission);
+            self.count(CoveragePoint::SnapshotInSubmission);
         }
         if let Some(LeadershipUpdate { leads, execute_after }) = leading {
-            let verdict = self.invariants.hears_leading(number, life, leads, execute_after);
-            self.judge(verdict);
+            let verdict = self
+                .invariants
+                .learns_leadership(number, life, leads, execute_after);
+            self.record_check(verdict);
         }
         if let Some(replicator) = &mut self.pod(number).replicator {
             replicator.handle(ReplicatorCoreEvent::Received {
@@ -116,15 +118,15 @@ impl Cluster {
                 message: said,
             });
             if leading.is_some() && replicator.progress().executed_index < executed {
-                self.count(Seen::WentBack);
+                self.count(CoveragePoint::WentBack);
             }
         }
     }
 
-    pub(super) fn carry_out_of_replicator(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
+    pub(super) fn handle_replicator_effect(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
             ReplicatorCoreEffect::Disk(id, op) => self.submit_to_replicator_disk(number, id, op),
-            ReplicatorCoreEffect::Compress(work) => self.finish_soon(number, Happening::Compress(work)),
+            ReplicatorCoreEffect::Compress(work) => self.finish_soon(number, SimEvent::Compress(work)),
             ReplicatorCoreEffect::Search(search) => self.search_soon(number, search),
             ReplicatorCoreEffect::Position(stream, position) => {
                 let pod = &self.pods[&number];
@@ -136,39 +138,40 @@ impl Cluster {
                     feature_level,
                     ..position
                 };
-                self.say_to_node(number, stream, FromReplicator::Position(position));
-                self.say_executor_status(number);
+                self.send_to_node(number, stream, FromReplicator::Position(position));
+                self.send_executor_status(number);
             }
             ReplicatorCoreEffect::Progress(stream, progress) => {
                 if self.options.execute_on_leader {
-                    let seen = SeenProgress {
+                    let seen = ObservedExecutionProgress {
                         executed: progress.executed_index,
                         term: progress.leading_term,
                         durable: progress.durable_executed_index,
                     };
                     let verdict = self.invariants.progressed(number, seen);
-                    self.judge(verdict);
+                    self.record_check(verdict);
                 }
                 if let Some(kept) = progress.history {
                     self.observe_kept(number, kept);
                 }
-                self.judge_parked(number);
-                self.say_to_node(number, stream, FromReplicator::Progress(progress));
+                self.check_parked(number);
+                self.send_to_node(number, stream, FromReplicator::Progress(progress));
             }
             ReplicatorCoreEffect::Outputs(stream, outputs) => {
-                self.say_to_node(number, stream, FromReplicator::Outputs(outputs));
+                self.send_to_node(number, stream, FromReplicator::Outputs(outputs));
             }
             ReplicatorCoreEffect::RequestReadIndex(stream, id) => {
-                self.say_to_node(number, stream, FromReplicator::ReadIndex { id: id.0 });
+                self.send_to_node(number, stream, FromReplicator::ReadIndex { id: id.0 });
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => self.execute(number, run),
-            ReplicatorCoreEffect::Executor(ExecutorRequest::Revoke) => self.take_execution_back(number),
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Revoke) => self.revoke_execution(number),
             ReplicatorCoreEffect::Query {
                 stream, id, executed, ..
-            } => self.answer_query(number, stream, id, executed),
+            } => self.respond_to_query(number, stream, id, executed),
             ReplicatorCoreEffect::WakeIn(span) => {
-                let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
-                self.agenda.add(self.now + span, target, Happening::Wake);
+                let target =
+                    SimEventTarget::Replicator(number, Some(self.pods[&number].replicator_incarnation));
+                self.event_queue.add(self.now + span, target, SimEvent::Wake);
             }
             ReplicatorCoreEffect::ReadIndexReady(id, result) => self.may_fetch(number, id, result.ok()),
             ReplicatorCoreEffect::Fetched { id, result, commit } => {
@@ -182,11 +185,11 @@ impl Cluster {
                     self.close_stream(number);
                 }
             }
-            ReplicatorCoreEffect::Close(_, refusal)
-                if !matches!(refusal, NodeStreamRejection::Replaced { .. }) =>
+            ReplicatorCoreEffect::Close(_, rejection)
+                if !matches!(rejection, NodeStreamRejection::Replaced { .. }) =>
             {
-                let what = format!("replicator {number} refuses its node: {refusal}");
-                self.judge(violation("node and replicator belong together", what));
+                let what = format!("replicator {number} refuses its node: {rejection}");
+                self.record_check(violation("node and replicator belong together", what));
             }
             ReplicatorCoreEffect::Notice(ReplicatorNotice::Execution(ExecutionNotice::ParkedMissing {
                 last,
@@ -199,21 +202,21 @@ impl Cluster {
             }
             ReplicatorCoreEffect::Notice(notice) => {
                 if let ReplicatorNotice::Execution(ExecutionNotice::ExecutesAsLeader { .. }) = notice {
-                    self.count(Seen::ExecutesForAll);
+                    self.count(CoveragePoint::ExecutesForAll);
                 }
-                self.tell(|| notice.to_string());
+                self.trace_line(|| notice.to_string());
             }
             // Only copies of disks are recovered, so nothing is quarantined here.
             ReplicatorCoreEffect::Fatal(why) | ReplicatorCoreEffect::Quarantine { why, .. } => {
                 self.replicator_stops(number, &why)
             }
             ReplicatorCoreEffect::Snapshot(stream, snapshot) => {
-                self.judge_snapshot(snapshot.position);
-                self.show_snapshot_to_consumers(number, snapshot.position.index);
+                self.check_snapshot(snapshot.position);
+                self.report_snapshot_to_consumers(number, snapshot.position.index);
                 if self.options.state_machine {
-                    self.say_copy(number, stream, &snapshot);
+                    self.send_state_copy(number, stream, &snapshot);
                 } else {
-                    self.say_snapshot(number, stream, snapshot);
+                    self.send_executor_snapshot(number, stream, snapshot);
                 }
             }
             ReplicatorCoreEffect::Close(..)
@@ -227,7 +230,7 @@ impl Cluster {
                 | ExecutorRequest::Loaded(_)
                 | ExecutorRequest::Command { .. }
                 | ExecutorRequest::CommandResult(..),
-            ) => self.carry_out_parking(number, effect),
+            ) => self.handle_parking_effect(number, effect),
             ReplicatorCoreEffect::Executor(
                 ExecutorRequest::Reattach
                 | ExecutorRequest::RefuseExecutor(_)
@@ -236,54 +239,54 @@ impl Cluster {
                 | ExecutorRequest::RestoreBegin(_)
                 | ExecutorRequest::RestoreChunk(_)
                 | ExecutorRequest::RestoreAbort(_),
-            ) => self.tell_machine(number, effect),
+            ) => self.handle_machine_effect(number, effect),
         }
     }
 
     fn submit_to_replicator_disk(&mut self, number: NodeNumber, id: DiskOpId, op: DiskIoOp) {
         match op {
-            DiskIoOp::Create { file, .. } if is_chunk(file) => self.count(Seen::ChunkWritten),
-            DiskIoOp::Replace { file, .. } if is_chunk(file) => self.count(Seen::ChunkReplaced),
-            DiskIoOp::Remove { file } if is_chunk(file) => self.count(Seen::ChunkRemoved),
+            DiskIoOp::Create { file, .. } if is_chunk(file) => self.count(CoveragePoint::ChunkWritten),
+            DiskIoOp::Replace { file, .. } if is_chunk(file) => self.count(CoveragePoint::ChunkReplaced),
+            DiskIoOp::Remove { file } if is_chunk(file) => self.count(CoveragePoint::ChunkRemoved),
             _ => {}
         }
-        let takes = self.disk_takes();
+        let takes = self.disk_latency();
         let now = self.now;
         let pod = self.pod(number);
         let at = pod.replicator_disk.submit(id, op, now, takes);
-        let target = Target::Replicator(number, Some(pod.replicator_life));
-        self.agenda.add(at, target, Happening::Disk);
+        let target = SimEventTarget::Replicator(number, Some(pod.replicator_incarnation));
+        self.event_queue.add(at, target, SimEvent::Disk);
     }
 
     fn search_soon(&mut self, number: NodeNumber, search: ErasureChunkSearch) {
-        self.finish_soon(number, Happening::Search(search));
-        self.hit_pass(number);
+        self.finish_soon(number, SimEvent::Search(search));
+        self.disrupt_pass(number);
     }
 
-    fn finish_soon(&mut self, number: NodeNumber, work: Happening) {
+    fn finish_soon(&mut self, number: NodeNumber, work: SimEvent) {
         let at = self.soon(Duration::from_millis(20));
-        let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
-        self.agenda.add(at, target, work);
+        let target = SimEventTarget::Replicator(number, Some(self.pods[&number].replicator_incarnation));
+        self.event_queue.add(at, target, work);
     }
 
-    pub(super) fn judge_snapshot(&mut self, position: OperationPosition) {
+    pub(super) fn check_snapshot(&mut self, position: OperationPosition) {
         let verdict = self
             .invariants
             .submissions
             .snapshot_at(position.index, position.attributes_hash);
-        self.judge(verdict);
+        self.record_check(verdict);
     }
 
-    pub(super) fn judge_attributes(&mut self, operation: &LogOperation) {
+    pub(super) fn check_attributes(&mut self, operation: &LogOperation) {
         let verdict = self
             .invariants
             .submissions
             .has_attributes(operation.index, operation.attributes.as_ref());
-        self.judge(verdict);
+        self.record_check(verdict);
     }
 
     /// The message is encoded and decoded, as on its way through a socket.
-    pub(super) fn say_to_node(
+    pub(super) fn send_to_node(
         &mut self,
         number: NodeNumber,
         stream: ReplicatorStreamId,
@@ -291,14 +294,14 @@ impl Cluster {
     ) {
         let said = match FromReplicator::decode(said.encode()) {
             Ok(said) => said,
-            Err(malformed) => return self.judge(malformed_message(number, malformed)),
+            Err(malformed) => return self.record_check(malformed_message(number, malformed)),
         };
         let at = self.soon(Duration::from_millis(1));
         let pod = self.pod(number);
         if pod.stream.id == Some(stream) {
             pod.stream.to_node.push_back(ReplicatorEvent::Received(said));
-            let target = Target::Node(number, Some(pod.node_life));
-            self.agenda.add(at, target, Happening::Said);
+            let target = SimEventTarget::Node(number, Some(pod.node_incarnation));
+            self.event_queue.add(at, target, SimEvent::StreamMessage);
         }
     }
 
@@ -314,22 +317,22 @@ impl Cluster {
         let first = first.index;
         let last = last.index;
         if self.options.execute_on_leader {
-            let verdict = self.invariants.given(number, leader_term, first, last);
-            self.judge(verdict);
+            let verdict = self.invariants.dispatched(number, leader_term, first, last);
+            self.record_check(verdict);
         }
         let is_slow = self.now < self.pods[&number].executor_slow_until;
         let takes = Duration::from_millis(if is_slow { 3_000 } else { 5 });
         let given = operations.into_iter().map(|operation| (operation, leader_term));
         self.pod(number).executing.extend(given);
         if first == OperationIndex(1)
-            && self.options.history == History::All
+            && self.options.history == SimRetentionMode::All
             && self.invariants.executed_through(number) > last
         {
-            self.count(Seen::HistoryRefilled);
+            self.count(CoveragePoint::HistoryRefilled);
         }
         let part = OperationIndex(self.random.random_range(first.0..=last.0));
         if self.invariants.submissions.continues(part) && part < last {
-            self.count(Seen::ExecutedPart);
+            self.count(CoveragePoint::ExecutedPart);
             self.report_soon(number, part, takes / 4);
         }
         self.report_soon(number, last, takes);
@@ -340,8 +343,8 @@ impl Cluster {
             return self.send_to_machine(number, through, takes);
         }
         let at = self.soon(takes);
-        let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
-        self.agenda.add(at, target, Happening::Executed(through));
+        let target = SimEventTarget::Replicator(number, Some(self.pods[&number].replicator_incarnation));
+        self.event_queue.add(at, target, SimEvent::Executed(through));
     }
 
     fn execution_done(&mut self, number: NodeNumber, through: OperationIndex) {
@@ -357,16 +360,16 @@ impl Cluster {
 
     /// Revokes the operations at the executor. It releases them after some time, and may have executed some
     /// of them by then.
-    fn take_execution_back(&mut self, number: NodeNumber) {
-        self.count(Seen::TakenBack);
+    fn revoke_execution(&mut self, number: NodeNumber) {
+        self.count(CoveragePoint::TakenBack);
         let is_slow = self.now < self.pods[&number].executor_slow_until;
         let at = self.soon(Duration::from_millis(if is_slow { 3_000 } else { 5 }));
-        let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
-        self.agenda.add(at, target, Happening::TakenBack);
+        let target = SimEventTarget::Replicator(number, Some(self.pods[&number].replicator_incarnation));
+        self.event_queue.add(at, target, SimEvent::ExecutionRevoked);
     }
 
-    fn execution_taken_back(&mut self, number: NodeNumber) {
-        self.execution_breaks_off(number);
+    fn execution_revoked(&mut self, number: NodeNumber) {
+        self.abort_execution(number);
         if let Some(replicator) = &mut self.pod(number).replicator {
             replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Released));
         }
@@ -374,7 +377,7 @@ impl Cluster {
 
     /// Ends the execution without a report, for example because the replicator is killed. Some of the
     /// operations are executed nevertheless.
-    pub(super) fn execution_breaks_off(&mut self, number: NodeNumber) {
+    pub(super) fn abort_execution(&mut self, number: NodeNumber) {
         if self.options.state_machine {
             return self.detach_machine(number, false);
         }
@@ -382,36 +385,36 @@ impl Cluster {
         let done = self.random.random_range(0..=under_way);
         self.executes(number, done);
         self.pod(number).executing.clear();
-        self.pod(number).turn = None;
+        self.pod(number).parking_executor = None;
     }
 
-    /// Returns what it has parked or skipped.
+    /// Executes `count` operations. Returns the changes for those that the executor has parked or skipped.
     fn executes(&mut self, number: NodeNumber, count: usize) -> Vec<SchedulerParkingChange> {
         let mut changes = Vec::new();
-        let life = self.pods[&number].replicator_life;
+        let life = self.pods[&number].replicator_incarnation;
         let operations: Vec<_> = self.pod(number).executing.drain(..count).collect();
         for (operation, leader_term) in operations {
             let again = operation.index <= self.invariants.executed_through(number);
             self.count(if again {
-                Seen::ExecutedAgain
+                CoveragePoint::ExecutedAgain
             } else {
-                Seen::Executed
+                CoveragePoint::Executed
             });
             let index = operation.index;
             let data = &operation.data;
             let verdict = match leader_term {
-                Some(term) => self.invariants.executed_for_all(number, term, index, data),
+                Some(term) => self.invariants.executed_on_leader(number, term, index, data),
                 None => self.invariants.executed(number, life, index, data),
             };
-            self.judge(verdict);
-            self.judge_attributes(&operation);
+            self.record_check(verdict);
+            self.check_attributes(&operation);
             changes.extend(self.decide(number, &operation));
         }
         changes
     }
 
-    /// Answers a query. The client only uses the position in the answer, so the result is checked here.
-    fn answer_query(
+    /// Responds to a query. The client only uses the position in the response, so the result is checked here.
+    fn respond_to_query(
         &mut self,
         number: NodeNumber,
         stream: ReplicatorStreamId,
@@ -426,22 +429,22 @@ impl Cluster {
             Ok(Bytes::new())
         } else {
             let verdict = self.invariants.queried(number, index);
-            self.judge(verdict);
+            self.record_check(verdict);
             Ok(Bytes::new())
         };
-        let answer = FromReplicator::QueryResponse {
+        let response = FromReplicator::QueryResponse {
             id,
             index,
             term,
             result,
         };
-        self.say_to_node(number, stream, answer);
+        self.send_to_node(number, stream, response);
     }
 
     /// Continues a read once its read index is committed at the replicator: the client fetches the operation
     /// at that index.
     fn may_fetch(&mut self, number: NodeNumber, id: ReadIndexId, index: Option<OperationIndex>) {
-        self.read_ready(id.0, index, Seen::ReadByReplicator);
+        self.read_ready(id.0, index, CoveragePoint::ReadByReplicator);
         if let (Some(index @ OperationIndex(1..)), Some(replicator)) =
             (index, &mut self.pod(number).replicator)
         {
@@ -463,7 +466,7 @@ impl Cluster {
         commit: OperationIndex,
     ) {
         if self.options.erases {
-            self.judge_masked(&operations, commit);
+            self.check_masked(&operations, commit);
         }
         if id.0 >= FIRST_FETCH {
             self.fetched_for_consumers(id, &operations);
@@ -473,37 +476,37 @@ impl Cluster {
             let verdict = self
                 .invariants
                 .acknowledged(&operation.data, OperationIndex(id.0));
-            self.judge(verdict);
-            self.judge_attributes(operation);
+            self.record_check(verdict);
+            self.check_attributes(operation);
         }
     }
 
-    fn judge_masked(&mut self, operations: &[LogOperation], commit: OperationIndex) {
+    fn check_masked(&mut self, operations: &[LogOperation], commit: OperationIndex) {
         for operation in operations {
             if operation.is_erased {
-                self.count(Seen::StubFetched);
+                self.count(CoveragePoint::StubFetched);
             }
-            self.judge(self.invariants.kept(operation));
-            self.judge(self.invariants.erasures.fetched(operation, commit));
+            self.record_check(self.invariants.kept(operation));
+            self.record_check(self.invariants.erasures.fetched(operation, commit));
         }
     }
 
     /// Handles a replicator that stops itself. This is a violation unless its disk has failed or is corrupt.
     fn replicator_stops(&mut self, number: NodeNumber, why: &str) {
-        self.tell(|| format!("replicator {number} stops: {why}"));
+        self.trace_line(|| format!("replicator {number} stops: {why}"));
         let disk = &self.pods[&number].replicator_disk;
         if disk.has_failed || disk.is_corrupt() {
-            let would_stop_again = disk.is_corrupt() && self.options.history == History::All;
-            self.count(Seen::ReplicatorStopped);
+            let would_stop_again = disk.is_corrupt() && self.options.history == SimRetentionMode::All;
+            self.count(CoveragePoint::ReplicatorStopped);
             self.kill_replicator(number, false);
             // It checks old segments only after its start.
             if would_stop_again {
                 self.wipe_replicator(number);
             }
-            self.start_one_soon(number, Process::Replicator, Duration::from_secs(5));
+            self.start_one_soon(number, PodProcessKind::Replicator, Duration::from_secs(5));
         } else {
             let what = format!("replicator {number} stops: {why}");
-            self.judge(violation("nothing stops without a cause", what));
+            self.record_check(violation("nothing stops without a cause", what));
         }
     }
 }

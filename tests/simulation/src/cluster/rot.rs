@@ -8,9 +8,9 @@ use raftlog_storage::DataFileName;
 use raftlog_storage::simulated::MemoryDisk;
 use rand::RngExt;
 
-use super::Cluster;
-use crate::coverage::Seen;
-use crate::disk::Corruption;
+use super::SimCluster;
+use crate::coverage::CoveragePoint;
+use crate::disk::SimDiskCorruption;
 
 /// Each sector of the log starts with a stamp, whose highest bit marks the first sector of a batch.
 const SECTOR_BYTES: usize = 512;
@@ -21,7 +21,7 @@ const BATCH_HEAD_BYTES: usize = 48;
 /// Position of the length of the payload in the first sector.
 const PAYLOAD_LENGTH: Range<usize> = 44..48;
 
-impl Cluster {
+impl SimCluster {
     /// Changes a few bytes. The process detects it at its next start.
     pub(super) fn rot(&mut self, number: NodeNumber) {
         let of_replicator = self.random.random_bool(0.3);
@@ -33,7 +33,7 @@ impl Cluster {
         if !may_rot {
             return;
         }
-        self.count(Seen::Rotted);
+        self.count(CoveragePoint::Rotted);
         self.power_fails(number);
         if !of_replicator && self.one_in(2) {
             self.rot_last_batch(number);
@@ -76,9 +76,9 @@ impl Cluster {
             disk.content.corrupt_byte(file, offset);
             // An older stamp may look like earlier content of a recycled file.
             disk.corrupt(if sequence(&disk.content, file, offset) < before {
-                Corruption::LooksUnwritten
+                SimDiskCorruption::LooksUnwritten
             } else {
-                Corruption::Evident
+                SimDiskCorruption::Detectable
             });
         }
     }
@@ -96,8 +96,8 @@ impl Cluster {
         let at = self.random.random_range(0..bytes);
         let offset = begins + at / data_bytes * SECTOR_BYTES + STAMP_BYTES + at % data_bytes;
         pod.node_disk.content.corrupt_byte(file, offset);
-        pod.node_disk.corrupt(Corruption::Evident);
-        self.count(Seen::LastBatchRotted);
+        pod.node_disk.corrupt(SimDiskCorruption::Detectable);
+        self.count(CoveragePoint::LastBatchRotted);
     }
 }
 

@@ -8,15 +8,15 @@ use raftlog_raft::ids::{LogIndex, NodeNumber};
 use raftlog_replicator::core::ReplicatorCoreEvent;
 use raftlog_time::UnixMicros;
 
-use super::Cluster;
-use crate::coverage::Seen;
+use super::SimCluster;
+use crate::coverage::CoveragePoint;
 use crate::submissions::is_tick;
-use crate::verdict::demand;
+use crate::violation::check_invariant;
 
 /// A run waits for a deadline that the slowest clock reaches within this time. Wrong clocks may have put others a year ahead.
 const AWAITED_MAX: Duration = Duration::from_secs(10);
 
-impl Cluster {
+impl SimCluster {
     /// The driver passes on the deadline of its state machine.
     pub(super) fn report_deadline(&mut self, number: NodeNumber) {
         let has_timers = self.options.timers;
@@ -40,7 +40,7 @@ impl Cluster {
         };
         let log = raft.log();
         let term = raft.term();
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let entries = (known + 1)
             .through(log.last().index)
             .filter_map(|index| log.entry(index));
@@ -53,18 +53,18 @@ impl Cluster {
             })
             .collect();
         for (time, is_tick) in submissions {
-            let timed = self.wall_clocks.timed(term, now, time);
-            if let Some(before) = self.last_timed.insert(number, timed) {
-                self.judge(timed.follows(before));
+            let timed = self.wall_clocks.timestamp(term, now, time);
+            if let Some(before) = self.last_timestamps.insert(number, timed) {
+                self.record_check(timed.follows(before));
             }
             if !is_tick {
                 continue;
             }
-            self.count(Seen::Tick);
+            self.count(CoveragePoint::Tick);
             let before = self.last_ticks.insert(number, (term, now));
             let gap = before.filter(|(of, _)| *of == term).map(|(_, then)| now - then);
             let is_rare = gap.is_none_or(|gap| gap >= Duration::from_millis(10));
-            self.judge(demand(is_rare, "at most 100 ticks a second", || {
+            self.record_check(check_invariant(is_rare, "at most 100 ticks a second", || {
                 format!("node {number} appends a tick {gap:?} after the last")
             }));
         }
@@ -74,7 +74,7 @@ impl Cluster {
     pub(super) fn awaited_deadline(&self) -> Option<UnixMicros> {
         let reached = self.wall_clocks.earliest(self.now + AWAITED_MAX);
         let members = self
-            .core
+            .live_pods
             .iter()
             .filter(|&&number| self.options.timers && self.belongs(number));
         members

@@ -9,15 +9,15 @@ use raftlog_raft::membership::RaftMember;
 use rand::RngExt;
 use rand::seq::IteratorRandom as _;
 
-use super::Cluster;
-use super::administrator::Stage;
-use super::processes::Process;
-use crate::coverage::Seen;
-use crate::fault::Fault;
-use crate::happening::{Happening, Target};
-use crate::options::History;
+use super::SimCluster;
+use super::administrator::AdminScenarioPhase;
+use super::processes::PodProcessKind;
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
+use crate::fault::SimFault;
+use crate::options::SimRetentionMode;
 
-impl Cluster {
+impl SimCluster {
     /// Upgrades processes of a pod, or sometimes rolls back those of the victim.
     pub(super) fn change_version(&mut self, victim: NodeNumber) {
         let outdated = self.pods.iter().filter(|(_, pod)| !pod.is_current());
@@ -29,34 +29,34 @@ impl Cluster {
         };
         let which = self.random.random_range(0..4);
         if which != 0 {
-            self.install(number, Process::Node, level);
+            self.install(number, PodProcessKind::Node, level);
         }
         if which != 1 {
-            self.install(number, Process::Replicator, level);
+            self.install(number, PodProcessKind::Replicator, level);
         }
     }
 
     /// Restarts a process with the version that supports levels up to `level`, unless it already runs it.
-    pub(super) fn install(&mut self, number: NodeNumber, process: Process, level: FeatureLevel) {
+    pub(super) fn install(&mut self, number: NodeNumber, process: PodProcessKind, level: FeatureLevel) {
         let pod = self.pod(number);
         match process {
-            Process::Node if pod.supports.max() != level => {
+            PodProcessKind::Node if pod.supports.max() != level => {
                 pod.supports =
                     FeatureLevelRange::new(FeatureLevel::FIRST, level).expect("no level is below the first");
                 self.kill_node(number, false);
             }
-            Process::Replicator if pod.replicator_level != level => {
+            PodProcessKind::Replicator if pod.replicator_level != level => {
                 pod.replicator_level = level;
                 self.kill_replicator(number, false);
             }
             _ => return,
         }
         self.count(if level == FeatureLevel::LATEST {
-            Seen::Upgraded
+            CoveragePoint::Upgraded
         } else {
-            Seen::RolledBack
+            CoveragePoint::RolledBack
         });
-        self.tell(|| {
+        self.trace_line(|| {
             format!("{process:?} {number} restarts with a version that supports feature level {level}")
         });
         self.start_one_soon(number, process, Duration::from_secs(1));
@@ -65,11 +65,12 @@ impl Cluster {
     /// Schedules the upgrade of a pod that is too old for its cluster.
     pub(super) fn upgrade_soon(&mut self, number: NodeNumber) {
         let at = self.soon(Duration::from_secs(5));
-        self.agenda.add(at, Target::Pod(number), Happening::Upgrade);
+        self.event_queue
+            .add(at, SimEventTarget::Pod(number), SimEvent::Upgrade);
     }
 
     fn end_level_delay(&mut self, number: NodeNumber) {
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(now, NodeInput::RaiseFeatureLevel);
             self.settle(number);
@@ -79,16 +80,18 @@ impl Cluster {
     /// Handles an entry that raises the feature level, while only the leader has it.
     pub(super) fn raised_level(&mut self, number: NodeNumber) {
         self.count(if self.invariants.operations().0 == 0 {
-            Seen::LevelFounded
+            CoveragePoint::LevelFounded
         } else {
-            Seen::LevelRaised
+            CoveragePoint::LevelRaised
         });
-        if self.options.faults.contains_key(&Fault::Upgrade) && !self.has_healed() && self.one_in(3) {
+        if self.options.faults.contains_key(&SimFault::Upgrade) && !self.has_healed() && self.one_in(3) {
             // It has confirmed its support a moment ago.
             let late = self.any_pod();
-            self.agenda.add(self.now, Target::Pod(late), Happening::RollBack);
+            self.event_queue
+                .add(self.now, SimEventTarget::Pod(late), SimEvent::RollBack);
         }
-        if !self.options.faults.is_empty() && self.stage == Stage::Faults && self.one_in(3) {
+        if !self.options.faults.is_empty() && self.admin_phase == AdminScenarioPhase::Faults && self.one_in(3)
+        {
             // Isolated before the entry is sent, so that the next leader appends another entry at its index.
             self.isolate(number, self.options.election_timeout * 6);
         } else {
@@ -100,9 +103,9 @@ impl Cluster {
     pub(super) fn awaits_level(&self) -> bool {
         let is_ready = |member: &RaftMember| {
             let pod = &self.pods[&member.node];
-            self.core.contains(&member.node) && pod.member == Some(member.id) && pod.is_current()
+            self.live_pods.contains(&member.node) && pod.member == Some(member.id) && pod.is_current()
         };
-        let automatic = if self.options.history == History::All {
+        let automatic = if self.options.history == SimRetentionMode::All {
             FeatureLevel::AUTOMATIC_WITH_HISTORY
         } else {
             FeatureLevel::LATEST

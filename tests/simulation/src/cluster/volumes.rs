@@ -1,4 +1,4 @@
-//! The free space of volumes, in runs that keep all operations. In [`Course::Crowd`](crate::Course::Crowd), the two disks of a pod share
+//! The free space of volumes, in runs that keep all operations. In [`AdminScenario::Crowd`](crate::AdminScenario::Crowd), the two disks of a pod share
 //! one volume.
 
 use std::time::Duration;
@@ -7,20 +7,21 @@ use raftlog_core::NodeInput;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_storage::sealed_segment_bytes;
 
-use super::Cluster;
-use crate::coverage::Seen;
-use crate::happening::{Happening, Target};
-use crate::options::History;
+use super::SimCluster;
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
+use crate::options::SimRetentionMode;
 
 /// A crowded volume has space for this many segments of a replicator: the three that a node leaves to it, and one more.
 const FREE_SEGMENTS: u64 = 4;
 
-impl Cluster {
+impl SimCluster {
     pub(super) fn fill_replicator_disk(&mut self, number: NodeNumber) {
-        self.count(Seen::DiskFilled);
+        self.count(CoveragePoint::DiskFilled);
         self.pod(number).replicator_disk.limit_to(0);
         let at = self.soon(Duration::from_secs(10));
-        self.agenda.add(at, Target::Pod(number), Happening::FreeDiskSpace);
+        self.event_queue
+            .add(at, SimEventTarget::Pod(number), SimEvent::FreeDiskSpace);
     }
 
     /// Other files fill most of the volume of a pod.
@@ -31,23 +32,27 @@ impl Cluster {
         pod.shared_bytes = Some(used_bytes + free_bytes);
     }
 
-    /// Removes the other files, but only from volumes on which the replicator has taken over every operation despite them, and the
-    /// node has given up what it can.
+    /// Removes the other files, but only from volumes on which the replicator has taken over every operation despite them, and the node has
+    /// discarded what it can.
     pub(super) fn clear_volumes(&mut self) {
         for number in self.numbers() {
             if self.has_caught_up(number)
                 && self.has_shortest_log(number)
                 && self.pod(number).shared_bytes.take().is_some()
             {
-                self.count(Seen::CaughtUpWhileCrowded);
-                self.happen_to_pod(number, &Happening::FreeDiskSpace);
+                self.count(CoveragePoint::CaughtUpWhileCrowded);
+                self.handle_pod_event(number, &SimEvent::FreeDiskSpace);
             }
         }
     }
 
     fn has_shortest_log(&self, number: NodeNumber) -> bool {
         self.pods[&number].node.as_ref().is_some_and(|process| {
-            let newest = process.node.status(self.shown(number)).retention.snapshot_index;
+            let newest = process
+                .node
+                .status(self.pod_time(number))
+                .retention
+                .snapshot_index;
             process
                 .node
                 .raft()
@@ -58,10 +63,10 @@ impl Cluster {
     /// Limits each disk of a shared volume to what the other leaves, and reports the free space to the node.
     pub(super) fn update_free_space(&mut self, number: NodeNumber) {
         // A run with consumers reports a free space of its own.
-        if self.options.history != History::All || self.options.consumers {
+        if self.options.history != SimRetentionMode::All || self.options.consumers {
             return;
         }
-        let now = self.shown(number);
+        let now = self.pod_time(number);
         let bytes = self.options.volume_bytes;
         let pod = self.pod(number);
         if let Some(shared) = pod.shared_bytes {

@@ -13,10 +13,10 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 use rand::RngExt;
 
-use super::Cluster;
-use crate::client::{Attempt, Request, submitter};
-use crate::coverage::Seen;
-use crate::happening::{Happening, Target};
+use super::SimCluster;
+use crate::client::{SimAppendAttempt, SimClientRequest, submitter};
+use crate::coverage::CoveragePoint;
+use crate::event::{SimEvent, SimEventTarget};
 use crate::secrets;
 use crate::submissions::SubmissionNumber;
 
@@ -27,9 +27,9 @@ const REMEMBERED_MAX: usize = 16;
 
 /// How a writer keeps a repeated submission from being appended twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Protection {
+enum SimDeduplicationMode {
     Session,
-    /// A session that acknowledges no answers, so that it can repeat any sequence.
+    /// A session that acknowledges no responses, so that it can repeat any sequence.
     LongSession,
     Keys,
     /// It sends each submission once.
@@ -37,8 +37,8 @@ enum Protection {
 }
 
 #[derive(Debug)]
-pub(super) struct Writer {
-    protection: Protection,
+pub(super) struct SimAppendClient {
+    deduplication: SimDeduplicationMode,
     last_sequence: u64,
     /// By the sequence that a new submission in a session gets: each submission, and when to send it again.
     pending: BTreeMap<u64, (SubmissionNumber, MonotonicTime)>,
@@ -46,34 +46,36 @@ pub(super) struct Writer {
     remembered: VecDeque<SubmissionNumber>,
 }
 
-impl Cluster {
+impl SimCluster {
     pub(super) fn begin_writers(&mut self) {
         for writer in 0..self.options.writers {
             // A session with a name would start again after an eviction.
-            let protection = match self.random.random_range(0..5) {
-                0 => Protection::None,
-                1 if !self.options.expires_sessions() => Protection::Session,
-                2 if !self.options.expires_sessions() => Protection::LongSession,
-                _ => Protection::Keys,
+            let deduplication = match self.random.random_range(0..5) {
+                0 => SimDeduplicationMode::None,
+                1 if !self.options.expires_sessions() => SimDeduplicationMode::Session,
+                2 if !self.options.expires_sessions() => SimDeduplicationMode::LongSession,
+                _ => SimDeduplicationMode::Keys,
             };
-            self.writers.push(Writer {
-                protection,
+            self.writers.push(SimAppendClient {
+                deduplication,
                 last_sequence: 0,
                 pending: BTreeMap::new(),
                 remembered: VecDeque::new(),
             });
             let at = self.soon(Duration::from_secs(1));
-            self.agenda.add(at, Target::World, Happening::WriterTurn(writer));
+            self.event_queue
+                .add(at, SimEventTarget::Global, SimEvent::WriterTurn(writer));
         }
     }
 
-    fn writer(&mut self, writer: u32) -> &mut Writer {
+    fn writer(&mut self, writer: u32) -> &mut SimAppendClient {
         &mut self.writers[writer as usize]
     }
 
     pub(super) fn writer_turn(&mut self, writer: u32) {
         let at = self.soon((self.options.rest_max * 2).max(Duration::from_millis(500)));
-        self.agenda.add(at, Target::World, Happening::WriterTurn(writer));
+        self.event_queue
+            .add(at, SimEventTarget::Global, SimEvent::WriterTurn(writer));
         self.write(writer, !self.has_healed() && !self.are_clients_quiet());
     }
 
@@ -94,18 +96,18 @@ impl Cluster {
         let acknowledged_through = pending
             .keys()
             .next()
-            .filter(|_| self.writer(writer).protection == Protection::Session)
+            .filter(|_| self.writer(writer).deduplication == SimDeduplicationMode::Session)
             .map_or(0, |lowest| lowest - 1);
         let again = now + self.any_timeout();
         let mut ids = Vec::new();
         for (sequence, (number, _)) in pending.into_iter().filter(|(_, (_, due))| *due <= now) {
-            if self.writer(writer).protection == Protection::None {
+            if self.writer(writer).deduplication == SimDeduplicationMode::None {
                 self.writer(writer).pending.remove(&sequence);
             } else {
                 self.writer(writer).pending.insert(sequence, (number, again));
             }
             self.invariants.submissions.attempt(number);
-            let attempt = Attempt {
+            let attempt = SimAppendAttempt {
                 writer,
                 sequence,
                 number,
@@ -114,21 +116,26 @@ impl Cluster {
                 is_repeat: self.invariants.submissions.is_committed(number),
             };
             self.last_request += 1;
-            self.requests.insert(self.last_request, Request::Append(attempt));
+            self.requests
+                .insert(self.last_request, SimClientRequest::Append(attempt));
             ids.push(self.last_request);
         }
         if ids.len() > 1 {
-            self.count(Seen::SeveralSubmissions);
+            self.count(CoveragePoint::SeveralSubmissions);
         }
         if !ids.is_empty() {
             let to = self.any_leader();
-            self.deliver(Duration::ZERO, Target::Node(to, None), Happening::Append(ids));
+            self.deliver(
+                Duration::ZERO,
+                SimEventTarget::Node(to, None),
+                SimEvent::Append(ids),
+            );
         }
     }
 
     /// Makes a submission pending. It may repeat an earlier submission, or reuse its key or its sequence.
     fn begin_submission(&mut self, writer: u32, sequence: u64) {
-        let protection = self.writer(writer).protection;
+        let deduplication = self.writer(writer).deduplication;
         let remembered = self.writer(writer).remembered.len();
         let earlier = (remembered > 0 && self.one_in(3)).then(|| {
             let at = self.random.random_range(0..remembered);
@@ -148,14 +155,16 @@ impl Cluster {
                 id: 0,
                 operations: Some(operations),
                 conditions,
-                session: matches!(protection, Protection::Session | Protection::LongSession).then(|| {
-                    SessionStamp {
-                        client_id: format!("writer-{writer}").into(),
-                        sequence,
-                        acknowledged_through: 0,
-                    }
+                session: matches!(
+                    deduplication,
+                    SimDeduplicationMode::Session | SimDeduplicationMode::LongSession
+                )
+                .then(|| SessionStamp {
+                    client_id: format!("writer-{writer}").into(),
+                    sequence,
+                    acknowledged_through: 0,
                 }),
-                key: (protection == Protection::Keys).then_some(IdempotencyKeyStamp {
+                key: (deduplication == SimDeduplicationMode::Keys).then_some(IdempotencyKeyStamp {
                     key,
                     content: KeyDigest([number, 1]),
                 }),
@@ -225,7 +234,7 @@ impl Cluster {
     /// The submissions of a request that arrives at a node.
     pub(super) fn appends(&self, ids: &[RequestId]) -> Vec<Proposal> {
         let append = |&id: &RequestId| {
-            let Some(Request::Append(attempt)) = self.requests.get(&id) else {
+            let Some(SimClientRequest::Append(attempt)) = self.requests.get(&id) else {
                 unreachable!("a request is kept until it is answered");
             };
             let mut append = self.invariants.submissions.get(attempt.number).clone();
@@ -237,19 +246,19 @@ impl Cluster {
         ids.iter().map(append).collect()
     }
 
-    /// Judges an answer when the node sends it.
-    pub(super) fn judge_attempt(
+    /// Checks a response when the node sends it.
+    pub(super) fn check_attempt(
         &mut self,
-        attempt: Attempt,
+        attempt: SimAppendAttempt,
         result: &Result<CommittedProposal, ProposalRejection>,
     ) {
         let latest = *self.wall_clocks.plausible(self.now).end();
         let submissions = &mut self.invariants.submissions;
         let verdict = match result {
             Ok(committed) => submissions.acknowledged(attempt.number, committed),
-            Err(refusal) => submissions.refused(attempt.number, refusal, attempt.committed, latest),
+            Err(rejection) => submissions.rejected(attempt.number, rejection, attempt.committed, latest),
         };
-        self.judge(verdict);
+        self.record_check(verdict);
         let Ok(committed) = result else { return };
         let submissions = &self.invariants.submissions;
         let first = committed.operation_index;
@@ -258,13 +267,19 @@ impl Cluster {
         let has_key = append.key.is_some();
         let count = append.operations.as_ref().map_or(0, SubmissionOperations::count);
         for (seen, occurs) in [
-            (Seen::SubmissionAcknowledged, true),
-            (Seen::LargeSubmission, is_new && count > 16),
-            (Seen::ConditionHeld, is_new && !append.conditions.is_empty()),
-            (Seen::SequenceRepeated, !is_new && !has_key),
-            (Seen::KeyRepeated, !is_new && has_key),
-            (Seen::KeyEvicted, is_new && submissions.has_evicted(first)),
-            (Seen::KeyForgotten, is_new && attempt.is_repeat),
+            (CoveragePoint::SubmissionAcknowledged, true),
+            (CoveragePoint::LargeSubmission, is_new && count > 16),
+            (
+                CoveragePoint::ConditionHeld,
+                is_new && !append.conditions.is_empty(),
+            ),
+            (CoveragePoint::SequenceRepeated, !is_new && !has_key),
+            (CoveragePoint::KeyRepeated, !is_new && has_key),
+            (
+                CoveragePoint::KeyEvicted,
+                is_new && submissions.has_evicted(first),
+            ),
+            (CoveragePoint::KeyForgotten, is_new && attempt.is_repeat),
         ] {
             if occurs {
                 self.count(seen);
@@ -272,12 +287,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn attempt_answered(
+    pub(super) fn on_attempt_response(
         &mut self,
-        attempt: Attempt,
+        attempt: SimAppendAttempt,
         result: &Result<CommittedProposal, ProposalRejection>,
     ) {
-        let Attempt {
+        let SimAppendAttempt {
             writer,
             sequence,
             number,
@@ -308,7 +323,9 @@ impl Cluster {
         }
         own.pending.remove(&sequence);
         match result {
-            Ok(committed) if own.protection != Protection::Session && !committed.not_compared => {
+            Ok(committed)
+                if own.deduplication != SimDeduplicationMode::Session && !committed.not_compared =>
+            {
                 own.remembered.push_front(number);
                 own.remembered.truncate(REMEMBERED_MAX);
             }

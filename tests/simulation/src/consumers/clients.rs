@@ -1,4 +1,4 @@
-//! Workers that fail, crash, hang, answer late and repeat themselves, and an owner who gives any command.
+//! Workers that fail, crash, hang, respond late and repeat their calls, and an owner who sends random commands.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,22 +12,22 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::erasure::quoting;
-use super::service::Sender;
-use super::steering::Scenario;
-use crate::coverage::{Coverage, Seen};
+use super::management::ConsumerSimScenario;
+use super::service::PodCallId;
+use crate::coverage::{CoveragePoint, SimCoverage};
 
 const LEASE_TIMEOUT_MILLISECONDS: u64 = 2_000;
 pub(super) const LEASE_TIMEOUT: Duration = Duration::from_millis(LEASE_TIMEOUT_MILLISECONDS);
 
 /// A call of a client.
 #[derive(Debug)]
-pub(crate) struct Errand {
+pub(crate) struct SimConsumerCall {
     pub(super) name: &'static str,
     pub(super) request: Request,
     /// The number of the lease that each acknowledgement is meant for.
     pub(super) leases: Vec<u64>,
     /// Set if a pod of the service makes the call.
-    pub(super) sender: Option<Sender>,
+    pub(super) sender: Option<PodCallId>,
 }
 
 /// The settings that all declarations of a consumer have in common, and a start.
@@ -44,107 +44,107 @@ pub(super) fn settings_of(order: ConsumerOrder, start: At) -> v1::ConsumerSettin
 
 /// Who works for a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Staff {
-    /// The workers of its team, which have no names.
-    Team,
+enum WorkerSource {
+    /// The workers of the consumer's pool, which have no names.
+    Pool,
     /// The pods of the [service](super::service).
     Service,
-    /// The pods, and the workers of the team until it is calm.
+    /// The pods, and the workers of the pool until the faults end.
     Both,
 }
 
-/// A lease at its worker.
+/// A lease that a worker holds.
 #[derive(Debug, Clone)]
-struct Held {
+struct SimWorkerLease {
     number: u64,
     token: String,
     indexes: Vec<u64>,
     /// The error for each operation with a secret that the worker has not done.
     errors: BTreeMap<u64, String>,
-    answer_at: MonotonicTime,
+    respond_at: MonotonicTime,
 }
 
 /// The workers and the owner of one consumer.
 #[derive(Debug)]
-struct Team {
+struct SimWorkerPool {
     name: &'static str,
     order: ConsumerOrder,
-    staff: Staff,
-    held: Vec<Held>,
-    /// The workers say nothing before this time.
+    worker_source: WorkerSource,
+    held: Vec<SimWorkerLease>,
+    /// The workers make no calls before this time.
     away_until: MonotonicTime,
-    /// The owner leaves parked queues alone until it is calm, so that retention passes them.
-    is_neglected: bool,
-    /// The repair that the owner makes after the last answer.
-    repair: Option<Repair>,
+    /// The owner leaves parked queues alone until the faults end, so that retention passes them.
+    ignores_parked: bool,
+    /// The repair that the owner makes after the last response.
+    repair: Option<ConsumerRepairAction>,
 }
 
 #[derive(Debug)]
-enum Repair {
+enum ConsumerRepairAction {
     Declare,
-    /// To the index that the refusal advises.
+    /// A reset to the index that the rejection advises.
     Reset(OperationIndex),
     Drop(Vec<u64>),
 }
 
 #[derive(Debug)]
-pub(crate) struct Clients {
+pub(crate) struct SimConsumerClients {
     pub(crate) random: ChaCha8Rng,
     /// Workers acknowledge everything at once, and the owner only repairs.
-    pub(crate) is_calm: bool,
-    pub(super) scenario: Scenario,
+    pub(crate) is_fault_free: bool,
+    pub(super) scenario: ConsumerSimScenario,
     filters: [&'static str; 3],
-    teams: Vec<Team>,
+    pools: Vec<SimWorkerPool>,
     /// One in this many leases fails, and one in this many turns has a command that starts again or changes settings.
-    fails_of: u32,
-    changes_of: u32,
+    fail_one_in: u32,
+    change_one_in: u32,
     now: MonotonicTime,
     last_lease: u64,
 }
 
-impl Clients {
+impl SimConsumerClients {
     pub(super) fn new(mut random: ChaCha8Rng, filters: [&'static str; 3]) -> Self {
-        let teams = ["one", "two"].map(|name| Team {
+        let teams = ["one", "two"].map(|name| SimWorkerPool {
             name,
             order: if random.random_bool(0.25) {
                 ConsumerOrder::Log
             } else {
                 ConsumerOrder::Subject
             },
-            staff: Staff::Team,
+            worker_source: WorkerSource::Pool,
             held: Vec::new(),
             away_until: MonotonicTime(0),
-            is_neglected: random.random_bool(0.4),
-            repair: Some(Repair::Declare),
+            ignores_parked: random.random_bool(0.4),
+            repair: Some(ConsumerRepairAction::Declare),
         });
         Self {
-            fails_of: [2, 4, 20][random.random_range(0..3)],
-            changes_of: [20, 100, 1_000][random.random_range(0..3)],
+            fail_one_in: [2, 4, 20][random.random_range(0..3)],
+            change_one_in: [20, 100, 1_000][random.random_range(0..3)],
             random,
-            is_calm: false,
-            scenario: Scenario::Plain,
+            is_fault_free: false,
+            scenario: ConsumerSimScenario::Plain,
             filters,
-            teams: teams.into(),
+            pools: teams.into(),
             now: MonotonicTime(0),
             last_lease: 0,
         }
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
-        self.teams.iter().map(|team| team.name)
+        self.pools.iter().map(|team| team.name)
     }
 
     /// Has the service work for the first consumer, whose owner then uses `force` too. Returns the name and the order of that consumer.
     pub(super) fn leave_to_service(&mut self) -> (&'static str, ConsumerOrder) {
-        let staff = self.one_of(&[Staff::Service, Staff::Service, Staff::Both]);
-        let team = &mut self.teams[0];
-        team.staff = staff;
+        let staff = self.one_of(&[WorkerSource::Service, WorkerSource::Service, WorkerSource::Both]);
+        let team = &mut self.pools[0];
+        team.worker_source = staff;
         (team.name, team.order)
     }
 
-    /// True once in `of` cases, but never when it is calm.
+    /// True once in `of` cases, but never after the faults have ended.
     pub(crate) fn goes_wrong(&mut self, of: u32) -> bool {
-        !self.is_calm && self.random.random_ratio(1, of)
+        !self.is_fault_free && self.random.random_ratio(1, of)
     }
 
     pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -160,25 +160,25 @@ impl Clients {
         &mut self,
         now: MonotonicTime,
         commit: OperationIndex,
-        coverage: &mut Coverage,
-    ) -> Vec<Errand> {
+        coverage: &mut SimCoverage,
+    ) -> Vec<SimConsumerCall> {
         self.now = now;
-        let at = self.random.random_range(0..self.teams.len());
-        let name = self.teams[at].name;
+        let at = self.random.random_range(0..self.pools.len());
+        let name = self.pools[at].name;
         let mut errands = Vec::new();
         let mut requests = Vec::from_iter(self.manage(at, commit));
         if self.goes_wrong(300) {
-            self.teams[at].away_until = now + self.span(20_000);
+            self.pools[at].away_until = now + self.span(20_000);
         }
-        let is_present = now >= self.teams[at].away_until;
-        let works = match self.teams[at].staff {
-            Staff::Team => is_present || self.is_calm,
-            Staff::Service => false,
-            Staff::Both => is_present && !self.is_calm,
+        let is_present = now >= self.pools[at].away_until;
+        let works = match self.pools[at].worker_source {
+            WorkerSource::Pool => is_present || self.is_fault_free,
+            WorkerSource::Service => false,
+            WorkerSource::Both => is_present && !self.is_fault_free,
         };
         if works {
             errands.extend(self.acknowledge(at, coverage));
-            let (leases, max_operations) = if self.is_calm {
+            let (leases, max_operations) = if self.is_fault_free {
                 (64, 500)
             } else {
                 (self.one_of(&[1, 2, 50]), self.one_of(&[1, 3, 100]))
@@ -192,7 +192,7 @@ impl Clients {
                 ..Default::default()
             }));
         }
-        errands.extend(requests.into_iter().map(|request| Errand {
+        errands.extend(requests.into_iter().map(|request| SimConsumerCall {
             name,
             request,
             leases: Vec::new(),
@@ -201,13 +201,13 @@ impl Clients {
         errands
     }
 
-    fn acknowledge(&mut self, at: usize, coverage: &mut Coverage) -> Option<Errand> {
-        let is_due = |held: &mut Held| self.is_calm || held.answer_at <= self.now;
-        let due: Vec<_> = self.teams[at].held.extract_if(.., is_due).collect();
+    fn acknowledge(&mut self, at: usize, coverage: &mut SimCoverage) -> Option<SimConsumerCall> {
+        let is_due = |held: &mut SimWorkerLease| self.is_fault_free || held.respond_at <= self.now;
+        let due: Vec<_> = self.pools[at].held.extract_if(.., is_due).collect();
         let mut acks = Vec::new();
         let mut leases = Vec::new();
         for mut held in due {
-            let action = if self.goes_wrong(self.fails_of) {
+            let action = if self.goes_wrong(self.fail_one_in) {
                 use LeaseAction::{Extend, Nack, Park, Release};
                 self.one_of(&[Nack, Nack, Nack, Release, Release, Extend, Extend, Park])
             } else {
@@ -235,12 +235,12 @@ impl Clients {
                 self.hold(at, held, coverage);
             }
         }
-        let name = self.teams[at].name;
+        let name = self.pools[at].name;
         let request = Request::Acknowledge(v1::AcknowledgeRequest {
             name: name.into(),
             acks,
         });
-        (!leases.is_empty()).then_some(Errand {
+        (!leases.is_empty()).then_some(SimConsumerCall {
             name,
             request,
             leases,
@@ -248,38 +248,38 @@ impl Clients {
         })
     }
 
-    /// The worker answers later, unless it crashes.
-    fn hold(&mut self, at: usize, held: Held, coverage: &mut Coverage) {
+    /// The worker reports the outcome later, unless it crashes.
+    fn hold(&mut self, at: usize, held: SimWorkerLease, coverage: &mut SimCoverage) {
         if self.goes_wrong(30) {
-            return coverage.count(Seen::WorkerCrashed);
+            return coverage.count(CoveragePoint::WorkerCrashed);
         }
-        let takes = if self.goes_wrong(self.fails_of * 2) {
+        let takes = if self.goes_wrong(self.fail_one_in * 2) {
             6_000
         } else {
             200
         };
-        let answer_at = self.now + self.span(takes);
-        if answer_at > self.now + LEASE_TIMEOUT {
-            coverage.count(Seen::WorkerHung);
+        let respond_at = self.now + self.span(takes);
+        if respond_at > self.now + LEASE_TIMEOUT {
+            coverage.count(CoveragePoint::WorkerHung);
         }
-        self.teams[at].held.push(Held { answer_at, ..held });
+        self.pools[at].held.push(SimWorkerLease { respond_at, ..held });
     }
 
     fn manage(&mut self, at: usize, commit: OperationIndex) -> Option<Request> {
-        let name = self.teams[at].name.to_owned();
+        let name = self.pools[at].name.to_owned();
         let any = At::Index(self.random.random_range(1..=commit.0 + 1));
         let any = self.one_of(&[At::First(true), At::New(true), any]);
         let start = |at| Some(v1::ConsumerStart { at: Some(at) });
-        let repair = self.teams[at].repair.take();
+        let repair = self.pools[at].repair.take();
         let change = self
-            .goes_wrong(self.changes_of)
+            .goes_wrong(self.change_one_in)
             .then(|| self.random.random_range(0..4));
-        let has_service = self.teams[at].staff != Staff::Team;
+        let has_service = self.pools[at].worker_source != WorkerSource::Pool;
         let force = has_service && self.goes_wrong(2);
         Some(match (repair, change) {
             // The owner's filter would replace that of the pods, which create their consumer themselves.
-            (Some(Repair::Declare), _) if has_service && self.is_calm => return None,
-            (Some(Repair::Declare), _) | (None, Some(0 | 1)) => {
+            (Some(ConsumerRepairAction::Declare), _) if has_service && self.is_fault_free => return None,
+            (Some(ConsumerRepairAction::Declare), _) | (None, Some(0 | 1)) => {
                 let [subject, other, prefix] = self.filters;
                 let (subjects, prefixes) = self.one_of(&[(0, 0), (0, 0), (2, 0), (1, 1), (0, 1)]);
                 let filter = v1::ConsumerFilter {
@@ -293,7 +293,7 @@ impl Clients {
                 let settings = v1::ConsumerSettings {
                     filter: Some(filter),
                     max_attempts: Some(self.one_of(&[0, 1, 3])),
-                    ..settings_of(self.teams[at].order, any)
+                    ..settings_of(self.pools[at].order, any)
                 };
                 Request::Declare(v1::DeclareConsumerRequest {
                     name,
@@ -302,16 +302,16 @@ impl Clients {
                     worker: String::new(),
                 })
             }
-            (Some(Repair::Reset(first)), _) => {
+            (Some(ConsumerRepairAction::Reset(first)), _) => {
                 // During faults, the call may reach a deposed leader, to which that index is in the future.
-                let start = start(if self.is_calm {
+                let start = start(if self.is_fault_free {
                     At::Index(first.0)
                 } else {
                     At::First(true)
                 });
                 Request::Reset(v1::ResetConsumerRequest { name, start })
             }
-            (Some(Repair::Drop(indexes)), _) => {
+            (Some(ConsumerRepairAction::Drop(indexes)), _) => {
                 Request::Drop(v1::DropOperationsRequest { name, indexes, force })
             }
             (None, Some(2)) => Request::Reset(v1::ResetConsumerRequest {
@@ -319,8 +319,11 @@ impl Clients {
                 start: start(any),
             }),
             (None, Some(_)) => Request::Delete(v1::DeleteConsumerRequest { name }),
-            (None, None) if self.teams[at].is_neglected && !self.is_calm => return None,
-            (None, None) => match self.random.random_range(0..if self.is_calm { 8 } else { 24 }) {
+            (None, None) if self.pools[at].ignores_parked && !self.is_fault_free => return None,
+            (None, None) => match self
+                .random
+                .random_range(0..if self.is_fault_free { 8 } else { 24 })
+            {
                 0 => Request::Retry(v1::RetryQueuesRequest {
                     name,
                     subjects: Vec::new(),
@@ -337,13 +340,18 @@ impl Clients {
         })
     }
 
-    /// Returns the number of a new lease, and gives it to a worker if one of a team has pulled it.
-    pub(super) fn lease(&mut self, errand: &Errand, lease: &v1::Lease, coverage: &mut Coverage) -> u64 {
+    /// Returns the number of a new lease, and gives it to a worker if one of a pool has pulled it.
+    pub(super) fn lease(
+        &mut self,
+        call: &SimConsumerCall,
+        lease: &v1::Lease,
+        coverage: &mut SimCoverage,
+    ) -> u64 {
         self.last_lease += 1;
-        if errand.sender.is_some() {
+        if call.sender.is_some() {
             return self.last_lease;
         }
-        let held = Held {
+        let held = SimWorkerLease {
             number: self.last_lease,
             token: lease.token.clone(),
             indexes: lease.operations.iter().map(|operation| operation.index).collect(),
@@ -352,24 +360,26 @@ impl Clients {
                 .iter()
                 .filter_map(|operation| Some((operation.index, quoting(operation)?)))
                 .collect(),
-            answer_at: self.now,
+            respond_at: self.now,
         };
-        self.hold(self.team(errand.name), held, coverage);
+        self.hold(self.pool_index(call.name), held, coverage);
         self.last_lease
     }
 
-    fn team(&self, name: &str) -> usize {
+    fn pool_index(&self, name: &str) -> usize {
         self.names()
             .position(|own| own == name)
             .expect("each consumer has a team")
     }
 
-    /// The owner gives up what is gone, and sometimes what has failed.
-    pub(super) fn answered(&mut self, name: &str, answer: &Result<Response, ConsumerRejection>) {
-        let repair = match answer {
-            Err(ConsumerRejection::NoSuchConsumer(_)) => Repair::Declare,
-            &Err(ConsumerRejection::OutOfRange { first, .. }) if self.is_calm || self.goes_wrong(10) => {
-                Repair::Reset(first)
+    /// The owner skips operations that are no longer retained, and sometimes those that have failed.
+    pub(super) fn on_response(&mut self, name: &str, response: &Result<Response, ConsumerRejection>) {
+        let repair = match response {
+            Err(ConsumerRejection::NoSuchConsumer(_)) => ConsumerRepairAction::Declare,
+            &Err(ConsumerRejection::OutOfRange { first, .. })
+                if self.is_fault_free || self.goes_wrong(10) =>
+            {
+                ConsumerRepairAction::Reset(first)
             }
             Ok(Response::Queues(listed)) => {
                 let dropped = listed
@@ -380,11 +390,11 @@ impl Clients {
                 if indexes.is_empty() {
                     return;
                 }
-                Repair::Drop(indexes)
+                ConsumerRepairAction::Drop(indexes)
             }
             _ => return,
         };
-        let at = self.team(name);
-        self.teams[at].repair = Some(repair);
+        let at = self.pool_index(name);
+        self.pools[at].repair = Some(repair);
     }
 }

@@ -1,14 +1,14 @@
-//! Consumers obey erasures: no lease has erased data, and the errors that quote them vanish.
+//! Consumers apply erasures: no lease has erased data, and the errors that quote them vanish.
 
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{ConsumerEffect, Response};
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 
-use super::{World, decode};
-use crate::coverage::Seen;
+use super::{ConsumerSimWorld, decode};
+use crate::coverage::CoveragePoint;
 use crate::secrets;
-use crate::verdict::{Verdict, demand};
+use crate::violation::{InvariantResult, check_invariant};
 
 /// The error of a worker that fails at an operation with a secret.
 pub(super) fn quoting(operation: &LoggedOperation) -> Option<String> {
@@ -20,7 +20,7 @@ fn quoted_index(error: &str) -> Option<u64> {
     error.split_once(' ')?.0.parse().ok()
 }
 
-impl World {
+impl ConsumerSimWorld {
     /// An operation that an error in the committed table quotes.
     pub(crate) fn quoted_operation(&self) -> Option<u64> {
         let consumers = decode(self.table()).ok()?;
@@ -30,14 +30,18 @@ impl World {
 }
 
 /// Checks the effects of a poll with this commit index.
-pub(super) fn check_leases(effects: &[ConsumerEffect], commit: OperationIndex, world: &World) -> Verdict {
+pub(super) fn check_leases(
+    effects: &[ConsumerEffect],
+    commit: OperationIndex,
+    world: &ConsumerSimWorld,
+) -> InvariantResult {
     for effect in effects {
         let ConsumerEffect::Respond(_, Ok(Response::Pull(response))) = effect else {
             continue;
         };
         for operation in response.leases.iter().flat_map(|lease| &lease.operations) {
             let erasure = world.log.erasure_of(operation.index);
-            demand(
+            check_invariant(
                 erasure.is_none_or(|erasure| erasure > commit),
                 "no lease has erased data",
                 || {
@@ -52,12 +56,12 @@ pub(super) fn check_leases(effects: &[ConsumerEffect], commit: OperationIndex, w
     Ok(())
 }
 
-/// Checks that no error quotes data of the erasures that a consumer claims to obey.
-pub(super) fn check_errors(stored: &StoredConsumer, world: &mut World) -> Verdict {
+/// Checks that no error quotes data of the erasures that a consumer claims to have applied.
+pub(super) fn check_errors(stored: &StoredConsumer, world: &mut ConsumerSimWorld) -> InvariantResult {
     for row in stored.rows.values() {
         if let Some(erasure) = quoted_index(&row.error).and_then(|index| world.log.erasure_of(index)) {
-            world.coverage.count(Seen::ErrorQuotesErased);
-            demand(erasure > stored.erasure, "no error quotes erased data", || {
+            world.coverage.count(CoveragePoint::ErrorQuotesErased);
+            check_invariant(erasure > stored.erasure, "no error quotes erased data", || {
                 format!("{row:?} remains after erasure {erasure}: {stored:?}")
             })?;
         }

@@ -5,34 +5,34 @@ use std::time::Duration;
 use raftlog_consumers::stored::StoredQueueRow;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::Moment;
-use super::lease::{Counted, Lease};
-use crate::verdict::{Verdict, demand};
+use super::SimClockReading;
+use super::lease::{FailureCountedAs, LeaseModel};
+use crate::violation::{InvariantResult, check_invariant};
 
-/// A queue is a suspect after this many expiries in a row.
+/// A queue is a suspect, which may have a poison message, after this many expiries in a row.
 const SUSPECT_EXPIRIES: u32 = 2;
 /// From feature level 5 on, a wait of at least this length is stored.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum LeaseFailureCause {
     Expired,
-    /// By `attempt_timeout`.
+    /// The lease has exceeded `attempt_timeout`.
     TimedOut,
-    /// By a nack, or by parking.
+    /// The worker has sent a nack, or has parked the queue.
     Reported,
 }
 
 /// The delay of a nack.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wait {
+pub(super) struct NackDelay {
     pub(super) until: MonotonicTime,
-    /// The same as a time of the log, if the wait has to be stored.
+    /// The end of the delay in log time, if it has to be stored.
     stored_until: Option<UnixMicros>,
 }
 
-impl Wait {
-    pub(super) fn new(moment: Moment, delay: Duration) -> Self {
+impl NackDelay {
+    pub(super) fn new(moment: SimClockReading, delay: Duration) -> Self {
         let log_time = moment.log_time.filter(|_| delay >= LONG_WAIT);
         Self {
             until: moment.now + delay,
@@ -42,23 +42,24 @@ impl Wait {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(super) struct QueueFailureModel {
     /// The number of leases of named workers that have expired in a row.
     expiries: u32,
     /// The queue has been no suspect before this time, or under another leader.
     pub(super) suspect_since: MonotonicTime,
     /// The number of failures that count towards `max_attempts`.
     faults: u32,
-    /// The faults before a retry. It passes over a queue that is ready and has only the late nack of an attempt that it has forgiven.
+    /// The counted failures before a `retry` command. That command skips a ready queue whose only failure is the late nack of an attempt
+    /// that it has already reset.
     earlier_faults: u32,
     pub(super) may_be_parked: bool,
-    pub(super) wait: Option<Wait>,
+    pub(super) wait: Option<NackDelay>,
 }
 
-impl Failures {
-    /// What a new leader knows from a row that was checked.
-    pub(super) fn of(moment: Moment, row: &StoredQueueRow) -> Self {
-        let wait = row.wait.zip(moment.log_time).map(|(wait, log_time)| Wait {
+impl QueueFailureModel {
+    /// The failures that a new leader knows from a row that was checked.
+    pub(super) fn of(moment: SimClockReading, row: &StoredQueueRow) -> Self {
+        let wait = row.wait.zip(moment.log_time).map(|(wait, log_time)| NackDelay {
             until: moment.now + (wait.until - log_time),
             stored_until: Some(wait.until),
         });
@@ -90,32 +91,33 @@ impl Failures {
     pub(super) fn count(
         &mut self,
         now: MonotonicTime,
-        failure: Failure,
-        lease: &mut Lease,
+        failure: LeaseFailureCause,
+        lease: &mut LeaseModel,
         max_attempts: u32,
     ) {
-        let is_new = lease.counted == Counted::Nothing;
-        let is_fault = failure != Failure::Expired || (is_new && (self.is_suspect() || !lease.is_named()));
-        if is_fault && lease.is_single && lease.counted != Counted::Fault {
+        let is_new = lease.counted == FailureCountedAs::Nothing;
+        let is_fault =
+            failure != LeaseFailureCause::Expired || (is_new && (self.is_suspect() || !lease.is_named()));
+        if is_fault && lease.is_single && lease.counted != FailureCountedAs::Fault {
             self.faults += 1;
-            lease.counted = Counted::Fault;
+            lease.counted = FailureCountedAs::Fault;
         } else if is_new {
-            lease.counted = Counted::Failure;
+            lease.counted = FailureCountedAs::Failure;
         }
         if !self.is_suspect() {
             self.suspect_since = now;
-            if failure == Failure::Reported {
+            if failure == LeaseFailureCause::Reported {
                 self.expiries = 0;
             }
         }
-        if failure == Failure::Expired && is_new && lease.is_named() {
+        if failure == LeaseFailureCause::Expired && is_new && lease.is_named() {
             self.expiries += 1;
         }
         self.may_be_parked |= max_attempts > 0 && self.faults + self.earlier_faults >= max_attempts;
     }
 
-    /// Takes a retry of a queue that is not parked.
-    pub(super) fn forgive(&mut self) {
+    /// Records a retry of a queue that is not parked.
+    pub(super) fn reset_for_retry(&mut self) {
         *self = Self {
             earlier_faults: self.earlier_faults + self.faults,
             ..Self::default()
@@ -123,13 +125,13 @@ impl Failures {
     }
 
     /// Checks that the row has the wait, if that has to be stored.
-    pub(super) fn check_wait(&self, queue: &str, row: Option<&StoredQueueRow>) -> Verdict {
+    pub(super) fn check_wait(&self, queue: &str, row: Option<&StoredQueueRow>) -> InvariantResult {
         let Some(until) = self.wait.and_then(|wait| wait.stored_until) else {
             return Ok(());
         };
         let is_stored =
             |row: &StoredQueueRow| row.is_parked || row.wait.is_some_and(|wait| wait.until >= until);
-        demand(row.is_some_and(is_stored), "a long wait is stored", || {
+        check_invariant(row.is_some_and(is_stored), "a long wait is stored", || {
             format!("'{queue}' waits until {until:?}, and has {row:?}")
         })
     }

@@ -7,7 +7,7 @@ use raftlog_time::MonotonicTime;
 use super::clients::LEASE_TIMEOUT;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum LeaseModelState {
     /// It has run since it was issued or inherited.
     Running,
     /// It runs again, because its worker has extended it after its end.
@@ -16,9 +16,9 @@ pub(super) enum Standing {
     Ended,
 }
 
-/// What the failure of a lease was counted as. A lease is one attempt until it makes progress.
+/// The category under which the failure of a lease was counted. A lease is one attempt until it makes progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Counted {
+pub(super) enum FailureCountedAs {
     Nothing,
     Failure,
     /// A failure that counts towards `max_attempts`.
@@ -26,7 +26,7 @@ pub(super) enum Counted {
 }
 
 #[derive(Debug)]
-pub(super) struct Lease {
+pub(super) struct LeaseModel {
     /// Unique in a run, whatever the token is.
     pub(super) number: u64,
     pub(super) token: String,
@@ -34,24 +34,24 @@ pub(super) struct Lease {
     pub(super) worker: String,
     /// The number of the pull that got it, or 0.
     pub(super) pull: u64,
-    /// Those that are not done.
+    /// The indexes of the operations that are not done.
     pub(super) operations: Vec<u64>,
-    pub(super) standing: Standing,
+    pub(super) state: LeaseModelState,
     pub(super) until: MonotonicTime,
     /// When it began, or an operation of it was last done.
     pub(super) progress_at: MonotonicTime,
     /// If it is the last attempt of a suspect, its worker gets no other lease before this time.
-    pub(super) alone_until: MonotonicTime,
+    pub(super) exclusive_until: MonotonicTime,
     /// It began with one operation.
     pub(super) is_single: bool,
     /// With the order `log`, its operations may be those of another filter. It is then forgotten soon after its end.
     pub(super) may_be_outdated: bool,
-    /// It has met an erasure, so its failure may not count, and its token may end with it.
+    /// An erasure has affected the lease, so its failure may not count, and its token may end with it.
     pub(super) may_be_erased: bool,
-    pub(super) counted: Counted,
+    pub(super) counted: FailureCountedAs,
 }
 
-impl Lease {
+impl LeaseModel {
     pub(super) fn issued(now: MonotonicTime, number: u64, pull: &v1::PullRequest, lease: &v1::Lease) -> Self {
         let operations = lease.operations.iter().map(|operation| operation.index);
         Self {
@@ -80,13 +80,13 @@ impl Lease {
             pull: 0,
             is_single: operations.len() == 1,
             operations,
-            standing: Standing::Running,
+            state: LeaseModelState::Running,
             until: now + LEASE_TIMEOUT,
             progress_at: now,
-            alone_until: MonotonicTime(0),
+            exclusive_until: MonotonicTime(0),
             may_be_outdated: false,
             may_be_erased: false,
-            counted: Counted::Nothing,
+            counted: FailureCountedAs::Nothing,
         }
     }
 
@@ -95,7 +95,7 @@ impl Lease {
     }
 
     pub(super) fn runs(&self) -> bool {
-        self.standing != Standing::Ended
+        self.state != LeaseModelState::Ended
     }
 
     /// The model cannot tell whether a forced drop has ended a lease without operations.

@@ -1,4 +1,4 @@
-//! Who may have which queue of one consumer: the leases that its workers have got and answered, and their failures.
+//! Models which worker may have which queue of one consumer: the leases that its workers have got and ended, and their failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,22 +8,22 @@ use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_time::MonotonicTime;
 
 use super::clients::LEASE_TIMEOUT;
-use super::failures::{Failure, Failures, Wait};
-use super::lease::{Counted, Lease, Standing};
-use super::progress::Progress;
-use super::{Moment, Subjects, World};
-use crate::coverage::{Coverage, Seen};
-use crate::verdict::{Verdict, demand};
+use super::failures::{LeaseFailureCause, NackDelay, QueueFailureModel};
+use super::lease::{FailureCountedAs, LeaseModel, LeaseModelState};
+use super::progress::ConsumerProgressModel;
+use super::{ConsumerSimWorld, SimClockReading, SubjectIndexModel};
+use crate::coverage::{CoveragePoint, SimCoverage};
+use crate::violation::{InvariantResult, check_invariant};
 
 /// The settings that limit attempts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Policy {
+pub(super) struct AttemptPolicyModel {
     max_attempts: u32,
     /// 0 if there is none.
     attempt_timeout_milliseconds: u64,
 }
 
-impl Policy {
+impl AttemptPolicyModel {
     /// The policy after a declaration.
     pub(super) fn with(self, given: &v1::ConsumerSettings) -> Self {
         let attempt_timeout = given.attempt_timeout_milliseconds;
@@ -33,15 +33,15 @@ impl Policy {
         }
     }
 
-    fn has_timed_out(self, now: MonotonicTime, lease: &Lease) -> bool {
+    fn has_timed_out(self, now: MonotonicTime, lease: &LeaseModel) -> bool {
         let timeout = Duration::from_millis(self.attempt_timeout_milliseconds);
         !timeout.is_zero() && now >= lease.progress_at + timeout
     }
 }
 
-/// A worker that does not get a queue until it has answered its lease.
+/// Excludes a worker from a queue until it has reported the outcome of its lease.
 #[derive(Debug)]
-struct Bar {
+struct WorkerExclusionModel {
     queue: String,
     worker: String,
     /// The number of the pull that got the lease.
@@ -49,48 +49,48 @@ struct Bar {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Leases {
-    pub(super) policy: Policy,
+pub(super) struct LeaseTableModel {
+    pub(super) policy: AttemptPolicyModel,
     /// The last lease of each queue, unless its worker or a command has ended it.
-    by_queue: BTreeMap<String, Lease>,
+    by_queue: BTreeMap<String, LeaseModel>,
     /// The numbers of the leases that were acknowledged.
     acknowledged: BTreeSet<u64>,
-    failures: BTreeMap<String, Failures>,
-    /// By the number of the lease.
-    bars: BTreeMap<u64, Bar>,
+    failures: BTreeMap<String, QueueFailureModel>,
+    /// The worker exclusions, by the number of the lease.
+    exclusions: BTreeMap<u64, WorkerExclusionModel>,
 }
 
-impl Leases {
-    pub(super) fn new(policy: Policy) -> Self {
+impl LeaseTableModel {
+    pub(super) fn new(policy: AttemptPolicyModel) -> Self {
         Self {
             policy,
             ..Self::default()
         }
     }
 
-    /// What a new leader has to continue from a table that was checked.
+    /// The leases and failures that a new leader has to continue from a table that was checked.
     pub(super) fn of(
-        moment: Moment,
+        moment: SimClockReading,
         stored: &StoredConsumer,
-        progress: &Progress,
-        world: &mut World,
+        progress: &ConsumerProgressModel,
+        world: &mut ConsumerSimWorld,
     ) -> Self {
-        let mut leases = Self::new(Policy::default().with(&stored.settings.to_wire()));
+        let mut leases = Self::new(AttemptPolicyModel::default().with(&stored.settings.to_wire()));
         for (queue, row) in &stored.rows {
-            let mut failures = Failures::of(moment, row);
+            let mut failures = QueueFailureModel::of(moment, row);
             // With the order `log`, the failure of an operation outside the filter is forgotten.
             let has_ended = stored.leases.contains_key(queue) || !progress.matches(world.log.of(row.next.0));
             if has_ended {
                 failures.wait = None;
             }
             if failures.wait.is_some_and(|wait| wait.until > moment.now) {
-                world.coverage.count(Seen::WaitInherited);
+                world.coverage.count(CoveragePoint::WaitInherited);
             }
             leases.failures.insert(queue.to_string(), failures);
         }
         for (queue, lease) in &stored.leases {
-            world.coverage.count(Seen::LeaseInherited);
-            let mut lease = Lease::inherited(moment.now, world.handed_over[&lease.token], lease);
+            world.coverage.count(CoveragePoint::LeaseInherited);
+            let mut lease = LeaseModel::inherited(moment.now, world.handed_over[&lease.token], lease);
             lease.may_be_outdated = progress.is_one_queue();
             lease.may_be_erased = lease
                 .operations
@@ -101,36 +101,38 @@ impl Leases {
         leases
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Lease> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &LeaseModel> {
         self.by_queue.values()
     }
 
     /// The running leases of a worker, with their queues.
-    fn held_by<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = (&'a String, &'a Lease)> {
+    fn held_by<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = (&'a String, &'a LeaseModel)> {
         let leases = self.by_queue.iter();
         leases.filter(move |(_, lease)| lease.runs() && lease.worker == worker)
     }
 
     pub(super) fn may_run(&self, queue: &str) -> bool {
-        self.by_queue.get(queue).is_some_and(Lease::may_run)
+        self.by_queue.get(queue).is_some_and(LeaseModel::may_run)
     }
 
     fn is_suspect(&self, queue: &str) -> bool {
-        self.failures.get(queue).is_some_and(Failures::is_suspect)
+        self.failures
+            .get(queue)
+            .is_some_and(QueueFailureModel::is_suspect)
     }
 
-    /// Takes the leases of one answer, which all belong to this worker, with their queues.
+    /// Records the leases of one response, which all belong to this worker, with their queues.
     pub(super) fn issue(
         &mut self,
         now: MonotonicTime,
         worker: &str,
-        leases: Vec<(String, Lease)>,
-        coverage: &mut Coverage,
-    ) -> Verdict {
+        leases: Vec<(String, LeaseModel)>,
+        coverage: &mut SimCoverage,
+    ) -> InvariantResult {
         let runs_alone =
-            |(queue, lease): &(&String, &Lease)| now < lease.alone_until && self.is_suspect(queue);
+            |(queue, lease): &(&String, &LeaseModel)| now < lease.exclusive_until && self.is_suspect(queue);
         let alone = self.held_by(worker).find(runs_alone);
-        demand(
+        check_invariant(
             leases.is_empty() || alone.is_none(),
             "the last attempt of a suspect runs alone",
             || format!("{worker} gets {leases:?} beside {alone:?}"),
@@ -142,39 +144,40 @@ impl Leases {
                 failures.wait = None;
                 failures.may_be_parked = false;
                 if lease.is_named() && failures.has_last_attempt(self.policy.max_attempts) {
-                    coverage.count(Seen::LastAttemptLeased);
-                    lease.alone_until = now + LEASE_TIMEOUT;
+                    coverage.count(CoveragePoint::LastAttemptLeased);
+                    lease.exclusive_until = now + LEASE_TIMEOUT;
                     last_attempt = Some(failures.suspect_since);
                 } else if lease.is_named() && failures.is_suspect() {
-                    coverage.count(Seen::SuspectLeased);
+                    coverage.count(CoveragePoint::SuspectLeased);
                 }
             }
             self.by_queue.insert(queue, lease);
         }
         let is_early = last_attempt.is_some_and(|suspect_since| now < suspect_since + LEASE_TIMEOUT);
-        demand(
+        check_invariant(
             !is_early || self.held_by(worker).count() == 1,
             "the last attempt of a suspect waits for an idle worker",
             || format!("{worker} has {:?}", self.held_by(worker).collect::<Vec<_>>()),
         )
     }
 
-    fn check_issue(&self, now: MonotonicTime, queue: &str, lease: &Lease) -> Verdict {
+    fn check_issue(&self, now: MonotonicTime, queue: &str, lease: &LeaseModel) -> InvariantResult {
         let worker = &lease.worker;
         let earlier = self.by_queue.get(queue);
-        demand(
-            !earlier.is_some_and(Lease::runs),
+        check_invariant(
+            !earlier.is_some_and(LeaseModel::runs),
             "a queue has one lease at a time",
             || format!("'{queue}' has {earlier:?}"),
         )?;
-        let is_barred = |bar: &Bar| bar.queue == queue && bar.worker == *worker;
-        demand(
-            !self.bars.values().any(is_barred),
+        let is_barred =
+            |exclusion: &WorkerExclusionModel| exclusion.queue == queue && exclusion.worker == *worker;
+        check_invariant(
+            !self.exclusions.values().any(is_barred),
             "a worker answers a lease that was taken from it before it gets the queue again",
-            || format!("{worker} gets '{queue}' despite {:?}", self.bars),
+            || format!("{worker} gets '{queue}' despite {:?}", self.exclusions),
         )?;
         let wait = self.failures.get(queue).and_then(|failures| failures.wait);
-        demand(
+        check_invariant(
             wait.is_none_or(|wait| wait.until <= now),
             "a wait does not end early",
             || format!("'{queue}' has {wait:?}"),
@@ -183,7 +186,7 @@ impl Leases {
             return Ok(());
         }
         let other = self.held_by(worker).find(|(other, _)| self.is_suspect(other));
-        demand(other.is_none(), "a worker gets one suspect at a time", || {
+        check_invariant(other.is_none(), "a worker gets one suspect at a time", || {
             format!("{worker} gets '{queue}' beside {other:?}")
         })
     }
@@ -194,44 +197,44 @@ impl Leases {
             if !lease.runs() || now < lease.until {
                 continue;
             }
-            lease.standing = Standing::Ended;
+            lease.state = LeaseModelState::Ended;
             if !lease.operations.is_empty() {
                 let failures = self.failures.entry(queue.clone()).or_default();
-                failures.count(now, Failure::Expired, lease, self.policy.max_attempts);
+                failures.count(now, LeaseFailureCause::Expired, lease, self.policy.max_attempts);
             }
         }
     }
 
-    /// Ends the leases of the pulls that a worker has given up before this one.
-    pub(super) fn abandon(&mut self, pull: &v1::PullRequest, coverage: &mut Coverage) {
+    /// Ends the leases of the pulls that a worker has abandoned before this one.
+    pub(super) fn abandon(&mut self, pull: &v1::PullRequest, coverage: &mut SimCoverage) {
         let abandoned = pull.last_answered + 1..pull.number;
         let never_arrived = self.by_queue.extract_if(.., |_, lease| {
             lease.runs() && lease.worker == pull.worker && abandoned.contains(&lease.pull)
         });
         for _ in never_arrived {
-            coverage.count(Seen::LeaseAbandoned);
+            coverage.count(CoveragePoint::LeaseAbandoned);
         }
-        self.bars
-            .retain(|_, bar| bar.worker != pull.worker || !abandoned.contains(&bar.pull));
+        self.exclusions
+            .retain(|_, exclusion| exclusion.worker != pull.worker || !abandoned.contains(&exclusion.pull));
     }
 
-    /// Takes the declaration of a worker, which has thus started again.
+    /// Records the declaration of a worker, which has thus started again.
     pub(super) fn start(&mut self, worker: &str) {
-        self.bars.retain(|_, bar| bar.worker != worker);
+        self.exclusions.retain(|_, exclusion| exclusion.worker != worker);
     }
 
-    /// Takes the word of the worker that has the lease with this number.
+    /// Records an acknowledgement from the worker that has the lease with this number.
     pub(super) fn acknowledge(
         &mut self,
-        moment: Moment,
+        moment: SimClockReading,
         (number, ack): (u64, &v1::Acknowledgement),
         is_lost: bool,
-        progress: &mut Progress,
-        world: &mut World,
-    ) -> Verdict {
+        progress: &mut ConsumerProgressModel,
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
         let action = ack.action();
         if action != LeaseAction::Extend {
-            self.bars.remove(&number);
+            self.exclusions.remove(&number);
         }
         let current = self
             .by_queue
@@ -250,24 +253,24 @@ impl Leases {
             Some(_) if times_out => is_lost,
             Some((_, lease)) => !is_lost || !lease.has_valid_token(),
         };
-        demand(
+        check_invariant(
             is_right,
             "a token works for its own lease, until that ends",
             || format!("{ack:?} of {current:?} is lost: {is_lost}"),
         )?;
         if is_lost {
-            world.coverage.count(Seen::TokenLost);
+            world.coverage.count(CoveragePoint::TokenLost);
         }
         let Some((queue, mut lease)) = current.filter(|_| times_out || !is_lost) else {
             return Ok(());
         };
         if times_out {
-            world.coverage.count(Seen::AttemptTimedOut);
+            world.coverage.count(CoveragePoint::AttemptTimedOut);
             self.time_out(moment.now, queue, lease);
             return Ok(());
         }
         if !lease.runs() {
-            world.coverage.count(Seen::LateTokenWorked);
+            world.coverage.count(CoveragePoint::LateTokenWorked);
         }
         let last_done = lease.operations.extract_if(.., |index| is_done(index)).last();
         if let Some(last_done) = last_done {
@@ -275,7 +278,7 @@ impl Leases {
             let through = lease.operations.first().map_or(last_done, |next| next - 1);
             progress.finish(&world.log, &queue, through);
             self.failures.remove(&queue);
-            lease.counted = Counted::Nothing;
+            lease.counted = FailureCountedAs::Nothing;
             lease.progress_at = moment.now;
         }
         let is_finished = last_done.is_some() && lease.operations.is_empty();
@@ -287,7 +290,7 @@ impl Leases {
             }
             LeaseAction::Extend => {
                 if !lease.runs() {
-                    lease.standing = Standing::Revived;
+                    lease.state = LeaseModelState::Revived;
                 }
                 lease.until = moment.now + LEASE_TIMEOUT;
                 self.by_queue.insert(queue, lease);
@@ -296,20 +299,20 @@ impl Leases {
         Ok(())
     }
 
-    /// Takes a nack, or the parking of a queue.
+    /// Records a nack, or the parking of a queue.
     fn report(
         &mut self,
-        moment: Moment,
-        (queue, mut lease): (String, Lease),
+        moment: SimClockReading,
+        (queue, mut lease): (String, LeaseModel),
         ack: &v1::Acknowledgement,
-        progress: &Progress,
-        log: &Subjects,
+        progress: &ConsumerProgressModel,
+        log: &SubjectIndexModel,
     ) {
         let failures = self.failures.entry(queue).or_default();
         if let Some(next) = lease.operations.first().copied() {
             failures.count(
                 moment.now,
-                Failure::Reported,
+                LeaseFailureCause::Reported,
                 &mut lease,
                 self.policy.max_attempts,
             );
@@ -317,101 +320,113 @@ impl Leases {
             let waits =
                 ack.action() == LeaseAction::Nack && !lease.may_be_erased && progress.matches(log.of(next));
             let delay = ack.delay_milliseconds.filter(|_| waits);
-            failures.wait = delay.map(|delay| Wait::new(moment, Duration::from_millis(delay)));
+            failures.wait = delay.map(|delay| NackDelay::new(moment, Duration::from_millis(delay)));
         }
         failures.may_be_parked |= ack.action() == LeaseAction::Park;
     }
 
-    /// Takes an extension that `attempt_timeout` has refused.
-    fn time_out(&mut self, now: MonotonicTime, queue: String, mut lease: Lease) {
+    /// Records an extension that `attempt_timeout` has rejected.
+    fn time_out(&mut self, now: MonotonicTime, queue: String, mut lease: LeaseModel) {
         if lease.has_valid_token() {
-            self.bar(&queue, &lease);
+            self.exclude_worker(&queue, &lease);
         }
         if lease.runs() && !lease.operations.is_empty() {
             let failures = self.failures.entry(queue.clone()).or_default();
-            failures.count(now, Failure::TimedOut, &mut lease, self.policy.max_attempts);
+            failures.count(
+                now,
+                LeaseFailureCause::TimedOut,
+                &mut lease,
+                self.policy.max_attempts,
+            );
         }
-        lease.standing = Standing::Ended;
+        lease.state = LeaseModelState::Ended;
         self.by_queue.insert(queue, lease);
     }
 
-    fn bar(&mut self, queue: &str, lease: &Lease) {
+    fn exclude_worker(&mut self, queue: &str, lease: &LeaseModel) {
         if lease.is_named() {
-            let bar = Bar {
+            let exclusion = WorkerExclusionModel {
                 queue: queue.to_owned(),
                 worker: lease.worker.clone(),
                 pull: lease.pull,
             };
-            self.bars.insert(lease.number, bar);
+            self.exclusions.insert(lease.number, exclusion);
         }
     }
 
     /// Ends the running leases of the selected queues, as a command with `force` does.
-    pub(super) fn force(&mut self, is_selected: impl Fn(&str) -> bool, coverage: &mut Coverage) {
+    pub(super) fn force(&mut self, is_selected: impl Fn(&str) -> bool, coverage: &mut SimCoverage) {
         let ended = self
             .by_queue
             .extract_if(.., |queue, lease| lease.runs() && is_selected(queue));
         let ended: Vec<_> = ended.collect();
         for (queue, lease) in ended {
-            coverage.count(Seen::LeaseForced);
-            self.bar(&queue, &lease);
+            coverage.count(CoveragePoint::LeaseForced);
+            self.exclude_worker(&queue, &lease);
         }
     }
 
     /// Allows for the end of the leases without operations. A forced drop ends them if it names the operation that they have lost.
-    pub(super) fn doubt_empty_leases(&mut self) {
+    pub(super) fn allow_empty_leases_to_end(&mut self) {
         for (queue, lease) in &mut self.by_queue {
             // After a redelivery, the queue may still fail at that operation. A drop of it shows in the row, and leaves no doubt.
-            let still_fails = self.failures.get(queue).is_some_and(Failures::has_expiries);
+            let still_fails = self
+                .failures
+                .get(queue)
+                .is_some_and(QueueFailureModel::has_expiries);
             if lease.operations.is_empty() && !still_fails {
-                lease.standing = Standing::Ended;
+                lease.state = LeaseModelState::Ended;
             }
         }
     }
 
-    /// Takes a retry of all queues. It leaves those with a running lease alone.
+    /// Records a retry of all queues. It leaves those with a running lease alone.
     pub(super) fn retry(&mut self, before: &StoredConsumer) {
         self.failures.retain(|queue, failures| {
-            if !self.by_queue.get(queue).is_some_and(Lease::runs) {
-                failures.forgive();
+            if !self.by_queue.get(queue).is_some_and(LeaseModel::runs) {
+                failures.reset_for_retry();
             }
             !before.rows.get(queue.as_str()).is_some_and(|row| row.is_parked)
         });
     }
 
-    /// Takes the operations and the failures from the selected queues. Their running leases go on.
-    pub(super) fn give_up(&mut self, is_selected: impl Fn(&str) -> bool, coverage: &mut Coverage) {
+    /// Removes the operations and the failures from the selected queues. Their running leases go on.
+    pub(super) fn discard_operations(
+        &mut self,
+        is_selected: impl Fn(&str) -> bool,
+        coverage: &mut SimCoverage,
+    ) {
         self.failures.retain(|queue, _| !is_selected(queue));
         for (queue, lease) in &mut self.by_queue {
             if is_selected(queue) {
                 lease.operations.clear();
                 if lease.runs() {
-                    coverage.count(Seen::LeaseEmptied);
+                    coverage.count(CoveragePoint::LeaseEmptied);
                 }
             }
         }
     }
 
-    /// Takes a redelivery. A running lease goes on, but can no longer finish the operations that have to come again.
+    /// Records a redelivery. A running lease goes on, but can no longer finish the operations that have to come again.
     pub(super) fn redeliver(
         &mut self,
         queue: &str,
         from: u64,
         before: &StoredConsumer,
-        coverage: &mut Coverage,
+        coverage: &mut SimCoverage,
     ) {
         if before.rows.get(queue).is_none_or(|row| from < row.next.0) {
             self.failures.remove(queue);
         }
         if let Some(lease) = self.by_queue.get_mut(queue) {
             if lease.runs() && lease.operations.last().is_some_and(|last| *last >= from) {
-                coverage.count(Seen::RedeliveredDuringLease);
+                coverage.count(CoveragePoint::RedeliveredDuringLease);
             }
             lease.operations.retain(|index| *index < from);
         }
     }
 
-    /// Takes another filter with the order `log`. A running lease keeps its operations. The failures may be forgotten, and stay here as
+    /// Records another filter with the order `log`. A running lease keeps its operations. The failures may be forgotten, and stay here as
     /// upper bounds.
     pub(super) fn refilter_only_queue(&mut self) {
         for lease in self.by_queue.values_mut() {
@@ -425,8 +440,8 @@ impl Leases {
         }
     }
 
-    /// Takes an erasure. The failures of the queues that it concerns may be forgotten, and stay here as upper bounds.
-    pub(super) fn meet_erasure(&mut self, concerns: impl Fn(&str) -> bool) {
+    /// Records an erasure. The failures of the queues that it concerns may be forgotten, and stay here as upper bounds.
+    pub(super) fn apply_erasure(&mut self, concerns: impl Fn(&str) -> bool) {
         for (queue, lease) in &mut self.by_queue {
             lease.may_be_erased |= concerns(queue);
         }
@@ -436,10 +451,10 @@ impl Leases {
     }
 
     /// Checks the parked queues and the waits of a consumer.
-    pub(super) fn check(&self, stored: &StoredConsumer) -> Verdict {
+    pub(super) fn check(&self, stored: &StoredConsumer) -> InvariantResult {
         for (queue, _) in stored.rows.iter().filter(|(_, row)| row.is_parked) {
             let failures = self.failures.get(&**queue);
-            demand(
+            check_invariant(
                 failures.is_some_and(|failures| failures.may_be_parked),
                 "only an operation at fault is parked",
                 || format!("'{queue}' has {failures:?} with {:?}", self.policy),
@@ -451,7 +466,7 @@ impl Leases {
     }
 
     /// Checks that a handover has stored the running leases, and no others.
-    pub(super) fn check_handover(&self, stored: &StoredConsumer) -> Verdict {
+    pub(super) fn check_handover(&self, stored: &StoredConsumer) -> InvariantResult {
         let has_all = self
             .by_queue
             .iter()
@@ -460,7 +475,7 @@ impl Leases {
             let own = self.by_queue.get(&**queue);
             own.is_some_and(|own| own.may_run() && own.is_stored_as(stored))
         });
-        demand(
+        check_invariant(
             has_all && has_no_other,
             "a handover stores the running leases",
             || format!("{:?} instead of {:?}", stored.leases, self.by_queue),

@@ -1,8 +1,9 @@
 //! Workers, an owner, and the checks of consumers. [`run_consumers`] uses them for the core alone, and a cluster for its replicators.
 //!
-//! Three checks together show that the committed table says "done" only of what a worker has finished, or the owner has given up:
+//! Three checks together show that the committed table counts an operation as done only if a worker has finished it, or the owner has
+//! skipped it:
 //!
-//! 1. An epoch begins from a table that was committed. Its [models](model::Model) begin there too.
+//! 1. An epoch begins from a table that was committed. Its [models](model::ConsumerModel) begin there too.
 //! 2. From then on only workers and the owner change the models, and the core agrees with them after every step. So does the table to
 //!    which each checkpoint leads.
 //! 3. A checkpoint is committed only to the table on which it builds.
@@ -12,21 +13,21 @@
 //! A planned handover repeats nothing, because its last checkpoint has to agree with the models of all consumers. From feature level 5 on,
 //! that includes their running [leases], which the models of the next epoch continue.
 
-mod alone;
 mod clients;
 mod erasure;
 mod failures;
 mod filters;
 mod lease;
 mod leases;
+mod management;
 mod model;
 mod progress;
 mod redelivery;
 mod schedule;
 mod server;
 mod service;
-mod sight;
-mod steering;
+mod standalone;
+mod subject_state;
 mod subjects;
 mod workers;
 
@@ -39,28 +40,28 @@ use raftlog_consumers::{ConsumerRejection, Response};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
-pub use alone::{run_consumers, run_steered_consumers};
-use clients::{Clients, Errand};
-use progress::Progress;
-pub(crate) use server::Server;
-use service::Service;
-use subjects::Subjects;
+use clients::{SimConsumerCall, SimConsumerClients};
+use progress::ConsumerProgressModel;
+pub(crate) use server::CheckedConsumerCore;
+use service::SimWorkerService;
+pub use standalone::{run_consumers, run_managed_consumers};
+use subjects::SubjectIndexModel;
 
-use crate::coverage::{Coverage, Seen};
-use crate::verdict::{Verdict, Violation, demand};
+use crate::coverage::{CoveragePoint, SimCoverage};
+use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 
-/// What the clock of a replicator shows, and from feature level 5 on the time of the log.
+/// The clock time of a replicator, and from feature level 5 on the log time.
 #[derive(Debug, Clone, Copy)]
-struct Moment {
+struct SimClockReading {
     now: MonotonicTime,
     log_time: Option<UnixMicros>,
-    /// The time of the log as the node has last reported it.
+    /// The log time as the node has last reported it.
     reported: Option<UnixMicros>,
 }
 
 /// A checkpoint that a core has sent.
 #[derive(Debug)]
-struct Sent {
+struct SentCheckpoint {
     number: u64,
     before: ReplicatedTable,
     changes: Arc<ReplicatedTableDelta>,
@@ -68,32 +69,32 @@ struct Sent {
 
 /// Everything about consumers that outlives a replicator.
 #[derive(Debug)]
-pub(crate) struct World {
-    pub(crate) log: Subjects,
-    pub(crate) clients: Clients,
+pub(crate) struct ConsumerSimWorld {
+    pub(crate) log: SubjectIndexModel,
+    pub(crate) clients: SimConsumerClients,
     /// Only some runs of the core alone have one.
-    service: Option<Service>,
-    pub(crate) coverage: Coverage,
-    pub(crate) prints_story: bool,
+    service: Option<SimWorkerService>,
+    pub(crate) coverage: SimCoverage,
+    pub(crate) prints_trace: bool,
     /// The empty table, and the table after each committed checkpoint.
     tables: Vec<ReplicatedTable>,
     /// The checkpoints since the last that was committed.
-    sent: Vec<Sent>,
+    sent: Vec<SentCheckpoint>,
     last_sent: u64,
     committed: BTreeSet<u64>,
     /// The number of each lease that a handover may have stored, by its token.
     handed_over: BTreeMap<String, u64>,
 }
 
-impl World {
+impl ConsumerSimWorld {
     /// `filters` are the subjects and prefixes that consumers choose from.
     pub(crate) fn new(random: ChaCha8Rng, filters: [&'static str; 3]) -> Self {
         Self {
-            log: Subjects::default(),
-            clients: Clients::new(random, filters),
+            log: SubjectIndexModel::default(),
+            clients: SimConsumerClients::new(random, filters),
             service: None,
-            coverage: Coverage::default(),
-            prints_story: false,
+            coverage: SimCoverage::default(),
+            prints_trace: false,
             tables: vec![ReplicatedTable::default()],
             sent: Vec::new(),
             last_sent: 0,
@@ -116,7 +117,7 @@ impl World {
     fn send(&mut self, before: ReplicatedTable, changes: Arc<ReplicatedTableDelta>) -> u64 {
         self.last_sent += 1;
         let number = self.last_sent;
-        self.sent.push(Sent {
+        self.sent.push(SentCheckpoint {
             number,
             before,
             changes,
@@ -124,15 +125,15 @@ impl World {
         number
     }
 
-    /// Takes the next checkpoint that the cluster has committed.
-    pub(crate) fn commit(&mut self, changes: &ReplicatedTableDelta) -> Verdict {
+    /// Records the next checkpoint that the cluster has committed.
+    pub(crate) fn commit(&mut self, changes: &ReplicatedTableDelta) -> InvariantResult {
         let mut table = self.table().clone();
         let sent = self.sent.drain(..);
         let numbers: Vec<_> = sent
             .filter(|it| *it.changes == *changes && it.before == table)
             .map(|it| it.number)
             .collect();
-        demand(
+        check_invariant(
             !numbers.is_empty(),
             "a checkpoint builds on the committed table",
             || format!("{changes:?} is applied to {:?}", stored::decode(&table)),
@@ -140,37 +141,38 @@ impl World {
         self.committed.extend(numbers);
         table.apply(changes);
         self.tables.push(table);
-        self.coverage.count(Seen::CheckpointCommitted);
+        self.coverage.count(CoveragePoint::CheckpointCommitted);
         Ok(())
     }
 
-    /// Brings an answer to its client. Returns the numbers of its leases.
+    /// Brings a response to its client. Returns the numbers of its leases.
     fn deliver(
         &mut self,
         now: MonotonicTime,
-        errand: &Errand,
+        call: &SimConsumerCall,
         answer: &Result<Response, ConsumerRejection>,
     ) -> Vec<u64> {
-        self.clients.answered(errand.name, answer);
+        self.clients.on_response(call.name, answer);
         let mut numbers = Vec::new();
         if let Ok(Response::Pull(response)) = answer {
             for lease in &response.leases {
-                numbers.push(self.clients.lease(errand, lease, &mut self.coverage));
+                numbers.push(self.clients.lease(call, lease, &mut self.coverage));
             }
         }
         if let Some(service) = &mut self.service {
-            service.answered(now, errand, answer, &numbers, &mut self.clients);
+            service.on_response(now, call, answer, &numbers, &mut self.clients);
         }
         numbers
     }
 
     /// Checks that all consumers are committed, and have done all operations.
-    pub(crate) fn is_delivered(&self) -> Verdict {
+    pub(crate) fn is_delivered(&self) -> InvariantResult {
         let consumers = decode(self.table())?;
         self.clients.names().try_for_each(|name| {
             let stored = consumers.get(name);
-            let pending = stored.map(|it| Progress::of(it, &self.log).count(&self.log, u64::MAX));
-            demand(
+            let pending =
+                stored.map(|it| ConsumerProgressModel::of(it, &self.log).count(&self.log, u64::MAX));
+            check_invariant(
                 pending == Some(0),
                 "every operation reaches each consumer",
                 || format!("{name} has {pending:?} pending operations: {stored:?}"),
@@ -178,15 +180,15 @@ impl World {
         })
     }
 
-    fn tell(&self, now: MonotonicTime, what: impl FnOnce() -> String) {
-        if self.prints_story {
+    fn trace_line(&self, now: MonotonicTime, what: impl FnOnce() -> String) {
+        if self.prints_trace {
             println!("{:>12.6} {}", (now - MonotonicTime(0)).as_secs_f64(), what());
         }
     }
 }
 
-fn decode(table: &ReplicatedTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, Violation> {
-    stored::decode(table).map_err(|error| Violation {
+fn decode(table: &ReplicatedTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, InvariantViolation> {
+    stored::decode(table).map_err(|error| InvariantViolation {
         invariant: "the table of consumers is valid",
         what: format!("{error}: {table:?}"),
     })

@@ -5,72 +5,76 @@ use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_time::MonotonicTime;
 
-use super::lease::{Lease, Standing};
-use super::leases::{Leases, Policy};
-use super::progress::{Progress, done_through};
-use super::redelivery::Redelivery;
-use super::schedule::Schedule;
-use super::workers::Workers;
-use super::{Moment, Subjects, World, filters};
-use crate::coverage::{Coverage, Seen};
-use crate::verdict::{Verdict, demand};
+use super::lease::{LeaseModel, LeaseModelState};
+use super::leases::{AttemptPolicyModel, LeaseTableModel};
+use super::progress::{ConsumerProgressModel, done_through};
+use super::redelivery::ObservedRedelivery;
+use super::schedule::DeliveryScheduleModel;
+use super::workers::WorkerRegistryModel;
+use super::{ConsumerSimWorld, SimClockReading, SubjectIndexModel, filters};
+use crate::coverage::{CoveragePoint, SimCoverage};
+use crate::violation::{InvariantResult, check_invariant};
 
 #[derive(Debug)]
-pub(super) struct Model {
-    pub(super) progress: Progress,
-    pub(super) leases: Leases,
-    pub(super) schedule: Schedule,
-    workers: Workers,
+pub(super) struct ConsumerModel {
+    pub(super) progress: ConsumerProgressModel,
+    pub(super) leases: LeaseTableModel,
+    pub(super) schedule: DeliveryScheduleModel,
+    workers: WorkerRegistryModel,
 }
 
-impl Model {
+impl ConsumerModel {
     /// A consumer that gets the operations after `position`.
     pub(super) fn new(
         now: MonotonicTime,
         settings: &ConsumerSettings,
         position: u64,
-        log: &Subjects,
+        log: &SubjectIndexModel,
     ) -> Self {
         Self {
-            progress: Progress::new(settings, position, log),
-            leases: Leases::new(Policy::default().with(settings)),
-            schedule: Schedule::default().with("", settings),
-            workers: Workers::new(now),
+            progress: ConsumerProgressModel::new(settings, position, log),
+            leases: LeaseTableModel::new(AttemptPolicyModel::default().with(settings)),
+            schedule: DeliveryScheduleModel::default().with("", settings),
+            workers: WorkerRegistryModel::new(now),
         }
     }
 
     /// A consumer of a table that was checked.
-    pub(super) fn of(moment: Moment, stored: &StoredConsumer, world: &mut World) -> Self {
-        let progress = Progress::of(stored, &world.log);
+    pub(super) fn of(moment: SimClockReading, stored: &StoredConsumer, world: &mut ConsumerSimWorld) -> Self {
+        let progress = ConsumerProgressModel::of(stored, &world.log);
         Self {
-            leases: Leases::of(moment, stored, &progress, world),
-            schedule: Schedule::of(stored),
-            workers: Workers::of(moment.now, stored),
+            leases: LeaseTableModel::of(moment, stored, &progress, world),
+            schedule: DeliveryScheduleModel::of(stored),
+            workers: WorkerRegistryModel::of(moment.now, stored),
             progress,
         }
     }
 
-    pub(super) fn reset(&mut self, position: u64, log: &Subjects) {
+    pub(super) fn reset(&mut self, position: u64, log: &SubjectIndexModel) {
         self.progress.reset(position, log);
-        self.leases = Leases::new(self.leases.policy);
+        self.leases = LeaseTableModel::new(self.leases.policy);
     }
 
     /// Checks that the core, or a checkpoint, agrees with the model.
-    pub(super) fn check(&self, stored: &StoredConsumer, log: &Subjects) -> Verdict {
+    pub(super) fn check(&self, stored: &StoredConsumer, log: &SubjectIndexModel) -> InvariantResult {
         let wire = stored.settings.to_wire();
-        let seen = (wire.filter.as_ref(), wire.order(), Policy::default().with(&wire));
+        let seen = (
+            wire.filter.as_ref(),
+            wire.order(),
+            AttemptPolicyModel::default().with(&wire),
+        );
         let own = (
             Some(self.progress.filter()),
             self.progress.order(),
             self.leases.policy,
         );
-        demand(
+        check_invariant(
             seen == own,
             "a consumer has the settings that its declarations lead to",
             || format!("{seen:?} instead of {own:?}"),
         )?;
-        let schedule = Schedule::of(stored);
-        demand(
+        let schedule = DeliveryScheduleModel::of(stored);
+        check_invariant(
             schedule == self.schedule,
             "a consumer has the delay and the pause that its commands lead to",
             || format!("{schedule:?} instead of {:?}", self.schedule),
@@ -80,13 +84,13 @@ impl Model {
     }
 
     /// Checks what the last checkpoint leaves to the next leader from feature level 5 on.
-    pub(super) fn check_handover(&self, stored: &StoredConsumer) -> Verdict {
+    pub(super) fn check_handover(&self, stored: &StoredConsumer) -> InvariantResult {
         self.leases.check_handover(stored)?;
         self.workers.check_handover(stored, self.progress.filter())
     }
 
     /// The filter and the policy after a declaration with `update`.
-    fn declared(&self, worker: &str, given: &ConsumerSettings) -> (ConsumerFilter, Policy) {
+    fn declared(&self, worker: &str, given: &ConsumerSettings) -> (ConsumerFilter, AttemptPolicyModel) {
         let only_adds = !worker.is_empty() && !self.progress.is_one_queue();
         let filter = match &given.filter {
             None => self.progress.filter().clone(),
@@ -104,13 +108,13 @@ impl Model {
             || self.schedule.with(worker, given) != self.schedule
     }
 
-    /// Takes a declaration with `update`. Returns whether the filter or the delay has changed.
+    /// Records a declaration with `update`. Returns whether the filter or the delay has changed.
     pub(super) fn declare(
         &mut self,
         worker: &str,
         given: &ConsumerSettings,
         before: &StoredConsumer,
-        world: &mut World,
+        world: &mut ConsumerSimWorld,
     ) -> bool {
         let (filter, policy) = self.declared(worker, given);
         self.leases.policy = policy;
@@ -125,23 +129,24 @@ impl Model {
         changes_filter || self.schedule != earlier
     }
 
-    /// Takes the delay that the core has shortened by itself.
-    pub(super) fn shorten(&mut self, now: MonotonicTime, stored: &StoredConsumer) -> Verdict {
+    /// Records the delay that the core has shortened by itself.
+    pub(super) fn shorten_delay(&mut self, now: MonotonicTime, stored: &StoredConsumer) -> InvariantResult {
         let before = self.schedule.delay;
-        self.schedule.delay = Schedule::of(stored).delay;
+        self.schedule.delay = DeliveryScheduleModel::of(stored).delay;
         self.workers.check_shortening(now, [before, self.schedule.delay])
     }
 
-    /// Takes a redelivery. Returns false if it has had no effect.
+    /// Records a redelivery. Returns false if it has had no effect.
     pub(super) fn redeliver(
         &mut self,
         request: &v1::RedeliverRequest,
         [before, after]: [&StoredConsumer; 2],
-        world: &mut World,
+        world: &mut ConsumerSimWorld,
     ) -> bool {
-        let is_taken = Redelivery::of(request, after, &self.progress, &world.log) == Redelivery::Taken;
+        let is_taken =
+            ObservedRedelivery::of(request, after, &self.progress, &world.log) == ObservedRedelivery::Applied;
         if is_taken {
-            world.coverage.count(Seen::RedeliveryTaken);
+            world.coverage.count(CoveragePoint::RedeliveryTaken);
             self.progress.repeat(&request.subject, request.from_index);
             self.leases
                 .redeliver(&request.subject, request.from_index, before, &mut world.coverage);
@@ -149,45 +154,45 @@ impl Model {
         is_taken
     }
 
-    /// Takes the filter that the core has narrowed by itself, if it has. `pulling` are the workers whose pulls wait.
+    /// Records the filter that the core has narrowed by itself, if it has. `pulling` are the workers whose pulls wait.
     pub(super) fn remove_entries(
         &mut self,
         now: MonotonicTime,
         stored: &StoredConsumer,
         pulling: &[&str],
-        world: &mut World,
-    ) -> Verdict {
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
         let filter = stored.settings.to_wire().filter.unwrap_or_default();
         if filter == *self.progress.filter() {
             return Ok(());
         }
         let is_busy = |worker: &str| {
-            let holds = |lease: &Lease| lease.may_run() && lease.worker == worker;
+            let holds = |lease: &LeaseModel| lease.may_run() && lease.worker == worker;
             pulling.contains(&worker) || self.leases.all().any(holds)
         };
         self.workers
             .check_removal(now, [self.progress.filter(), &filter], is_busy)?;
-        world.coverage.count(Seen::EntriesRemoved);
+        world.coverage.count(CoveragePoint::EntriesRemoved);
         self.set_filter(filter, stored, world);
         Ok(())
     }
 
-    fn set_filter(&mut self, filter: ConsumerFilter, before: &StoredConsumer, world: &mut World) {
+    fn set_filter(&mut self, filter: ConsumerFilter, before: &StoredConsumer, world: &mut ConsumerSimWorld) {
         self.progress.set_filter(filter, before, &world.log);
         if self.progress.is_one_queue() {
             self.leases.refilter_only_queue();
         } else {
             self.leases
-                .give_up(|queue| !self.progress.matches(queue), &mut world.coverage);
+                .discard_operations(|queue| !self.progress.matches(queue), &mut world.coverage);
         }
     }
 
-    /// Takes the `$erase` operations that the core has read. The queues of other subjects have to stay as they are.
-    pub(super) fn meet_erasures(&mut self, operations: &[v1::LoggedOperation], log: &Subjects) {
+    /// Records the `$erase` operations that the core has read. The queues of other subjects have to stay as they are.
+    pub(super) fn apply_erasures(&mut self, operations: &[v1::LoggedOperation], log: &SubjectIndexModel) {
         for operation in operations {
             let erasure: ErasureSelection =
                 serde_json::from_slice(&operation.data).expect("only valid erasures are sent");
-            self.leases.meet_erasure(|queue| {
+            self.leases.apply_erasure(|queue| {
                 self.progress.is_one_queue()
                     || erasure.matches_subject(queue)
                     || erasure.indexes.iter().any(|index| **log.of(*index) == *queue)
@@ -195,12 +200,12 @@ impl Model {
         }
     }
 
-    /// Takes a retry of all queues.
+    /// Records a retry of all queues.
     pub(super) fn retry(
         &mut self,
         request: &v1::RetryQueuesRequest,
         before: &StoredConsumer,
-        coverage: &mut Coverage,
+        coverage: &mut SimCoverage,
     ) {
         if request.force {
             self.leases.force(|_| true, coverage);
@@ -208,19 +213,19 @@ impl Model {
         self.leases.retry(before);
     }
 
-    /// Takes what a drop has done: to each queue that it names, nothing, or its next operation, or operations before `first_kept`.
+    /// Records what a drop has done: to each queue that it names, nothing, or its next operation, or operations before `first_kept`.
     pub(super) fn drop_operations(
         &mut self,
         request: &v1::DropOperationsRequest,
         [before, after]: [&StoredConsumer; 2],
         first_kept: u64,
-        world: &mut World,
-    ) -> Verdict {
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
         let rows = before.rows.iter();
         for (queue, row) in rows.filter(|(_, row)| request.indexes.contains(&row.next.0)) {
             let through = done_through(after, queue);
             let dropped = self.progress.finish(&world.log, queue, through);
-            demand(
+            check_invariant(
                 dropped == [row.next.0] || dropped.iter().all(|index| *index < first_kept),
                 "a drop gives up one operation, or those that are gone",
                 || format!("{dropped:?} of '{queue}', although all from {first_kept} on are kept"),
@@ -230,21 +235,21 @@ impl Model {
                 if request.force {
                     self.leases.force(is_selected, &mut world.coverage);
                 }
-                self.leases.give_up(is_selected, &mut world.coverage);
+                self.leases.discard_operations(is_selected, &mut world.coverage);
             }
         }
         if request.force {
-            self.leases.doubt_empty_leases();
+            self.leases.allow_empty_leases_to_end();
         }
         Ok(())
     }
 
-    /// Takes a pull when it arrives.
-    pub(super) fn pull(&mut self, pull: &v1::PullRequest, coverage: &mut Coverage) {
+    /// Records a pull when it arrives.
+    pub(super) fn pull(&mut self, pull: &v1::PullRequest, coverage: &mut SimCoverage) {
         if self.workers.pull(pull) {
             self.leases.abandon(pull, coverage);
         } else {
-            coverage.count(Seen::PullOvertaken);
+            coverage.count(CoveragePoint::PullOvertaken);
         }
     }
 
@@ -254,37 +259,45 @@ impl Model {
             self.workers.note_busy(now, worker);
         }
         for lease in self.leases.all() {
-            if lease.standing == Standing::Running {
+            if lease.state == LeaseModelState::Running {
                 self.workers.note_busy(now, &lease.worker);
             }
         }
     }
 
-    /// Takes the answer to a pull. `numbers` has the number of each lease.
+    /// Records the response to a pull. `numbers` has the number of each lease.
     pub(super) fn lease(
         &mut self,
-        moment: Moment,
+        moment: SimClockReading,
         pull: &v1::PullRequest,
         response: &v1::PullResponse,
         numbers: &[u64],
-        world: &mut World,
-    ) -> Verdict {
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
         let now = moment.now;
         let mut leases = Vec::new();
         for (lease, number) in response.leases.iter().zip(numbers) {
             world.coverage.count(if lease.attempt > 1 {
-                Seen::LeasedAgain
+                CoveragePoint::LeasedAgain
             } else {
-                Seen::Leased
+                CoveragePoint::Leased
             });
             self.check_operations(pull, lease, &world.log)?;
             self.schedule.check_lease(moment, lease, world)?;
-            leases.push((lease.subject.clone(), Lease::issued(now, *number, pull, lease)));
+            leases.push((
+                lease.subject.clone(),
+                LeaseModel::issued(now, *number, pull, lease),
+            ));
         }
         self.leases.issue(now, &pull.worker, leases, &mut world.coverage)
     }
 
-    fn check_operations(&self, pull: &v1::PullRequest, lease: &v1::Lease, log: &Subjects) -> Verdict {
+    fn check_operations(
+        &self,
+        pull: &v1::PullRequest,
+        lease: &v1::Lease,
+        log: &SubjectIndexModel,
+    ) -> InvariantResult {
         let mut operations: Vec<_> = lease.operations.iter().map(|operation| operation.index).collect();
         let expected = operations
             .last()
@@ -295,7 +308,7 @@ impl Model {
             .operations
             .iter()
             .all(|it| *it.subject == **log.of(it.index));
-        demand(
+        check_invariant(
             expected.as_ref() == Some(&operations) && has_subjects,
             "a lease has the next operations of its queue",
             || format!("'{}' gets {operations:?} instead of {expected:?}", lease.subject),
@@ -304,7 +317,7 @@ impl Model {
             let mut operations = lease.operations.iter();
             operations.all(|operation| filters::selects(filter, &operation.subject))
         };
-        demand(
+        check_invariant(
             pull.filter.as_ref().is_none_or(is_declared),
             "a worker gets nothing outside its filter",
             || format!("{pull:?} gets {operations:?} of '{}'", lease.subject),

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{ConsumerFilter, ConsumerOrder, ConsumerSettings};
 
-use super::{Subjects, filters};
-use crate::verdict::{Verdict, demand};
+use super::{SubjectIndexModel, filters};
+use crate::violation::{InvariantResult, check_invariant};
 
 /// A matching subject, with its operations that are done and those that are not.
-type Split<'a> = (&'a str, &'a [u64], &'a [u64]);
+type SubjectProgressSplit<'a> = (&'a str, &'a [u64], &'a [u64]);
 
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct ConsumerProgressModel {
     filter: ConsumerFilter,
     order: ConsumerOrder,
     /// The operations of each subject up to this index are done, or from before the start.
@@ -29,9 +29,9 @@ pub(super) fn done_through(stored: &StoredConsumer, queue: &str) -> u64 {
         .0
 }
 
-impl Progress {
+impl ConsumerProgressModel {
     /// A consumer that gets the operations after `position`.
-    pub(super) fn new(settings: &ConsumerSettings, position: u64, log: &Subjects) -> Self {
+    pub(super) fn new(settings: &ConsumerSettings, position: u64, log: &SubjectIndexModel) -> Self {
         let mut progress = Self {
             filter: settings.filter.clone().unwrap_or_default(),
             order: settings.order(),
@@ -43,7 +43,7 @@ impl Progress {
     }
 
     /// A consumer of a table that was checked.
-    pub(super) fn of(stored: &StoredConsumer, log: &Subjects) -> Self {
+    pub(super) fn of(stored: &StoredConsumer, log: &SubjectIndexModel) -> Self {
         let mut progress = Self::new(&stored.settings.to_wire(), 0, log);
         for (subject, _) in log.all() {
             let done = done_through(stored, progress.queue_of(subject));
@@ -52,7 +52,7 @@ impl Progress {
         progress
     }
 
-    pub(super) fn reset(&mut self, position: u64, log: &Subjects) {
+    pub(super) fn reset(&mut self, position: u64, log: &SubjectIndexModel) {
         let subjects = log.all().map(|(subject, _)| (Arc::clone(subject), position));
         self.done = subjects.collect();
         self.finished = 0;
@@ -78,12 +78,12 @@ impl Progress {
         if self.is_one_queue() { "" } else { subject }
     }
 
-    fn split<'a>(&'a self, log: &'a Subjects) -> impl Iterator<Item = Split<'a>> {
+    fn split<'a>(&'a self, log: &'a SubjectIndexModel) -> impl Iterator<Item = SubjectProgressSplit<'a>> {
         log.all()
             .filter_map(|(subject, indexes)| self.split_one(subject, indexes))
     }
 
-    fn split_one<'a>(&self, subject: &'a str, indexes: &'a [u64]) -> Option<Split<'a>> {
+    fn split_one<'a>(&self, subject: &'a str, indexes: &'a [u64]) -> Option<SubjectProgressSplit<'a>> {
         self.matches(subject).then(|| {
             let last = self.done.get(subject).copied().unwrap_or(0);
             let (done, pending) = indexes.split_at(indexes.partition_point(|index| *index <= last));
@@ -92,7 +92,7 @@ impl Progress {
     }
 
     /// The number of pending operations up to an index.
-    pub(super) fn count(&self, log: &Subjects, last: u64) -> u64 {
+    pub(super) fn count(&self, log: &SubjectIndexModel, last: u64) -> u64 {
         let counts = self
             .split(log)
             .map(|(.., pending)| pending.partition_point(|index| *index <= last));
@@ -100,8 +100,8 @@ impl Progress {
     }
 
     /// The number of pending operations that `pending_unparked` leaves out: those of parked queues that the position has passed. With the
-    /// order `log`, a parked queue holds up any number.
-    pub(super) fn count_parked(&self, stored: &StoredConsumer, log: &Subjects) -> u64 {
+    /// order `log`, a parked queue blocks any number.
+    pub(super) fn count_parked(&self, stored: &StoredConsumer, log: &SubjectIndexModel) -> u64 {
         let mut parked = stored.rows.iter().filter(|(_, row)| row.is_parked);
         if self.is_one_queue() {
             return parked.next().map_or(0, |_| u64::MAX);
@@ -111,7 +111,7 @@ impl Progress {
     }
 
     /// The pending operations of a queue up to an index.
-    pub(super) fn pending(&self, log: &Subjects, queue: &str, last: u64) -> Vec<u64> {
+    pub(super) fn pending(&self, log: &SubjectIndexModel, queue: &str, last: u64) -> Vec<u64> {
         let own: Vec<_> = if self.is_one_queue() {
             self.split(log).filter(|_| queue.is_empty()).collect()
         } else {
@@ -125,7 +125,7 @@ impl Progress {
         indexes
     }
 
-    pub(super) fn first_pending(&self, log: &Subjects, subject: &str) -> Option<u64> {
+    pub(super) fn first_pending(&self, log: &SubjectIndexModel, subject: &str) -> Option<u64> {
         let (.., pending) = self.split_one(subject, log.indexes(subject))?;
         pending.first().copied()
     }
@@ -138,7 +138,7 @@ impl Progress {
     }
 
     /// Counts the operations of a queue up to an index as done. Returns those that were not done before.
-    pub(super) fn finish(&mut self, log: &Subjects, queue: &str, last: u64) -> Vec<u64> {
+    pub(super) fn finish(&mut self, log: &SubjectIndexModel, queue: &str, last: u64) -> Vec<u64> {
         let indexes = self.pending(log, queue, last);
         self.done
             .extend(indexes.iter().map(|index| (Arc::clone(log.of(*index)), *index)));
@@ -146,8 +146,14 @@ impl Progress {
         indexes
     }
 
-    /// Takes another filter, which applies from the position on. With the order `log`, it applies from the next operation of the queue on.
-    pub(super) fn set_filter(&mut self, filter: ConsumerFilter, before: &StoredConsumer, log: &Subjects) {
+    /// Records another filter, which applies from the position on. With the order `log`, it applies from the next operation of the queue
+    /// on.
+    pub(super) fn set_filter(
+        &mut self,
+        filter: ConsumerFilter,
+        before: &StoredConsumer,
+        log: &SubjectIndexModel,
+    ) {
         let done = if self.is_one_queue() {
             done_through(before, "")
         } else {
@@ -162,18 +168,18 @@ impl Progress {
     }
 
     /// Checks the invariant in both directions.
-    pub(super) fn check(&self, stored: &StoredConsumer, log: &Subjects) -> Verdict {
-        demand(stored.position <= log.last(), "a position is committed", || {
+    pub(super) fn check(&self, stored: &StoredConsumer, log: &SubjectIndexModel) -> InvariantResult {
+        check_invariant(stored.position <= log.last(), "a position is committed", || {
             format!("{stored:?}")
         })?;
         self.split(log).try_for_each(|(subject, done, pending)| {
             let through = done_through(stored, self.queue_of(subject));
-            demand(
+            check_invariant(
                 pending.first().is_none_or(|first| *first > through),
                 "no checkpoint passes an unfinished operation",
                 || format!("{:?} of '{subject}' is not done: {stored:?}", pending.first()),
             )?;
-            demand(
+            check_invariant(
                 done.last().is_none_or(|last| *last <= through),
                 "a checkpoint has all that is done",
                 || format!("{:?} of '{subject}' is done: {stored:?}", done.last()),

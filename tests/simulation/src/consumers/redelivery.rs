@@ -1,29 +1,29 @@
-//! Compares the answer to a redelivery with its effect. The model then demands the operations again, like any that are not done.
+//! Compares the response to a redelivery with its effect. The model then demands the operations again, like any that are not done.
 
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{ConsumerRejection, Response};
 use raftlog_proto::v1::RedeliverRequest;
 
-use super::Subjects;
-use super::progress::Progress;
+use super::SubjectIndexModel;
+use super::progress::ConsumerProgressModel;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Redelivery {
+pub(super) enum ObservedRedelivery {
     Invalid,
     /// The queue is open afterwards.
-    Taken,
+    Applied,
     /// The queue is not open, although it has operations to repeat.
-    NotTaken,
+    NotApplied,
     /// The queue is not open, and has no operation to repeat.
     Needless,
 }
 
-impl Redelivery {
+impl ObservedRedelivery {
     pub(super) fn of(
         request: &RedeliverRequest,
         after: &StoredConsumer,
-        progress: &Progress,
-        log: &Subjects,
+        progress: &ConsumerProgressModel,
+        log: &SubjectIndexModel,
     ) -> Self {
         let subject = request.subject.as_str();
         let range = request.from_index..=after.position.0;
@@ -34,18 +34,18 @@ impl Redelivery {
         {
             Self::Invalid
         } else if after.rows.contains_key(subject) {
-            Self::Taken
+            Self::Applied
         } else if log.indexes(subject).iter().any(|index| range.contains(index)) {
-            Self::NotTaken
+            Self::NotApplied
         } else {
             Self::Needless
         }
     }
 
-    pub(super) fn permits(self, answer: &Result<Response, ConsumerRejection>) -> bool {
-        match answer {
-            Ok(_) => matches!(self, Self::Taken | Self::Needless),
-            Err(ConsumerRejection::TooManyQueues(_)) => matches!(self, Self::NotTaken | Self::Needless),
+    pub(super) fn permits(self, response: &Result<Response, ConsumerRejection>) -> bool {
+        match response {
+            Ok(_) => matches!(self, Self::Applied | Self::Needless),
+            Err(ConsumerRejection::TooManyQueues(_)) => matches!(self, Self::NotApplied | Self::Needless),
             Err(_) => self == Self::Invalid,
         }
     }

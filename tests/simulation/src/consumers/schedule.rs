@@ -6,17 +6,17 @@ use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{self, ConsumerSettings};
 use raftlog_time::UnixMicros;
 
-use super::{Moment, Subjects, World};
-use crate::coverage::Seen;
-use crate::verdict::{Verdict, demand};
+use super::{ConsumerSimWorld, SimClockReading, SubjectIndexModel};
+use crate::coverage::CoveragePoint;
+use crate::violation::{InvariantResult, check_invariant};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Schedule {
+pub(super) struct DeliveryScheduleModel {
     pub(super) delay: Duration,
     pub(super) is_paused: bool,
 }
 
-impl Schedule {
+impl DeliveryScheduleModel {
     pub(super) fn of(stored: &StoredConsumer) -> Self {
         Self {
             delay: Duration::from_millis(stored.settings.to_wire().delay_milliseconds()),
@@ -34,12 +34,12 @@ impl Schedule {
         }
     }
 
-    pub(super) fn due_time(self, index: u64, log: &Subjects) -> UnixMicros {
+    pub(super) fn due_time(self, index: u64, log: &SubjectIndexModel) -> UnixMicros {
         log.time_of(index) + self.delay
     }
 
     /// The operations up to this index are due by the node's latest report.
-    pub(super) fn last_due(self, moment: Moment, log: &Subjects) -> u64 {
+    pub(super) fn last_due(self, moment: SimClockReading, log: &SubjectIndexModel) -> u64 {
         if self.delay.is_zero() {
             return u64::MAX;
         }
@@ -47,19 +47,24 @@ impl Schedule {
             .0
     }
 
-    pub(super) fn check_lease(self, moment: Moment, lease: &v1::Lease, world: &mut World) -> Verdict {
-        demand(!self.is_paused, "a paused consumer gives no lease", || {
+    pub(super) fn check_lease(
+        self,
+        moment: SimClockReading,
+        lease: &v1::Lease,
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
+        check_invariant(!self.is_paused, "a paused consumer gives no lease", || {
             format!("'{}' is leased", lease.subject)
         })?;
         if !self.delay.is_zero() {
-            world.coverage.count(Seen::LeasedAfterDelay);
+            world.coverage.count(CoveragePoint::LeasedAfterDelay);
         }
         let last_due = self.last_due(moment, &world.log);
         let early = lease
             .operations
             .iter()
             .find(|operation| operation.index > last_due);
-        demand(
+        check_invariant(
             early.is_none(),
             "no operation is leased before its time plus the delay",
             || format!("{early:?} is leased at {moment:?} with {self:?}"),

@@ -1,4 +1,4 @@
-//! The core of one replicator, with the checks of all that it answers and stores.
+//! The consumer core of one replicator, with the checks of all its responses and checkpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,33 +19,33 @@ use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::RngExt as _;
 
-use super::clients::Errand;
-use super::model::Model;
-use super::redelivery::Redelivery;
-use super::schedule::Schedule;
-use super::sight::Sight;
-use super::{Moment, World, decode, erasure};
-use crate::coverage::Seen;
+use super::clients::SimConsumerCall;
+use super::model::ConsumerModel;
+use super::redelivery::ObservedRedelivery;
+use super::schedule::DeliveryScheduleModel;
+use super::subject_state::ExpectedSubjectState;
+use super::{ConsumerSimWorld, SimClockReading, decode, erasure};
+use crate::coverage::CoveragePoint;
 use crate::invariants::bounded;
-use crate::verdict::{Verdict, Violation, demand};
+use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 
-/// After this time, the core answers with a status that may count operations as scheduled although they have become due.
+/// After this time, the core responds with a status that may count operations as scheduled although they have become due.
 const STATUS_WAIT: Duration = Duration::from_millis(500);
 
-/// A call that is not answered yet.
+/// A call that has no response yet.
 #[derive(Debug)]
-struct Asked {
-    errand: Errand,
-    arrived: Moment,
+struct PendingCallModel {
+    client_call: SimConsumerCall,
+    arrived: SimClockReading,
     commit: OperationIndex,
     /// The number of finished operations at its arrival, unless the consumer has had a redelivery, or another start, filter or
     /// schedule since.
     finished: Option<u64>,
-    /// If it asks for a status: the numbers of operations that parked queues have held up since its arrival.
+    /// For a status request: the numbers of operations that parked queues have blocked since its arrival.
     parked: BTreeSet<u64>,
-    /// If it asks about a subject: the truth at each moment since its arrival.
-    sights: Vec<Sight>,
-    redelivery: Option<Redelivery>,
+    /// For a query about a subject: the expected state at each moment since its arrival.
+    subject_states: Vec<ExpectedSubjectState>,
+    redelivery: Option<ObservedRedelivery>,
     /// It has changed what is stored.
     is_command: bool,
     /// It needs a higher feature level.
@@ -56,7 +56,7 @@ struct Asked {
 
 /// How far an epoch is with a handover that passes its leases on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Handover {
+enum HandoverModelPhase {
     #[default]
     NotBegun,
     /// No lease expires any more.
@@ -66,10 +66,10 @@ enum Handover {
 }
 
 #[derive(Debug, Default)]
-struct Epoch {
-    /// With all checkpoints that were sent.
+struct ConsumerEpochModel {
+    /// The table after all checkpoints that were sent.
     table: ReplicatedTable,
-    models: BTreeMap<Arc<str>, Model>,
+    models: BTreeMap<Arc<str>, ConsumerModel>,
     is_full: bool,
     /// The highest first index that a read has reported.
     first_kept: OperationIndex,
@@ -78,31 +78,31 @@ struct Epoch {
     /// The position of each consumer in `table`.
     positions: BTreeMap<Arc<str>, OperationIndex>,
     awaits_commit: bool,
-    handover: Handover,
+    handover: HandoverModelPhase,
 }
 
 #[derive(Debug)]
-pub(crate) struct Server {
+pub(crate) struct CheckedConsumerCore {
     core: ConsumerCore,
     limits: ConsumerLimits,
     loaded: ReplicatedTable,
-    epoch: Epoch,
-    /// The node's latest report of the time of the log, and when it came. `None` below feature level 5.
+    epoch: ConsumerEpochModel,
+    /// The node's latest report of the log time, and when it came. `None` below feature level 5.
     log_time: Option<(UnixMicros, MonotonicTime)>,
-    calls: BTreeMap<ConsumerCallId, Asked>,
+    calls: BTreeMap<ConsumerCallId, PendingCallModel>,
     last_call: u64,
     /// Reads that have not begun.
     reads: Vec<ConsumerReadRequest>,
     weight_max: usize,
 }
 
-impl Server {
-    pub(crate) fn new(limits: ConsumerLimits, planted: Planted, world: &mut World) -> Self {
+impl CheckedConsumerCore {
+    pub(crate) fn new(limits: ConsumerLimits, planted: Planted, world: &mut ConsumerSimWorld) -> Self {
         Self {
             core: ConsumerCore::new(limits, planted, world.clients.random.random()),
             limits,
             loaded: ReplicatedTable::default(),
-            epoch: Epoch::default(),
+            epoch: ConsumerEpochModel::default(),
             log_time: None,
             calls: BTreeMap::new(),
             last_call: 0,
@@ -119,10 +119,10 @@ impl Server {
         !self.calls.is_empty()
     }
 
-    fn moment(&self, now: MonotonicTime) -> Moment {
+    fn moment(&self, now: MonotonicTime) -> SimClockReading {
         let log_time = self.log_time.map(|(reported, at)| reported + (now - at));
         let reported = self.log_time.map(|(reported, _)| reported);
-        Moment {
+        SimClockReading {
             now,
             log_time,
             reported,
@@ -131,13 +131,13 @@ impl Server {
 
     fn begin_handover(&mut self) {
         if self.core.is_serving() && self.log_time.is_some() {
-            self.epoch.handover = Handover::Begun;
+            self.epoch.handover = HandoverModelPhase::Begun;
         }
     }
 
     /// Begins a clean stop of the process.
-    pub(super) fn stop(&mut self, now: MonotonicTime, world: &World) {
-        world.tell(now, || "the process is asked to stop".into());
+    pub(super) fn stop(&mut self, now: MonotonicTime, world: &ConsumerSimWorld) {
+        world.trace_line(now, || "the process is asked to stop".into());
         if !self.epoch.is_full && !self.epoch.models.is_empty() {
             self.begin_handover();
         }
@@ -145,13 +145,13 @@ impl Server {
     }
 
     /// Checks a core that says that its process may end.
-    pub(super) fn check_stop(&self, world: &mut World) -> Verdict {
-        let is_stored = self.epoch.handover == Handover::Sent && !self.epoch.awaits_commit;
+    pub(super) fn check_stop(&self, world: &mut ConsumerSimWorld) -> InvariantResult {
+        let is_stored = self.epoch.handover == HandoverModelPhase::Sent && !self.epoch.awaits_commit;
         if is_stored {
-            world.coverage.count(Seen::StoppedCleanly);
+            world.coverage.count(CoveragePoint::StoppedCleanly);
         }
-        demand(
-            is_stored || self.epoch.is_full || self.epoch.handover == Handover::NotBegun,
+        check_invariant(
+            is_stored || self.epoch.is_full || self.epoch.handover == HandoverModelPhase::NotBegun,
             "a clean stop waits for its last checkpoint",
             || format!("{:?}", self.epoch),
         )
@@ -161,42 +161,42 @@ impl Server {
         &mut self,
         now: MonotonicTime,
         control: ConsumersControl,
-        world: &mut World,
-    ) -> Verdict {
-        world.tell(now, || format!("{control:?}"));
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
+        world.trace_line(now, || format!("{control:?}"));
         match &control {
             ConsumersControl::Load(part) => _ = self.loaded.apply(part),
             ConsumersControl::Begin(_) => {
                 let table = std::mem::take(&mut self.loaded);
                 let consumers = decode(&table)?;
-                demand(
+                check_invariant(
                     world.tables.iter().rev().any(|committed| *committed == table),
                     "an epoch begins from a committed table",
                     || format!("{consumers:?}"),
                 )?;
                 let has_queues = consumers.values().any(|stored| !stored.rows.is_empty());
                 world.coverage.count(if has_queues {
-                    Seen::EpochWithQueues
+                    CoveragePoint::EpochWithQueues
                 } else {
-                    Seen::EpochBegun
+                    CoveragePoint::EpochBegun
                 });
                 let positions = positions_of(&consumers);
                 let moment = self.moment(now);
                 let models = consumers
                     .into_iter()
-                    .map(|(name, stored)| (name, Model::of(moment, &stored, world)));
-                self.epoch = Epoch {
+                    .map(|(name, stored)| (name, ConsumerModel::of(moment, &stored, world)));
+                self.epoch = ConsumerEpochModel {
                     table,
                     models: models.collect(),
                     positions,
-                    ..Epoch::default()
+                    ..ConsumerEpochModel::default()
                 };
             }
             ConsumersControl::End => (self.loaded, self.epoch, self.log_time) = Default::default(),
             ConsumersControl::LogTime(time) => self.log_time = Some((*time, now)),
             ConsumersControl::Full(is_full) => {
                 if *is_full {
-                    world.coverage.count(Seen::CheckpointsPaused);
+                    world.coverage.count(CoveragePoint::CheckpointsPaused);
                 }
                 self.epoch.is_full = *is_full;
             }
@@ -204,7 +204,7 @@ impl Server {
             ConsumersControl::Handover => self.begin_handover(),
         }
         let result = self.core.control(now, control);
-        demand(result.is_ok(), "the table of consumers is valid", || {
+        check_invariant(result.is_ok(), "the table of consumers is valid", || {
             format!("{result:?}")
         })
     }
@@ -213,40 +213,40 @@ impl Server {
     pub(crate) fn call(
         &mut self,
         now: MonotonicTime,
-        errand: Errand,
+        client_call: SimConsumerCall,
         [first, commit]: [OperationIndex; 2],
-        world: &mut World,
-    ) -> Verdict {
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
         // The client of an earlier pull goes away.
         if world.clients.goes_wrong(20) {
-            let pull = self
-                .calls
-                .extract_if(.., |_, asked| matches!(asked.errand.request, Request::Pull(_)));
+            let pull = self.calls.extract_if(.., |_, asked| {
+                matches!(asked.client_call.request, Request::Pull(_))
+            });
             pull.take(1).for_each(|(id, _)| self.core.cancel(id));
         }
         self.last_call += 1;
         let id = ConsumerCallId(self.last_call);
-        world.tell(now, || format!("{id:?} at {commit}: {:?}", errand.request));
+        world.trace_line(now, || format!("{id:?} at {commit}: {:?}", client_call.request));
         let is_of_owner = !matches!(
-            errand.request,
+            client_call.request,
             Request::Pull(_) | Request::Acknowledge(_) | Request::Get(_)
         );
-        // No answer waits for the commit of the latest update, unless that has changed the settings.
+        // No response waits for the commit of the latest update, unless that has changed the settings.
         let peek = |core: &ConsumerCore| {
-            let stored = is_of_owner.then(|| core.uncommitted(errand.name)).flatten();
+            let stored = is_of_owner.then(|| core.uncommitted(client_call.name)).flatten();
             stored.map(|stored| StoredConsumer {
                 update: None,
                 delay_reduction: None,
                 ..stored
             })
         };
-        let is_unavailable = self.log_time.is_none() && needs_level_5(&errand.request);
+        let is_unavailable = self.log_time.is_none() && needs_level_5(&client_call.request);
         let call = ConsumerApiCall {
             caller: ConsumerCaller {
                 admin: true,
                 ..Default::default()
             },
-            request: errand.request.clone(),
+            request: client_call.request.clone(),
             commit,
             time: UnixMicros(now.0),
             start: Some(Ok(first)),
@@ -255,37 +255,50 @@ impl Server {
         self.core.call(now, id, call);
         let after = peek(&self.core);
         if is_of_owner && self.core.is_serving() && !is_unavailable {
-            let start = match start_of(&errand.request) {
+            let start = match start_of(&client_call.request) {
                 Some(At::Index(index)) => index,
                 Some(At::First(_)) => first.min(commit + 1).0,
                 _ => commit.0 + 1,
             };
-            self.command(now, &errand, start - 1, [before.as_ref(), after.as_ref()], world)?;
+            self.command(
+                now,
+                &client_call,
+                start - 1,
+                [before.as_ref(), after.as_ref()],
+                world,
+            )?;
         }
-        let redelivery = match (&errand.request, &after, self.epoch.models.get(errand.name)) {
-            (Request::Redeliver(request), Some(after), Some(model)) => {
-                Some(Redelivery::of(request, after, &model.progress, &world.log))
-            }
+        let redelivery = match (
+            &client_call.request,
+            &after,
+            self.epoch.models.get(client_call.name),
+        ) {
+            (Request::Redeliver(request), Some(after), Some(model)) => Some(ObservedRedelivery::of(
+                request,
+                after,
+                &model.progress,
+                &world.log,
+            )),
             _ => None,
         };
         let arrived = self.moment(now);
-        let mut model = self.epoch.models.get_mut(errand.name);
-        if let (Request::Pull(pull), Some(model)) = (&errand.request, &mut model)
+        let mut model = self.epoch.models.get_mut(client_call.name);
+        if let (Request::Pull(pull), Some(model)) = (&client_call.request, &mut model)
             && self.core.is_serving()
         {
             model.pull(pull, &mut world.coverage);
         }
-        let asked = Asked {
+        let asked = PendingCallModel {
             arrived,
             commit,
             finished: model.map(|model| model.progress.finished),
             parked: BTreeSet::new(),
-            sights: Vec::new(),
+            subject_states: Vec::new(),
             redelivery,
             is_command: before != after,
             is_unavailable,
             checkpoint: None,
-            errand,
+            client_call,
         };
         self.calls.insert(id, asked);
         Ok(())
@@ -295,25 +308,25 @@ impl Server {
     fn command(
         &mut self,
         now: MonotonicTime,
-        errand: &Errand,
+        client_call: &SimConsumerCall,
         position: u64,
         states: [Option<&StoredConsumer>; 2],
-        world: &mut World,
-    ) -> Verdict {
-        let name = errand.name;
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
+        let name = client_call.name;
         self.check(name, states[0], world)?;
         let is_full = self.epoch.is_full;
         let models = &mut self.epoch.models;
-        let outdates_views = match (&errand.request, models.get_mut(name), states) {
+        let outdates_views = match (&client_call.request, models.get_mut(name), states) {
             (Request::Declare(request), Some(model), [Some(before), _]) => {
                 let given = request.settings.clone().unwrap_or_default();
-                let is_refused = is_full && model.is_changed_by(&request.worker, &given);
-                !is_refused && model.declare(&request.worker, &given, before, world)
+                let is_rejected = is_full && model.is_changed_by(&request.worker, &given);
+                !is_rejected && model.declare(&request.worker, &given, before, world)
             }
             _ if is_full => false,
             (Request::Declare(request), ..) => {
                 let given = request.settings.clone().unwrap_or_default();
-                models.insert(name.into(), Model::new(now, &given, position, &world.log));
+                models.insert(name.into(), ConsumerModel::new(now, &given, position, &world.log));
                 true
             }
             (Request::Reset(_), Some(model), _) => {
@@ -321,7 +334,7 @@ impl Server {
                 true
             }
             (Request::Pause(_) | Request::Resume(_), Some(model), _) => {
-                model.schedule.is_paused = matches!(errand.request, Request::Pause(_));
+                model.schedule.is_paused = matches!(client_call.request, Request::Pause(_));
                 true
             }
             (Request::Redeliver(request), Some(model), [Some(before), Some(after)]) => {
@@ -344,17 +357,26 @@ impl Server {
         self.check(name, states[1], world)
     }
 
-    /// Gives up checking the statuses and subjects that were asked for before a command changed the work of the consumer.
+    /// Stops checking the statuses and subjects that were requested before a command changed the work of the consumer.
     fn forget_counts(&mut self, name: &str) {
-        for asked in self.calls.values_mut().filter(|asked| asked.errand.name == name) {
+        for asked in self
+            .calls
+            .values_mut()
+            .filter(|asked| asked.client_call.name == name)
+        {
             asked.finished = None;
         }
     }
 
-    fn check(&self, name: &str, stored: Option<&StoredConsumer>, world: &World) -> Verdict {
+    fn check(
+        &self,
+        name: &str,
+        stored: Option<&StoredConsumer>,
+        world: &ConsumerSimWorld,
+    ) -> InvariantResult {
         match (self.epoch.models.get(name), stored) {
             (Some(model), Some(stored)) => model.check(stored, &world.log),
-            (model, _) => demand(
+            (model, _) => check_invariant(
                 model.is_none() && stored.is_none(),
                 "a consumer exists until it is deleted",
                 || format!("{name} is {stored:?}"),
@@ -378,17 +400,17 @@ impl Server {
         name: &str,
         position: OperationIndex,
         sent: Option<&EpochCheckpoint>,
-    ) -> Verdict {
+    ) -> InvariantResult {
         let Some(&stored) = self.epoch.positions.get(name) else {
             return Ok(());
         };
         let describe = || format!("{name} is at {position}, and stored at {stored}");
         if sent.is_some_and(|checkpoint| checkpoint.is_last) {
-            return demand(stored == position, "a handover stores every position", describe);
+            return check_invariant(stored == position, "a handover stores every position", describe);
         }
         let can_store = self.core.is_serving() && !self.epoch.is_full && !self.epoch.awaits_commit;
         let is_due = can_store && stored < position.min(self.epoch.snapshot);
-        demand(
+        check_invariant(
             !is_due || self.core.deadline() <= now + CHECKPOINT_INTERVAL,
             "a position that a snapshot covers is stored without delay",
             describe,
@@ -396,7 +418,11 @@ impl Server {
     }
 
     /// The reads that a replicator with this commit index can begin.
-    pub(crate) fn take_reads(&mut self, commit: OperationIndex, world: &World) -> Vec<ConsumerReadRequest> {
+    pub(crate) fn take_reads(
+        &mut self,
+        commit: OperationIndex,
+        world: &ConsumerSimWorld,
+    ) -> Vec<ConsumerReadRequest> {
         self.reads
             .extract_if(.., |read| !world.log.is_awaited(read, commit))
             .collect()
@@ -407,9 +433,9 @@ impl Server {
         now: MonotonicTime,
         read: &ConsumerReadRequest,
         found: ConsumerReadResult,
-        world: &mut World,
+        world: &mut ConsumerSimWorld,
     ) {
-        world.tell(now, || match &found {
+        world.trace_line(now, || match &found {
             ConsumerReadResult::Operations { operations, through } => {
                 let indexes: Vec<_> = operations.iter().map(|operation| operation.index).collect();
                 format!("{read:?} finds {indexes:?} through {through}")
@@ -418,27 +444,27 @@ impl Server {
         });
         match (&found, &read.purpose) {
             (ConsumerReadResult::Gone { first }, _) => {
-                world.coverage.count(Seen::OutOfRange);
+                world.coverage.count(CoveragePoint::OutOfRange);
                 self.epoch.first_kept = self.epoch.first_kept.max(*first);
             }
             (ConsumerReadResult::Operations { operations, .. }, purpose) => {
                 self.weight_max = operations.iter().map(weight).fold(self.weight_max, Ord::max);
                 world.coverage.count(match purpose {
-                    ConsumerReadPurpose::Refill(_) => Seen::QueueRefilled,
-                    ConsumerReadPurpose::RefillAll => Seen::QueuesRefilled,
+                    ConsumerReadPurpose::Refill(_) => CoveragePoint::QueueRefilled,
+                    ConsumerReadPurpose::RefillAll => CoveragePoint::QueuesRefilled,
                     ConsumerReadPurpose::Scan
                     | ConsumerReadPurpose::Count(_)
                     | ConsumerReadPurpose::CountDue(..)
                     | ConsumerReadPurpose::Subject(_)
-                    | ConsumerReadPurpose::Erasures => Seen::Scanned,
+                    | ConsumerReadPurpose::Erasures => CoveragePoint::Scanned,
                 });
                 if *purpose == ConsumerReadPurpose::Erasures
                     && let Some(model) = self.epoch.models.get_mut(&read.consumer)
                 {
-                    model.meet_erasures(operations, &world.log);
+                    model.apply_erasures(operations, &world.log);
                 }
             }
-            (ConsumerReadResult::Due { .. }, _) => world.coverage.count(Seen::DueCounted),
+            (ConsumerReadResult::Due { .. }, _) => world.coverage.count(CoveragePoint::DueCounted),
             (ConsumerReadResult::Count(_) | ConsumerReadResult::Damaged | ConsumerReadResult::Failed, _) => {}
         }
         self.core.read_completed(now, read, found);
@@ -449,8 +475,8 @@ impl Server {
         &mut self,
         now: MonotonicTime,
         commit: OperationIndex,
-        world: &mut World,
-    ) -> Result<Option<EpochCheckpoint>, Violation> {
+        world: &mut ConsumerSimWorld,
+    ) -> Result<Option<EpochCheckpoint>, InvariantViolation> {
         // The core has taken acknowledgements and removed entries before it has let leases expire, and has done the rest afterwards.
         let (early, late): (Vec<_>, Vec<_>) = self.core.poll(now, commit).into_iter().partition(|effect| {
             matches!(
@@ -460,8 +486,8 @@ impl Server {
             )
         });
         erasure::check_leases(&late, commit, world)?;
-        self.carry_out(now, early, world)?;
-        if self.epoch.handover == Handover::NotBegun {
+        self.handle_effects(now, early, world)?;
+        if self.epoch.handover == HandoverModelPhase::NotBegun {
             for model in self.epoch.models.values_mut() {
                 model.leases.expire(now);
             }
@@ -476,16 +502,16 @@ impl Server {
                 erasure::check_errors(current, world)?;
             }
         }
-        let sent = self.carry_out(now, late, world)?;
+        let sent = self.handle_effects(now, late, world)?;
         for (name, current) in states {
             if let (Some(current), Some(model)) = (current, self.epoch.models.get_mut(name)) {
                 model.note_busy_workers(now, &pulling(&self.calls, name));
                 self.check_position(now, name, current.position, sent.as_ref())?;
-                self.note_sights(now, name, &current, world);
+                self.note_subject_states(now, name, &current, world);
             }
         }
         let deadline = self.core.deadline();
-        demand(deadline > now, "a poll does all that is due", || {
+        check_invariant(deadline > now, "a poll does all that is due", || {
             format!("{deadline:?} at {now:?}")
         })?;
         // Beyond its cache, a consumer has the scan of one without workers, and each read may end with a large operation.
@@ -500,16 +526,16 @@ impl Server {
     }
 
     /// Returns the checkpoint among the effects, if there is one.
-    fn carry_out(
+    fn handle_effects(
         &mut self,
         now: MonotonicTime,
         effects: Vec<ConsumerEffect>,
-        world: &mut World,
-    ) -> Result<Option<EpochCheckpoint>, Violation> {
+        world: &mut ConsumerSimWorld,
+    ) -> Result<Option<EpochCheckpoint>, InvariantViolation> {
         let mut sent = None;
         for effect in effects {
             match effect {
-                ConsumerEffect::Respond(id, answer) => self.answer(now, id, &answer, world)?,
+                ConsumerEffect::Respond(id, answer) => self.handle_response(now, id, &answer, world)?,
                 ConsumerEffect::Read(read) => {
                     let is_scan = |it: &ConsumerReadRequest| {
                         it.generation == read.generation && it.purpose == ConsumerReadPurpose::Scan
@@ -521,12 +547,12 @@ impl Server {
                     self.reads.retain(|read| read.generation != generation)
                 }
                 ConsumerEffect::Checkpoint(checkpoint) => {
-                    world.tell(now, || format!("{checkpoint:?}"));
+                    world.trace_line(now, || format!("{checkpoint:?}"));
                     self.checkpoint(&checkpoint, world)?;
                     sent = Some(checkpoint);
                 }
                 ConsumerEffect::FilterNarrowed { consumer, queues } => {
-                    world.tell(now, || {
+                    world.trace_line(now, || {
                         format!("{consumer} is narrowed, and gives up {queues} queues")
                     });
                     self.narrowed(now, &consumer, world)?;
@@ -536,8 +562,8 @@ impl Server {
         Ok(sent)
     }
 
-    /// Takes the news that a filter has lost entries, by a declaration or because their time is up.
-    fn narrowed(&mut self, now: MonotonicTime, name: &str, world: &mut World) -> Verdict {
+    /// Records that a filter has lost entries, by a declaration or because their time is up.
+    fn narrowed(&mut self, now: MonotonicTime, name: &str, world: &mut ConsumerSimWorld) -> InvariantResult {
         self.forget_counts(name);
         match (self.epoch.models.get_mut(name), self.core.uncommitted(name)) {
             (Some(model), Some(stored)) => {
@@ -547,51 +573,62 @@ impl Server {
         }
     }
 
-    /// Takes the delay that a poll has shortened, if it has.
+    /// Records the delay that a poll has shortened, if it has.
     fn follow_delay(
         &mut self,
         now: MonotonicTime,
         name: &str,
         current: Option<&StoredConsumer>,
-        world: &mut World,
-    ) -> Verdict {
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
         if let (Some(model), Some(current)) = (self.epoch.models.get_mut(name), current)
-            && Schedule::of(current).delay != model.schedule.delay
+            && DeliveryScheduleModel::of(current).delay != model.schedule.delay
         {
-            world.coverage.count(Seen::DelayShortened);
-            model.shorten(now, current)?;
+            world.coverage.count(CoveragePoint::DelayShortened);
+            model.shorten_delay(now, current)?;
             self.forget_counts(name);
         }
         Ok(())
     }
 
-    /// Notes the truth about subjects, for the answers that may show this moment.
-    fn note_sights(&mut self, now: MonotonicTime, name: &str, current: &StoredConsumer, world: &World) {
+    /// Notes the expected states of subjects, for the responses that may show this moment.
+    fn note_subject_states(
+        &mut self,
+        now: MonotonicTime,
+        name: &str,
+        current: &StoredConsumer,
+        world: &ConsumerSimWorld,
+    ) {
         let moment = self.moment(now);
-        for asked in self.calls.values_mut().filter(|asked| asked.errand.name == name) {
-            if let (Some(subject), Some(model)) =
-                (subject_of(&asked.errand.request), self.epoch.models.get(name))
-            {
-                asked
-                    .sights
-                    .push(Sight::of(moment, subject, model, current, &world.log));
-                asked.sights.dedup();
+        for asked in self
+            .calls
+            .values_mut()
+            .filter(|asked| asked.client_call.name == name)
+        {
+            if let (Some(subject), Some(model)) = (
+                subject_of(&asked.client_call.request),
+                self.epoch.models.get(name),
+            ) {
+                asked.subject_states.push(ExpectedSubjectState::of(
+                    moment, subject, model, current, &world.log,
+                ));
+                asked.subject_states.dedup();
             }
         }
     }
 
-    /// Checks the answer to a question about a subject, for the consumer whose owner has asked.
+    /// Checks the response to a query about a subject, for the consumer whose owner has sent it.
     fn check_subject(
         &self,
-        moment: Moment,
+        moment: SimClockReading,
         response: &v1::ListConsumersResponse,
-        asked: &Asked,
-        world: &mut World,
-    ) -> Verdict {
-        let name = asked.errand.name;
+        asked: &PendingCallModel,
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
+        let name = asked.client_call.name;
         let model = self.epoch.models.get(name).filter(|_| asked.finished.is_some());
         let (Some(subject), Some(model), Some(current)) = (
-            subject_of(&asked.errand.request),
+            subject_of(&asked.client_call.request),
             model,
             self.core.uncommitted(name),
         ) else {
@@ -599,29 +636,29 @@ impl Server {
         };
         let shown = response.consumers.iter().find(|consumer| consumer.name == name);
         let queue = shown.and_then(|consumer| consumer.queue.as_ref());
-        demand(
+        check_invariant(
             queue.is_some() == model.progress.matches(subject),
             "a question about a subject shows the consumers that have it",
             || format!("'{subject}' of {name} is {queue:?}"),
         )?;
         let Some(queue) = queue else { return Ok(()) };
-        world.coverage.count(Seen::SubjectStateChecked);
-        let latest = Sight::of(moment, subject, model, &current, &world.log);
-        let mut sights = asked.sights.iter().chain([&latest]);
-        demand(
-            sights.any(|sight| sight.fits(queue, asked.commit)),
+        world.coverage.count(CoveragePoint::SubjectStateChecked);
+        let latest = ExpectedSubjectState::of(moment, subject, model, &current, &world.log);
+        let mut sights = asked.subject_states.iter().chain([&latest]);
+        check_invariant(
+            sights.any(|visibility| visibility.fits(queue, asked.commit)),
             "the state of a subject was true at a moment of the call",
             || format!("{queue:?} despite {latest:?} and {asked:?}"),
         )
     }
 
     /// Notes how many operations are parked, for the statuses that may show this moment.
-    fn note_parked(&mut self, name: &str, current: Option<&StoredConsumer>, world: &World) {
+    fn note_parked(&mut self, name: &str, current: Option<&StoredConsumer>, world: &ConsumerSimWorld) {
         let (Some(model), Some(current)) = (self.epoch.models.get(name), current) else {
             return;
         };
         for asked in self.calls.values_mut() {
-            if asked.errand.name == name && matches!(asked.errand.request, Request::Get(_)) {
+            if asked.client_call.name == name && matches!(asked.client_call.request, Request::Get(_)) {
                 // An open queue may count erased operations until it has passed them.
                 let erasure = world.log.last_erasure();
                 if asked.commit < erasure || current.rows.values().any(|row| row.next < erasure) {
@@ -634,7 +671,7 @@ impl Server {
         }
     }
 
-    fn checkpoint(&mut self, checkpoint: &EpochCheckpoint, world: &mut World) -> Verdict {
+    fn checkpoint(&mut self, checkpoint: &EpochCheckpoint, world: &mut ConsumerSimWorld) -> InvariantResult {
         let number = world.send(self.epoch.table.clone(), Arc::clone(&checkpoint.changes));
         self.epoch.table.apply(&checkpoint.changes);
         let consumers = decode(&self.epoch.table)?;
@@ -644,81 +681,89 @@ impl Server {
             for asked in self
                 .calls
                 .values_mut()
-                .filter(|asked| *asked.errand.name == *change.name)
+                .filter(|asked| *asked.client_call.name == *change.name)
             {
                 asked.checkpoint.get_or_insert(number);
             }
             let stored = consumers.get(&change.name);
             self.check(&change.name, stored, world)?;
-            demand(
-                self.epoch.handover != Handover::NotBegun
+            check_invariant(
+                self.epoch.handover != HandoverModelPhase::NotBegun
                     || stored.is_none_or(|stored| stored.leases.is_empty()),
                 "only a handover at feature level 5 leaves leases in the table",
                 || format!("{stored:?}"),
             )?;
         }
-        if self.epoch.handover != Handover::NotBegun {
+        if self.epoch.handover != HandoverModelPhase::NotBegun {
             let leases = self.epoch.models.values().flat_map(|model| model.leases.all());
             world
                 .handed_over
                 .extend(leases.map(|lease| (lease.token.clone(), lease.number)));
         }
         if checkpoint.is_last {
-            world.coverage.count(Seen::LastCheckpoint);
+            world.coverage.count(CoveragePoint::LastCheckpoint);
             self.last_checkpoint(&consumers, world)?;
         }
         Ok(())
     }
 
     /// Checks that the next leader will repeat nothing, if it begins from these consumers.
-    fn last_checkpoint(&mut self, consumers: &BTreeMap<Arc<str>, StoredConsumer>, world: &World) -> Verdict {
+    fn last_checkpoint(
+        &mut self,
+        consumers: &BTreeMap<Arc<str>, StoredConsumer>,
+        world: &ConsumerSimWorld,
+    ) -> InvariantResult {
         for name in world.clients.names() {
             self.check(name, consumers.get(name), world)?;
         }
-        if self.epoch.handover == Handover::NotBegun {
+        if self.epoch.handover == HandoverModelPhase::NotBegun {
             return Ok(());
         }
-        self.epoch.handover = Handover::Sent;
+        self.epoch.handover = HandoverModelPhase::Sent;
         for (name, stored) in consumers {
             self.epoch.models[name].check_handover(stored)?;
         }
         Ok(())
     }
 
-    fn answer(
+    fn handle_response(
         &mut self,
         now: MonotonicTime,
         id: ConsumerCallId,
         answer: &Result<Response, ConsumerRejection>,
-        world: &mut World,
-    ) -> Verdict {
-        world.tell(now, || format!("{id:?}: {}", describe(answer)));
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
+        world.trace_line(now, || format!("{id:?}: {}", describe(answer)));
         let Some(asked) = self.calls.remove(&id) else {
-            return demand(
+            return check_invariant(
                 answer.is_err(),
                 "a pull whose client has gone gets no lease",
                 || describe(answer),
             );
         };
-        let name = asked.errand.name;
-        let numbers = world.deliver(now, &asked.errand, answer);
+        let name = asked.client_call.name;
+        let numbers = world.deliver(now, &asked.client_call, answer);
         if asked.is_command && answer.is_ok() {
-            world.coverage.count(Seen::CommandCommitted);
+            world.coverage.count(CoveragePoint::CommandCommitted);
             let is_committed = asked
                 .checkpoint
                 .is_some_and(|number| world.committed.contains(&number));
-            demand(is_committed, "a command is answered when it is committed", || {
+            check_invariant(is_committed, "a command is answered when it is committed", || {
                 format!("{asked:?}")
             })?;
         }
         let moment = self.moment(now);
-        match (answer, &asked.errand.request, self.epoch.models.get_mut(name)) {
+        match (
+            answer,
+            &asked.client_call.request,
+            self.epoch.models.get_mut(name),
+        ) {
             (Ok(Response::Pull(response)), Request::Pull(pull), Some(model)) => {
                 model.lease(moment, pull, response, &numbers, world)?;
             }
             (Ok(Response::Acknowledge(response)), Request::Acknowledge(request), Some(model)) => {
-                let Model { leases, progress, .. } = model;
-                for (number, ack) in asked.errand.leases.iter().zip(&request.acks) {
+                let ConsumerModel { leases, progress, .. } = model;
+                for (number, ack) in asked.client_call.leases.iter().zip(&request.acks) {
                     let is_lost = response.lost.contains(&ack.token);
                     leases.acknowledge(moment, (*number, ack), is_lost, progress, world)?;
                 }
@@ -731,15 +776,15 @@ impl Server {
             }
             (Ok(Response::List(response)), ..) => self.check_subject(moment, response, &asked, world)?,
             (Err(ConsumerRejection::Busy(_)), Request::List(_), _) => {
-                world.coverage.count(Seen::SubjectUnread)
+                world.coverage.count(CoveragePoint::SubjectUnread)
             }
-            (Ok(Response::Pause(_)), ..) => world.coverage.count(Seen::ConsumerPaused),
+            (Ok(Response::Pause(_)), ..) => world.coverage.count(CoveragePoint::ConsumerPaused),
             (
                 Ok(_) | Err(ConsumerRejection::Invalid(_) | ConsumerRejection::TooManyQueues(_)),
                 Request::Redeliver(_),
                 _,
             ) => {
-                demand(
+                check_invariant(
                     asked
                         .redelivery
                         .is_some_and(|redelivery| redelivery.permits(answer)),
@@ -748,28 +793,30 @@ impl Server {
                 )?;
             }
             (Ok(Response::Drop(v1::DropOperationsResponse { queues: 1.., .. })), ..) => {
-                world.coverage.count(Seen::OperationDropped);
+                world.coverage.count(CoveragePoint::OperationDropped);
             }
             (Err(ConsumerRejection::OutOfRange { from, first }), ..) => {
-                demand(first > from, "the advised start is after the gap", || {
+                check_invariant(first > from, "the advised start is after the gap", || {
                     describe(answer)
                 })?;
-                demand(
+                check_invariant(
                     *from < self.epoch.first_kept,
                     "only what is gone is out of range",
                     || describe(answer),
                 )?;
             }
             (Err(ConsumerRejection::Busy(_)), ..) if self.epoch.is_full => {
-                world.coverage.count(Seen::CommandRefusedFull);
+                world.coverage.count(CoveragePoint::CommandRejectedFull);
             }
             (Err(ConsumerRejection::FeatureUnavailable(_)), ..) if asked.is_unavailable => {
-                world.coverage.count(Seen::SettingUnavailable);
+                world.coverage.count(CoveragePoint::SettingUnavailable);
             }
-            (Err(ConsumerRejection::LeadershipLost), ..) => world.coverage.count(Seen::CommandInterrupted),
+            (Err(ConsumerRejection::LeadershipLost), ..) => {
+                world.coverage.count(CoveragePoint::CommandInterrupted)
+            }
             (Err(ConsumerRejection::NotLeading | ConsumerRejection::NoSuchConsumer(_)) | Ok(_), ..) => {}
-            (Err(refusal), ..) => demand(false, "a valid call is served", || {
-                format!("{refusal}: {asked:?}")
+            (Err(rejection), ..) => check_invariant(false, "a valid call is served", || {
+                format!("{rejection}: {asked:?}")
             })?,
         }
         Ok(())
@@ -777,11 +824,13 @@ impl Server {
 }
 
 /// The workers whose pulls wait at a consumer.
-fn pulling<'a>(calls: &'a BTreeMap<ConsumerCallId, Asked>, name: &str) -> Vec<&'a str> {
-    let workers = calls.values().filter_map(|asked| match &asked.errand.request {
-        Request::Pull(pull) if pull.name == name => Some(pull.worker.as_str()),
-        _ => None,
-    });
+fn pulling<'a>(calls: &'a BTreeMap<ConsumerCallId, PendingCallModel>, name: &str) -> Vec<&'a str> {
+    let workers = calls
+        .values()
+        .filter_map(|asked| match &asked.client_call.request {
+            Request::Pull(pull) if pull.name == name => Some(pull.worker.as_str()),
+            _ => None,
+        });
     workers.collect()
 }
 
@@ -809,8 +858,13 @@ fn positions_of(consumers: &BTreeMap<Arc<str>, StoredConsumer>) -> BTreeMap<Arc<
         .collect()
 }
 
-/// A status shows one moment between its call and its answer.
-fn check_status(status: &v1::ConsumerStatus, asked: &Asked, model: &Model, world: &mut World) -> Verdict {
+/// A status shows one moment between its call and its response.
+fn check_status(
+    status: &v1::ConsumerStatus,
+    asked: &PendingCallModel,
+    model: &ConsumerModel,
+    world: &mut ConsumerSimWorld,
+) -> InvariantResult {
     let (Some(pending), Some(finished)) = (status.pending, asked.finished) else {
         return Ok(());
     };
@@ -818,22 +872,22 @@ fn check_status(status: &v1::ConsumerStatus, asked: &Asked, model: &Model, world
     let not_done = pending + status.scheduled();
     let count = |last| progress.count(&world.log, last);
     let truth = count(asked.commit.0)..=count(u64::MAX) + progress.finished - finished;
-    world.coverage.count(Seen::PendingChecked);
-    demand(
+    world.coverage.count(CoveragePoint::PendingChecked);
+    check_invariant(
         truth.contains(&not_done),
         "a status counts the operations that are not done",
         || format!("{not_done} instead of {truth:?}"),
     )?;
     let unparked = status.pending_unparked;
     if model.schedule.is_paused {
-        return demand(
+        return check_invariant(
             status.paused && unparked == Some(0),
             "a paused consumer asks for no workers",
             || format!("{status:?}"),
         );
     }
     let leaves_out = |parked: &u64| unparked == Some(pending.saturating_sub(*parked));
-    demand(
+    check_invariant(
         asked.parked.iter().any(leaves_out),
         "a status counts the pending operations that are not parked",
         || format!("{unparked:?} of {pending}, with one of {:?} parked", asked.parked),
@@ -842,24 +896,24 @@ fn check_status(status: &v1::ConsumerStatus, asked: &Asked, model: &Model, world
 
 /// No due operation counts as scheduled. An operation that is not due counts as pending only if the position has passed it.
 fn check_scheduled(
-    moment: Moment,
+    moment: SimClockReading,
     status: &v1::ConsumerStatus,
-    asked: &Asked,
-    model: &Model,
-    world: &mut World,
-) -> Verdict {
+    asked: &PendingCallModel,
+    model: &ConsumerModel,
+    world: &mut ConsumerSimWorld,
+) -> InvariantResult {
     let (Some(pending), Some(finished)) = (status.pending, asked.finished) else {
         return Ok(());
     };
     if model.schedule.delay.is_zero() {
-        return demand(
+        return check_invariant(
             status.scheduled == Some(0),
             "nothing is scheduled without a delay",
             || format!("{status:?}"),
         );
     }
     if status.scheduled() > 0 {
-        world.coverage.count(Seen::ScheduledChecked);
+        world.coverage.count(CoveragePoint::ScheduledChecked);
     }
     let count = |last| model.progress.count(&world.log, last);
     let last_due = |moment| model.schedule.last_due(moment, &world.log);
@@ -870,7 +924,7 @@ fn check_scheduled(
         0
     };
     let most = count(last_due(moment).max(status.position)) + model.progress.finished - finished;
-    demand(
+    check_invariant(
         (least..=most).contains(&pending),
         "a status tells pending operations from scheduled ones",
         || format!("{least} to {most} are pending: {status:?}"),

@@ -1,8 +1,8 @@
 //! A service whose pods work for one consumer as the workers of the SDKs do: each declares the consumer, has one numbered pull at a time,
-//! extends its leases, and repeats an acknowledgement until that is answered.
+//! extends its leases, and repeats an acknowledgement until it gets a response.
 //!
 //! Its versions have different filters and delays, and are rolled out pod by pod. Handlers fail and hang, and some operations kill their
-//! pod, which then starts again with its own version and another name. Pulls and their answers get lost or come late.
+//! pod, which then starts again with its own version and another name. Pulls and their responses get lost or come late.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder, LeaseAction};
 use raftlog_time::MonotonicTime;
 
-use super::clients::{Clients, Errand, settings_of};
-use super::steering::{DELAYS_MILLISECONDS, Scenario};
-use crate::coverage::{Coverage, Seen};
+use super::clients::{SimConsumerCall, SimConsumerClients, settings_of};
+use super::management::{ConsumerSimScenario, DELAYS_MILLISECONDS};
+use crate::coverage::{CoveragePoint, SimCoverage};
 
-/// A pod repeats a call that has got no answer this long after the wait that it has asked for.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
-/// The time until a pod repeats a call that was refused, or an acknowledgement without an answer.
-const REPEAT_WAIT: Duration = Duration::from_millis(200);
+/// A pod repeats a call that has got no response this long after the wait that it has asked for.
+const RESPONSE_WAIT: Duration = Duration::from_secs(2);
+/// The time until a pod repeats a call that was rejected, or an acknowledgement without a response.
+const RETRY_WAIT: Duration = Duration::from_millis(200);
 /// No pod acts twice at the same time.
 const TICK: Duration = Duration::from_millis(1);
 const ATTEMPT_TIMEOUT_MILLISECONDS: u64 = 1_500;
@@ -26,22 +26,22 @@ const ATTEMPT_TIMEOUT_MILLISECONDS: u64 = 1_500;
 const LONG_DELAY_MILLISECONDS: u64 = 12_000;
 
 /// Subjects and prefixes, each sorted.
-type Entries = [&'static [&'static str]; 2];
+type SimFilterEntries = [&'static [&'static str]; 2];
 
-const VERSIONS: [Version; 9] = [
-    Version::TAKING_ALL,
-    Version::named([&["s0"], &[]]),
-    Version::named([&["s0", "s2"], &[]]),
-    Version::named([&["s0", "s1", "s3"], &[]]),
-    Version::named([&[], &["s1"]]),
-    Version::named([&["s2"], &["s1"]]),
-    Version::named([&[], &["s"]]),
-    Version {
+const VERSIONS: [SimServiceVersion; 9] = [
+    SimServiceVersion::TAKING_ALL,
+    SimServiceVersion::named([&["s0"], &[]]),
+    SimServiceVersion::named([&["s0", "s2"], &[]]),
+    SimServiceVersion::named([&["s0", "s1", "s3"], &[]]),
+    SimServiceVersion::named([&[], &["s1"]]),
+    SimServiceVersion::named([&["s2"], &["s1"]]),
+    SimServiceVersion::named([&[], &["s"]]),
+    SimServiceVersion {
         is_named: true,
         entries: None,
         delay_milliseconds: None,
     },
-    Version {
+    SimServiceVersion {
         is_named: false,
         entries: Some([&["s0"], &["s1"]]),
         delay_milliseconds: None,
@@ -49,17 +49,17 @@ const VERSIONS: [Version; 9] = [
 ];
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Version {
+pub(super) struct SimServiceVersion {
     is_named: bool,
     /// `None` if it declares no filter, and takes whatever the consumer has.
-    entries: Option<Entries>,
+    entries: Option<SimFilterEntries>,
     pub(super) delay_milliseconds: Option<u64>,
 }
 
-impl Version {
+impl SimServiceVersion {
     pub(super) const TAKING_ALL: Self = Self::named([&[], &[]]);
 
-    const fn named(entries: Entries) -> Self {
+    const fn named(entries: SimFilterEntries) -> Self {
         Self {
             is_named: true,
             entries: Some(entries),
@@ -67,9 +67,9 @@ impl Version {
         }
     }
 
-    pub(super) fn any(clients: &mut Clients) -> Self {
+    pub(super) fn any(clients: &mut SimConsumerClients) -> Self {
         let mut version = clients.one_of(&VERSIONS);
-        if clients.scenario == Scenario::Steered {
+        if clients.scenario == ConsumerSimScenario::Managed {
             let delay = Some(clients.one_of(&DELAYS_MILLISECONDS));
             version.delay_milliseconds = clients.one_of(&[None, delay, delay, delay]);
         }
@@ -87,47 +87,47 @@ impl Version {
 
 /// The pod that has made a call, and the number of its latest declaration or pull at that time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sender {
+pub(super) struct PodCallId {
     pod: u64,
     call: u64,
 }
 
-/// A lease at its pod.
+/// A lease that a pod holds, with its running handler.
 #[derive(Debug)]
-struct Task {
+struct SimHandlerTask {
     number: u64,
     token: String,
     indexes: Vec<u64>,
     /// When its handler returns, or kills the pod.
     ends_at: MonotonicTime,
-    /// When the pod next extends or answers it.
+    /// When the pod next extends the lease or reports its outcome.
     due_at: MonotonicTime,
     kills: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum WorkerPodPhase {
     Declaring,
     Pulling,
-    /// It has given up its pull, and ends when its leases are answered.
+    /// The pod has abandoned its pull, and ends when it has reported the outcomes of its leases.
     Draining,
 }
 
 #[derive(Debug)]
-struct Pod {
+struct SimWorkerPod {
     id: u64,
-    version: Version,
-    stage: Stage,
-    /// The number of its latest declaration or pull. It ignores the answers to earlier ones.
+    version: SimServiceVersion,
+    phase: WorkerPodPhase,
+    /// The number of its latest declaration or pull. It ignores the responses to earlier ones.
     last_call: u64,
-    /// The number of the last pull whose answer it has taken.
-    last_answered: u64,
-    /// When it gives up its latest declaration or pull, if that has no answer yet, and makes the next.
+    /// The number of the last pull whose response it has taken.
+    last_completed_pull: u64,
+    /// When the pod abandons its latest declaration or pull, if that has no response yet, and makes the next.
     call_at: MonotonicTime,
-    tasks: Vec<Task>,
+    tasks: Vec<SimHandlerTask>,
 }
 
-impl Pod {
+impl SimWorkerPod {
     fn worker(&self) -> String {
         if self.version.is_named {
             format!("pod-{}", self.id)
@@ -137,52 +137,57 @@ impl Pod {
     }
 
     fn drain(&mut self) {
-        self.stage = Stage::Draining;
+        self.phase = WorkerPodPhase::Draining;
         self.call_at = MonotonicTime::NEVER;
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Service {
+pub(super) struct SimWorkerService {
     pub(super) consumer: &'static str,
     order: ConsumerOrder,
     max_attempts: u32,
     /// The version that is being rolled out.
-    target: Version,
+    target: SimServiceVersion,
     replicas: usize,
-    pods: Vec<Pod>,
+    pods: Vec<SimWorkerPod>,
     last_pod: u64,
-    /// The pulls that are held up on their way, each with the time of its arrival.
-    late_pulls: Vec<(MonotonicTime, Errand)>,
+    /// The pulls that are delayed in transit, each with the time of its arrival.
+    late_pulls: Vec<(MonotonicTime, SimConsumerCall)>,
     /// During faults, an operation kills its pod if its index is a multiple of this, and none does if it is 0.
-    kills_of: u64,
+    kill_every: u64,
     /// During faults, one in this many handlers hangs.
-    hangs_of: u32,
+    hang_one_in: u32,
 }
 
-impl Service {
+impl SimWorkerService {
     /// Takes over one of the consumers, and starts its pods.
-    pub(super) fn new(clients: &mut Clients) -> Self {
+    pub(super) fn new(clients: &mut SimConsumerClients) -> Self {
         let (consumer, order) = clients.leave_to_service();
         let mut service = Self {
             consumer,
             order,
             max_attempts: clients.one_of(&[0, 1, 1, 3]),
-            target: Version::TAKING_ALL,
+            target: SimServiceVersion::TAKING_ALL,
             replicas: clients.one_of(&[1, 2, 3]),
             pods: Vec::new(),
             last_pod: 0,
             late_pulls: Vec::new(),
-            kills_of: clients.one_of(&[0, 30, 150]),
-            hangs_of: clients.one_of(&[5, 40]),
+            kill_every: clients.one_of(&[0, 30, 150]),
+            hang_one_in: clients.one_of(&[5, 40]),
         };
-        service.roll_out(MonotonicTime(0), Version::any(clients), clients);
+        service.roll_out(MonotonicTime(0), SimServiceVersion::any(clients), clients);
         service
     }
 
     /// Replaces all pods at once.
-    pub(super) fn roll_out(&mut self, now: MonotonicTime, version: Version, clients: &mut Clients) {
-        self.pods.iter_mut().for_each(Pod::drain);
+    pub(super) fn roll_out(
+        &mut self,
+        now: MonotonicTime,
+        version: SimServiceVersion,
+        clients: &mut SimConsumerClients,
+    ) {
+        self.pods.iter_mut().for_each(SimWorkerPod::drain);
         self.target = version;
         for _ in 0..self.replicas {
             self.start(now, version, clients);
@@ -190,24 +195,28 @@ impl Service {
     }
 
     /// Replaces the oldest pod. Sometimes that begins the deployment of another version.
-    pub(super) fn roll_one(&mut self, now: MonotonicTime, clients: &mut Clients) {
-        if clients.is_calm || clients.goes_wrong(3) {
-            self.target = Version::any(clients);
+    pub(super) fn roll_one(&mut self, now: MonotonicTime, clients: &mut SimConsumerClients) {
+        if clients.is_fault_free || clients.goes_wrong(3) {
+            self.target = SimServiceVersion::any(clients);
         }
-        if let Some(oldest) = self.pods.iter_mut().find(|pod| pod.stage != Stage::Draining) {
+        if let Some(oldest) = self
+            .pods
+            .iter_mut()
+            .find(|pod| pod.phase != WorkerPodPhase::Draining)
+        {
             oldest.drain();
         }
         self.start(now, self.target, clients);
     }
 
-    fn start(&mut self, now: MonotonicTime, version: Version, clients: &mut Clients) {
+    fn start(&mut self, now: MonotonicTime, version: SimServiceVersion, clients: &mut SimConsumerClients) {
         self.last_pod += 1;
-        self.pods.push(Pod {
+        self.pods.push(SimWorkerPod {
             id: self.last_pod,
             version,
-            stage: Stage::Declaring,
+            phase: WorkerPodPhase::Declaring,
             last_call: 0,
-            last_answered: 0,
+            last_completed_pull: 0,
             call_at: now + TICK + clients.span(400),
             tasks: Vec::new(),
         });
@@ -228,31 +237,33 @@ impl Service {
             .fold(MonotonicTime::NEVER, Ord::min)
     }
 
-    /// Returns the calls that arrive now. When it is calm, pulls ask for this wait.
+    /// Returns the calls that arrive now. After the faults, pulls request this wait.
     pub(super) fn act(
         &mut self,
         now: MonotonicTime,
         wait_milliseconds: u64,
-        clients: &mut Clients,
-        coverage: &mut Coverage,
-    ) -> Vec<Errand> {
+        clients: &mut SimConsumerClients,
+        coverage: &mut SimCoverage,
+    ) -> Vec<SimConsumerCall> {
         let arrived = self.late_pulls.extract_if(.., |(at, _)| *at <= now);
         let mut errands: Vec<_> = arrived.map(|(_, errand)| errand).collect();
         for mut pod in std::mem::take(&mut self.pods) {
             if pod.tasks.iter().any(|task| task.kills && task.ends_at <= now) {
-                coverage.count(Seen::WorkerKilled);
-                if pod.stage != Stage::Draining {
+                coverage.count(CoveragePoint::WorkerKilled);
+                if pod.phase != WorkerPodPhase::Draining {
                     self.start(now, pod.version, clients);
                 }
                 continue;
             }
             errands.extend(self.acknowledge(now, &mut pod, clients));
-            match pod.stage {
-                Stage::Declaring if pod.call_at <= now => errands.push(self.declare(now, &mut pod, clients)),
-                Stage::Pulling if pod.call_at <= now => {
+            match pod.phase {
+                WorkerPodPhase::Declaring if pod.call_at <= now => {
+                    errands.push(self.declare(now, &mut pod, clients))
+                }
+                WorkerPodPhase::Pulling if pod.call_at <= now => {
                     errands.extend(self.pull(now, wait_milliseconds, &mut pod, clients));
                 }
-                Stage::Draining if pod.tasks.is_empty() => continue,
+                WorkerPodPhase::Draining if pod.tasks.is_empty() => continue,
                 _ => {}
             }
             self.pods.push(pod);
@@ -260,21 +271,26 @@ impl Service {
         errands
     }
 
-    fn errand(&self, pod: &Pod, request: Request) -> Errand {
-        Errand {
+    fn new_call(&self, pod: &SimWorkerPod, request: Request) -> SimConsumerCall {
+        SimConsumerCall {
             name: self.consumer,
             request,
             leases: Vec::new(),
-            sender: Some(Sender {
+            sender: Some(PodCallId {
                 pod: pod.id,
                 call: pod.last_call,
             }),
         }
     }
 
-    fn declare(&self, now: MonotonicTime, pod: &mut Pod, clients: &mut Clients) -> Errand {
+    fn declare(
+        &self,
+        now: MonotonicTime,
+        pod: &mut SimWorkerPod,
+        clients: &mut SimConsumerClients,
+    ) -> SimConsumerCall {
         pod.last_call += 1;
-        pod.call_at = now + ANSWER_WAIT;
+        pod.call_at = now + RESPONSE_WAIT;
         let sets_timeout = clients.goes_wrong(2);
         let attempt_timeout =
             clients.one_of(&[0, ATTEMPT_TIMEOUT_MILLISECONDS, ATTEMPT_TIMEOUT_MILLISECONDS]);
@@ -291,17 +307,17 @@ impl Service {
             update: true,
             worker: pod.worker(),
         };
-        self.errand(pod, Request::Declare(request))
+        self.new_call(pod, Request::Declare(request))
     }
 
-    /// Makes the next pull. Returns it unless it is held up.
+    /// Makes the next pull. Returns it unless it is delayed in transit.
     fn pull(
         &mut self,
         now: MonotonicTime,
         wait_milliseconds: u64,
-        pod: &mut Pod,
-        clients: &mut Clients,
-    ) -> Option<Errand> {
+        pod: &mut SimWorkerPod,
+        clients: &mut SimConsumerClients,
+    ) -> Option<SimConsumerCall> {
         pod.last_call += 1;
         let mut request = v1::PullRequest {
             name: self.consumer.into(),
@@ -315,9 +331,9 @@ impl Service {
         };
         if pod.version.is_named {
             request.number = pod.last_call;
-            request.last_answered = pod.last_answered;
+            request.last_answered = pod.last_completed_pull;
         }
-        if !clients.is_calm {
+        if !clients.is_fault_free {
             request.leases = clients.one_of(&[1, 4, 50]);
             request.max_operations = clients.one_of(&[1, 1, 3, 100]);
             request.wait_milliseconds = Some(clients.one_of(&[0, 300, 1_500]));
@@ -328,9 +344,9 @@ impl Service {
         pod.call_at = if is_held_up || clients.goes_wrong(10) {
             now + TICK + clients.span(300)
         } else {
-            now + wait + ANSWER_WAIT
+            now + wait + RESPONSE_WAIT
         };
-        let errand = self.errand(pod, Request::Pull(request));
+        let errand = self.new_call(pod, Request::Pull(request));
         if is_held_up {
             self.late_pulls.push((now + TICK + clients.span(1_500), errand));
             return None;
@@ -338,17 +354,22 @@ impl Service {
         Some(errand)
     }
 
-    /// Answers the leases whose handlers have returned, and extends the others that are due.
-    fn acknowledge(&self, now: MonotonicTime, pod: &mut Pod, clients: &mut Clients) -> Option<Errand> {
+    /// Reports the outcomes of the leases whose handlers have returned, and extends the others that are due.
+    fn acknowledge(
+        &self,
+        now: MonotonicTime,
+        pod: &mut SimWorkerPod,
+        clients: &mut SimConsumerClients,
+    ) -> Option<SimConsumerCall> {
         let mut acks = Vec::new();
         let mut leases = Vec::new();
         for task in pod.tasks.iter_mut().filter(|task| task.due_at <= now) {
             let action = if now < task.ends_at {
-                // The pod extends a lease even after it was lost, which must not count as an answer.
+                // The pod extends a lease even after it was lost, which must not count as a response.
                 task.due_at = next_extension(now, clients).min(task.ends_at);
                 LeaseAction::Extend
             } else {
-                task.due_at = now + REPEAT_WAIT;
+                task.due_at = now + RETRY_WAIT;
                 outcome(clients)
             };
             let any = clients.one_of(&task.indexes);
@@ -371,20 +392,20 @@ impl Service {
         }
         let name = self.consumer.into();
         let request = Request::Acknowledge(v1::AcknowledgeRequest { name, acks });
-        Some(Errand {
+        Some(SimConsumerCall {
             leases,
-            ..self.errand(pod, request)
+            ..self.new_call(pod, request)
         })
     }
 
-    /// Takes the answer to a call, if one of the pods has made it. `numbers` has the number of each lease in the answer.
-    pub(super) fn answered(
+    /// Records the response to a call, if one of the pods has made it. `numbers` has the number of each lease in the response.
+    pub(super) fn on_response(
         &mut self,
         now: MonotonicTime,
-        errand: &Errand,
+        errand: &SimConsumerCall,
         answer: &Result<Response, ConsumerRejection>,
         numbers: &[u64],
-        clients: &mut Clients,
+        clients: &mut SimConsumerClients,
     ) -> Option<()> {
         let sender = errand.sender?;
         let pod = self.pods.iter_mut().find(|pod| pod.id == sender.pod)?;
@@ -398,26 +419,26 @@ impl Service {
         }
         let delay = if clients.goes_wrong(8) { 4_000 } else { 0 };
         let arrives_at = now + clients.span(delay);
-        if pod.stage == Stage::Draining || sender.call != pod.last_call || arrives_at > pod.call_at {
+        if pod.phase == WorkerPodPhase::Draining || sender.call != pod.last_call || arrives_at > pod.call_at {
             return None;
         }
-        let pause = if clients.is_calm { 10 } else { 500 };
+        let pause = if clients.is_fault_free { 10 } else { 500 };
         pod.call_at = arrives_at + TICK + clients.span(pause);
         match answer {
             Ok(Response::Pull(response)) => {
-                pod.last_answered = sender.call;
+                pod.last_completed_pull = sender.call;
                 for (lease, number) in response.leases.iter().zip(numbers) {
                     let indexes: Vec<_> = lease.operations.iter().map(|operation| operation.index).collect();
-                    let kills =
-                        !clients.is_calm && indexes.iter().any(|index| index.is_multiple_of(self.kills_of));
-                    let hangs = !kills && clients.goes_wrong(self.hangs_of);
-                    let takes = match (hangs, clients.is_calm) {
+                    let kills = !clients.is_fault_free
+                        && indexes.iter().any(|index| index.is_multiple_of(self.kill_every));
+                    let hangs = !kills && clients.goes_wrong(self.hang_one_in);
+                    let takes = match (hangs, clients.is_fault_free) {
                         (true, _) => 8_000,
                         (false, true) => 20,
                         (false, false) => 200,
                     };
                     let ends_at = arrives_at + TICK + clients.span(takes);
-                    pod.tasks.push(Task {
+                    pod.tasks.push(SimHandlerTask {
                         number: *number,
                         token: lease.token.clone(),
                         indexes,
@@ -427,11 +448,11 @@ impl Service {
                     });
                 }
             }
-            Ok(_) => pod.stage = Stage::Pulling,
-            Err(refusal) => {
-                pod.call_at = arrives_at + REPEAT_WAIT;
-                if matches!(refusal, ConsumerRejection::NoSuchConsumer(_)) {
-                    pod.stage = Stage::Declaring;
+            Ok(_) => pod.phase = WorkerPodPhase::Pulling,
+            Err(rejection) => {
+                pod.call_at = arrives_at + RETRY_WAIT;
+                if matches!(rejection, ConsumerRejection::NoSuchConsumer(_)) {
+                    pod.phase = WorkerPodPhase::Declaring;
                 }
             }
         }
@@ -440,13 +461,13 @@ impl Service {
 }
 
 /// When a pod next extends a lease. Sometimes that is too late.
-fn next_extension(now: MonotonicTime, clients: &mut Clients) -> MonotonicTime {
+fn next_extension(now: MonotonicTime, clients: &mut SimConsumerClients) -> MonotonicTime {
     let milliseconds_max = if clients.goes_wrong(8) { 4_000 } else { 400 };
-    now + REPEAT_WAIT + clients.span(milliseconds_max)
+    now + RETRY_WAIT + clients.span(milliseconds_max)
 }
 
-/// What a pod says when a handler has returned.
-fn outcome(clients: &mut Clients) -> LeaseAction {
+/// The action that a pod reports when a handler has returned.
+fn outcome(clients: &mut SimConsumerClients) -> LeaseAction {
     use LeaseAction::{Ack, Nack, Park, Release};
     if clients.goes_wrong(8) {
         clients.one_of(&[Nack, Nack, Nack, Release, Park])

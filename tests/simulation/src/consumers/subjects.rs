@@ -8,9 +8,9 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 #[derive(Debug, Default)]
-pub(crate) struct Subjects {
+pub(crate) struct SubjectIndexModel {
     by_index: Vec<Arc<str>>,
-    /// Only steered runs have times other than 0.
+    /// Only managed runs have times other than 0.
     times: Vec<UnixMicros>,
     /// Without erased operations: a consumer may or may not have done those.
     by_subject: BTreeMap<Arc<str>, Vec<u64>>,
@@ -18,7 +18,7 @@ pub(crate) struct Subjects {
     erased_by: BTreeMap<OperationIndex, OperationIndex>,
 }
 
-impl Subjects {
+impl SubjectIndexModel {
     pub(crate) fn push(&mut self, subject: &str) {
         self.push_at(subject, UnixMicros(0));
     }
@@ -30,7 +30,7 @@ impl Subjects {
         self.by_subject.entry(subject.into()).or_default().push(last.0);
     }
 
-    /// Takes all erased operations, each with its erasure.
+    /// Records all erased operations, each with its erasure.
     pub(crate) fn erase(&mut self, erased_by: &BTreeMap<OperationIndex, OperationIndex>) {
         self.erased_by.clone_from(erased_by);
         for indexes in self.by_subject.values_mut() {
@@ -113,7 +113,7 @@ impl Subjects {
         }
     }
 
-    /// Whether a replicator with this commit index has to wait before it answers.
+    /// Whether a replicator with this commit index has to wait before it responds.
     pub(super) fn is_awaited(&self, read: &ConsumerReadRequest, commit: OperationIndex) -> bool {
         read.to
             .map_or_else(|| self.first_selected(read, commit).is_none(), |to| to > commit)

@@ -8,13 +8,13 @@ use raftlog_proto::v1::{self, ConsumerFilter};
 use raftlog_time::MonotonicTime;
 
 use super::filters::{covers, samples, selects};
-use crate::verdict::{Verdict, demand};
+use crate::violation::{InvariantResult, check_invariant};
 
 /// An entry stays this long after the last worker that has it has held a pull or a lease.
 pub(super) const ENTRY_STAYS_FOR: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Default)]
-struct Worker {
+struct WorkerModel {
     /// The filter of its latest pull. Without one, it has every entry.
     filter: Option<ConsumerFilter>,
     /// The delay of its latest pull. Without one, it relies on that of the consumer.
@@ -27,29 +27,29 @@ struct Worker {
 
 /// A declaration with `update` and a filter.
 #[derive(Debug, PartialEq, Eq)]
-struct Update {
+struct FilterUpdateModel {
     worker: String,
     filter: ConsumerFilter,
 }
 
 #[derive(Debug)]
-pub(super) struct Workers {
+pub(super) struct WorkerRegistryModel {
     /// This leader has served the consumer since this time.
     since: MonotonicTime,
-    by_name: BTreeMap<String, Worker>,
-    latest_update: Option<Update>,
+    by_name: BTreeMap<String, WorkerModel>,
+    latest_update: Option<FilterUpdateModel>,
     /// The delay of the latest update that has had one.
     updated_delay: Option<Duration>,
 }
 
-fn update_of(stored: &StoredConsumer) -> Option<Update> {
-    stored.update.as_ref().map(|update| Update {
+fn update_of(stored: &StoredConsumer) -> Option<FilterUpdateModel> {
+    stored.update.as_ref().map(|update| FilterUpdateModel {
         worker: update.worker.as_str().to_owned(),
         filter: (*update.filter).clone(),
     })
 }
 
-impl Workers {
+impl WorkerRegistryModel {
     pub(super) fn new(now: MonotonicTime) -> Self {
         Self {
             since: now,
@@ -59,7 +59,7 @@ impl Workers {
         }
     }
 
-    /// What a new leader knows from a table that was checked.
+    /// The state that a new leader knows from a table that was checked.
     pub(super) fn of(now: MonotonicTime, stored: &StoredConsumer) -> Self {
         Self {
             latest_update: update_of(stored),
@@ -68,7 +68,7 @@ impl Workers {
         }
     }
 
-    /// Takes a declaration with `update`.
+    /// Records a declaration with `update`.
     pub(super) fn declare(&mut self, name: &str, given: &v1::ConsumerSettings) {
         if let Some(worker) = self.by_name.get_mut(name) {
             worker.last_pull = 0;
@@ -77,14 +77,14 @@ impl Workers {
             self.updated_delay = Some(Duration::from_millis(delay));
         }
         if let Some(filter) = &given.filter {
-            self.latest_update = Some(Update {
+            self.latest_update = Some(FilterUpdateModel {
                 worker: name.to_owned(),
                 filter: filter.clone(),
             });
         }
     }
 
-    /// Takes a pull. Returns false if a later pull of its worker has overtaken it, so that it has no effect.
+    /// Records a pull. Returns false if a later pull of its worker has overtaken it, so that it has no effect.
     pub(super) fn pull(&mut self, pull: &v1::PullRequest) -> bool {
         let worker = self.by_name.entry(pull.worker.clone()).or_default();
         if pull.number < worker.last_pull {
@@ -109,20 +109,20 @@ impl Workers {
         now: MonotonicTime,
         [before, after]: [&ConsumerFilter; 2],
         is_busy: impl Fn(&str) -> bool,
-    ) -> Verdict {
+    ) -> InvariantResult {
         let describe = || format!("{before:?} becomes {after:?} with {self:?}");
-        let permits = |update: &Update| {
-            let has_filter = |worker: &Worker| worker.filter.as_ref() == Some(&update.filter);
+        let permits = |update: &FilterUpdateModel| {
+            let has_filter = |worker: &WorkerModel| worker.filter.as_ref() == Some(&update.filter);
             let mut siblings = self.by_name.iter().filter(|(_, worker)| has_filter(worker));
             let is_wanted = is_busy(&update.worker) || siblings.any(|(name, _)| is_busy(name));
             covers(after, &update.filter) && is_wanted
         };
-        demand(
+        check_invariant(
             covers(before, after) && self.latest_update.as_ref().is_some_and(permits),
             "an entry is removed only if the latest update lacks it, and a worker with its filter still pulls",
             describe,
         )?;
-        let loses_subjects = |worker: &Worker| {
+        let loses_subjects = |worker: &WorkerModel| {
             let own = worker.filter.as_ref().unwrap_or(before);
             let mut subjects = samples(own).chain(samples(before));
             subjects.any(|subject| {
@@ -133,7 +133,7 @@ impl Workers {
         let last_needed = losers
             .filter_map(|worker| worker.busy_at)
             .fold(self.since, Ord::max);
-        demand(
+        check_invariant(
             now >= last_needed + ENTRY_STAYS_FOR,
             "an entry is removed only after ten minutes without a worker under this leader",
             describe,
@@ -141,9 +141,13 @@ impl Workers {
     }
 
     /// Checks a change of the delay without a declaration.
-    pub(super) fn check_shortening(&self, now: MonotonicTime, [before, after]: [Duration; 2]) -> Verdict {
+    pub(super) fn check_shortening(
+        &self,
+        now: MonotonicTime,
+        [before, after]: [Duration; 2],
+    ) -> InvariantResult {
         let describe = || format!("{before:?} becomes {after:?} with {self:?}");
-        demand(
+        check_invariant(
             after < before && self.updated_delay.is_some_and(|updated| updated <= after),
             "a delay shrinks only as far as the latest update asks",
             describe,
@@ -155,7 +159,7 @@ impl Workers {
         let last_needed = losers
             .filter_map(|worker| worker.busy_at)
             .fold(self.since, Ord::max);
-        demand(
+        check_invariant(
             now >= last_needed + ENTRY_STAYS_FOR,
             "a delay shrinks only after ten minutes without a worker that has a longer one",
             describe,
@@ -163,12 +167,12 @@ impl Workers {
     }
 
     /// Checks that a handover has stored the latest update, unless the consumer has just its filter.
-    pub(super) fn check_handover(&self, stored: &StoredConsumer, filter: &ConsumerFilter) -> Verdict {
+    pub(super) fn check_handover(&self, stored: &StoredConsumer, filter: &ConsumerFilter) -> InvariantResult {
         let expected = self
             .latest_update
             .as_ref()
             .filter(|update| update.filter != *filter);
-        demand(
+        check_invariant(
             update_of(stored).as_ref() == expected,
             "a handover stores the latest update",
             || format!("{:?} instead of {expected:?}", stored.update),

@@ -10,18 +10,18 @@ use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::scenario::{FAULTS_END, Poison, Scenario};
+use super::scenario::{DeliverySimScenario, FAULTS_END, PoisonMessageKind};
 
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
-pub(super) struct Endpoint<'a> {
-    pub(super) scenario: &'a Scenario,
+pub(super) struct SimDeliveryEndpoint<'a> {
+    pub(super) scenario: &'a DeliverySimScenario,
     pub(super) now: MonotonicTime,
     pub(super) is_repaired: bool,
 }
 
-impl Endpoint<'_> {
-    /// The answer to an attempt that begins now, and how long it takes.
+impl SimDeliveryEndpoint<'_> {
+    /// The response to an attempt that begins now, and how long it takes.
     pub(super) fn call(
         &self,
         operations: &[LogOperation],
@@ -37,7 +37,7 @@ impl Endpoint<'_> {
                 break;
             }
         }
-        if self.scenario.answers_each {
+        if self.scenario.responds_per_operation {
             return (AttemptOutcomes::Each(outcomes), latency);
         }
         let failure = outcomes.into_iter().find(Result::is_err);
@@ -54,7 +54,7 @@ impl Endpoint<'_> {
             .outages
             .iter()
             .any(|outage| outage.contains(&self.now));
-        if is_out || self.now < FAULTS_END && random.random_bool(self.scenario.noise) {
+        if is_out || self.now < FAULTS_END && random.random_bool(self.scenario.random_failure_rate) {
             let retry_after = DeliveryFailureKind::Transient(Duration::from_millis(700));
             let kinds = [
                 DeliveryFailureKind::NoResponse,
@@ -76,9 +76,9 @@ impl Endpoint<'_> {
             .filter(|_| !self.is_repaired)
         {
             None => (Ok(DeliverySuccess::default()), false),
-            Some(Poison::Rejected) => (Err(DeliveryFailure::permanent("400")), false),
-            Some(Poison::Fails) => (Err(DeliveryFailure::transient("500")), false),
-            Some(Poison::Hangs) => (Err(DeliveryFailure::no_response("no answer")), true),
+            Some(PoisonMessageKind::Rejected) => (Err(DeliveryFailure::permanent("400")), false),
+            Some(PoisonMessageKind::Fails) => (Err(DeliveryFailure::transient("500")), false),
+            Some(PoisonMessageKind::Hangs) => (Err(DeliveryFailure::no_response("no answer")), true),
         }
     }
 }

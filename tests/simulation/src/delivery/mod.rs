@@ -4,8 +4,8 @@
 //! A run has three phases. In the first, everything fails. In the second, only certain operations do, and with parking all other subjects have
 //! to be delivered. In the third, the endpoint is repaired, an administrator retries and resumes, and everything has to be done.
 
+mod checker;
 mod endpoint;
-mod rules;
 mod scenario;
 mod store;
 
@@ -23,31 +23,31 @@ use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use crate::verdict::{Verdict, Violation, demand};
-use endpoint::Endpoint;
-use rules::Rules;
-use scenario::{BATCH_LIMIT, FAULTS_END, Scenario};
-use store::Store;
+use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
+use checker::DeliveryChecker;
+use endpoint::SimDeliveryEndpoint;
+use scenario::{BATCH_LIMIT, DeliverySimScenario, FAULTS_END};
+use store::SimParkingStore;
 
 /// A run costs little compared to that of a cluster.
 const RUNS_PER_SEED: u64 = 4;
 const REPAIR: MonotonicTime = MonotonicTime(240_000_000);
 const END: MonotonicTime = MonotonicTime(300_000_000);
 
-/// Runs the scenarios of a seed, and prints the events of one that fails if `prints_story`.
-pub fn run_delivery(seed: u64, planted: Planted, prints_story: bool) -> Verdict {
+/// Runs the scenarios of a seed, and prints the events of one that fails if `prints_trace`.
+pub fn run_delivery(seed: u64, planted: Planted, prints_story: bool) -> InvariantResult {
     let run = |stream, prints_story| {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         random.set_stream(stream);
-        let scenario = Scenario::draw(&mut random, planted);
-        let mut run = Run::new(&scenario, random, prints_story);
-        run.run().map_err(|Violation { invariant, what }| {
+        let scenario = DeliverySimScenario::draw(&mut random, planted);
+        let mut run = DeliverySimRun::new(&scenario, random, prints_story);
+        run.run().map_err(|InvariantViolation { invariant, what }| {
             let what = format!(
                 "{what}, at {:?} with {:?}",
                 run.now - MonotonicTime(0),
                 scenario.config
             );
-            Violation { invariant, what }
+            InvariantViolation { invariant, what }
         })
     };
     let failing = (0..RUNS_PER_SEED).find(|stream| run(*stream, false).is_err());
@@ -55,43 +55,43 @@ pub fn run_delivery(seed: u64, planted: Planted, prints_story: bool) -> Verdict 
 }
 
 #[derive(Debug)]
-enum Happening {
-    /// For the scheduler of this tenure.
+enum DeliverySimEvent {
+    /// An event for this incarnation of the scheduler.
     Event(u64, SchedulerEvent),
-    /// The scheduler of this tenure gets the parked operations that it has asked for.
+    /// This incarnation of the scheduler gets the parked operations that it has requested.
     Load(u64, Vec<OperationIndex>),
-    /// The changes of a command become durable, and the scheduler of this tenure hears of it.
+    /// The changes of a command become durable, and this incarnation of the scheduler is notified.
     Confirm(u64, ExecutorCommandId),
     Commit(OperationIndex),
     Sync,
     Crash,
     AnyCommand,
     /// A dead letter that cannot be written stops all subjects, until an administrator makes room on the disk and resumes.
-    MakeRoom,
+    FreeDiskSpace,
     Repair,
     Resume,
 }
 
-struct Run<'a> {
-    scenario: &'a Scenario,
+struct DeliverySimRun<'a> {
+    scenario: &'a DeliverySimScenario,
     random: ChaCha8Rng,
     now: MonotonicTime,
-    /// By time and number.
-    agenda: BTreeMap<(MonotonicTime, u64), Happening>,
-    planned: u64,
+    /// The scheduled events, by time and then in the order of scheduling.
+    event_queue: BTreeMap<(MonotonicTime, u64), DeliverySimEvent>,
+    scheduled: u64,
     scheduler: DeliveryScheduler,
-    tenure: u64,
+    incarnation: u64,
     commands: u64,
     commit: OperationIndex,
     /// The last operation that the scheduler has got.
-    given: OperationIndex,
-    store: Store,
-    rules: Rules<'a>,
-    prints_story: bool,
+    last_dispatched: OperationIndex,
+    store: SimParkingStore,
+    checker: DeliveryChecker<'a>,
+    prints_trace: bool,
 }
 
-impl<'a> Run<'a> {
-    fn new(scenario: &'a Scenario, random: ChaCha8Rng, prints_story: bool) -> Self {
+impl<'a> DeliverySimRun<'a> {
+    fn new(scenario: &'a DeliverySimScenario, random: ChaCha8Rng, prints_story: bool) -> Self {
         let takeover = SchedulerTakeover {
             may_park: true,
             ..SchedulerTakeover::default()
@@ -100,57 +100,61 @@ impl<'a> Run<'a> {
             scenario,
             random,
             now: MonotonicTime(0),
-            agenda: BTreeMap::new(),
-            planned: 0,
+            event_queue: BTreeMap::new(),
+            scheduled: 0,
             scheduler: DeliveryScheduler::new(scenario.config, BATCH_LIMIT, takeover),
-            tenure: 0,
+            incarnation: 0,
             commands: 0,
             commit: OperationIndex(0),
-            given: OperationIndex(0),
-            store: Store::default(),
-            rules: Rules::new(scenario),
-            prints_story,
+            last_dispatched: OperationIndex(0),
+            store: SimParkingStore::default(),
+            checker: DeliveryChecker::new(scenario),
+            prints_trace: prints_story,
         };
         let step = if run.random.random() { 5 } else { 70 };
         let commits = (0..scenario.last().0).step_by(step).chain([scenario.last().0]);
-        let faults = (0..scenario.crashes).map(|_| Happening::Crash);
-        let faults = faults.chain((0..scenario.commands).map(|_| Happening::AnyCommand));
+        let faults = (0..scenario.crashes).map(|_| DeliverySimEvent::Crash);
+        let faults = faults.chain((0..scenario.commands).map(|_| DeliverySimEvent::AnyCommand));
         for index in commits {
             let time = MonotonicTime(FAULTS_END.0 * index / scenario.last().0 / 4 * 3);
-            run.plan(time, Happening::Commit(OperationIndex(index)));
+            run.schedule(time, DeliverySimEvent::Commit(OperationIndex(index)));
         }
-        for happening in faults.chain((0..15).map(|_| Happening::Sync)) {
+        for happening in faults.chain((0..15).map(|_| DeliverySimEvent::Sync)) {
             let time = MonotonicTime(run.random.random_range(0..FAULTS_END.0));
-            run.plan(time, happening);
+            run.schedule(time, happening);
         }
-        run.plan(REPAIR, Happening::Repair);
+        run.schedule(REPAIR, DeliverySimEvent::Repair);
         run
     }
 
-    fn plan(&mut self, time: MonotonicTime, happening: Happening) {
-        self.planned += 1;
-        self.agenda.insert((time, self.planned), happening);
+    fn schedule(&mut self, time: MonotonicTime, happening: DeliverySimEvent) {
+        self.scheduled += 1;
+        self.event_queue.insert((time, self.scheduled), happening);
     }
 
-    fn soon(&mut self, happening: Happening) {
+    fn soon(&mut self, happening: DeliverySimEvent) {
         let delay = Duration::from_millis(self.random.random_range(0..20));
-        self.plan(self.now + delay, happening);
+        self.schedule(self.now + delay, happening);
     }
 
-    fn run(&mut self) -> Verdict {
+    fn run(&mut self) -> InvariantResult {
         while self.now < END && !self.is_complete() {
             let wake_at = self.scheduler.wake_at(self.now).unwrap_or(END);
-            if let Some(next) = self.agenda.first_entry().filter(|next| next.key().0 <= wake_at) {
+            if let Some(next) = self
+                .event_queue
+                .first_entry()
+                .filter(|next| next.key().0 <= wake_at)
+            {
                 let ((time, _), happening) = next.remove_entry();
                 self.now = time;
-                self.tell(|| describe(&happening));
-                self.happen(happening)?;
+                self.trace_line(|| describe(&happening));
+                self.handle_event(happening)?;
             } else {
                 self.now = wake_at;
             }
-            self.carry_out()?;
+            self.handle_effects()?;
         }
-        demand(self.is_complete(), "everything is delivered in the end", || {
+        check_invariant(self.is_complete(), "everything is delivered in the end", || {
             let state = &self.store.current;
             format!("executed {}, parked {:?}", state.executed, state.parked.keys())
         })
@@ -161,23 +165,25 @@ impl<'a> Run<'a> {
         self.now >= FAULTS_END && state.executed == self.scenario.last() && state.parked.is_empty()
     }
 
-    fn tell(&self, what: impl FnOnce() -> String) {
-        if self.prints_story {
+    fn trace_line(&self, what: impl FnOnce() -> String) {
+        if self.prints_trace {
             println!("{:>10.3?} {}", self.now - MonotonicTime(0), what());
         }
     }
 
-    fn happen(&mut self, happening: Happening) -> Verdict {
+    fn handle_event(&mut self, happening: DeliverySimEvent) -> InvariantResult {
         match happening {
-            Happening::Event(tenure, _) | Happening::Load(tenure, _) | Happening::Confirm(tenure, _)
-                if tenure != self.tenure => {}
-            Happening::Event(_, event) => {
+            DeliverySimEvent::Event(tenure, _)
+            | DeliverySimEvent::Load(tenure, _)
+            | DeliverySimEvent::Confirm(tenure, _)
+                if tenure != self.incarnation => {}
+            DeliverySimEvent::Event(_, event) => {
                 if let SchedulerEvent::AttemptFinished { id, outcomes, .. } = &event {
-                    self.rules.answered(self.now, *id, outcomes);
+                    self.checker.on_response(self.now, *id, outcomes);
                 }
                 self.scheduler.handle(self.now, event);
             }
-            Happening::Load(_, mut indexes) => {
+            DeliverySimEvent::Load(_, mut indexes) => {
                 indexes.retain(|index| self.store.current.parked.contains_key(index));
                 let operations = indexes
                     .iter()
@@ -185,34 +191,34 @@ impl<'a> Run<'a> {
                 self.scheduler
                     .handle(self.now, SchedulerEvent::Loaded(operations.collect()));
             }
-            Happening::Confirm(_, id) => {
+            DeliverySimEvent::Confirm(_, id) => {
                 self.store.sync(self.store.unsynced());
                 self.scheduler.handle(self.now, SchedulerEvent::Confirmed(id));
             }
-            Happening::Commit(commit) => self.commit = commit,
-            Happening::Sync => self.store.sync(self.store.unsynced()),
-            Happening::Crash => {
+            DeliverySimEvent::Commit(commit) => self.commit = commit,
+            DeliverySimEvent::Sync => self.store.sync(self.store.unsynced()),
+            DeliverySimEvent::Crash => {
                 self.store
                     .sync(self.random.random_range(0..=self.store.unsynced()));
                 self.scheduler =
                     DeliveryScheduler::new(self.scenario.config, BATCH_LIMIT, self.store.crash());
-                self.rules.crashed(&self.store.current);
-                self.tenure += 1;
-                self.given = self.store.current.executed;
+                self.checker.crashed(&self.store.current);
+                self.incarnation += 1;
+                self.last_dispatched = self.store.current.executed;
             }
-            Happening::AnyCommand => {
+            DeliverySimEvent::AnyCommand => {
                 let command = self.any_command();
                 self.command(command);
             }
-            Happening::MakeRoom => self.command(ExecutorAdminCommand::Resume),
-            Happening::Repair => {
+            DeliverySimEvent::FreeDiskSpace => self.command(ExecutorAdminCommand::Resume),
+            DeliverySimEvent::Repair => {
                 self.check_other_subjects()?;
-                self.soon(Happening::Resume);
+                self.soon(DeliverySimEvent::Resume);
             }
-            Happening::Resume => {
+            DeliverySimEvent::Resume => {
                 self.command(ExecutorAdminCommand::Retry(ParkedOperationSelection::All));
                 self.command(ExecutorAdminCommand::Resume);
-                self.plan(self.now + Duration::from_secs(5), Happening::Resume);
+                self.schedule(self.now + Duration::from_secs(5), DeliverySimEvent::Resume);
             }
         }
         Ok(())
@@ -246,8 +252,8 @@ impl<'a> Run<'a> {
     }
 
     fn command(&mut self, command: ExecutorAdminCommand) {
-        self.tell(|| format!("{command:?}"));
-        self.rules.commanded(&command);
+        self.trace_line(|| format!("{command:?}"));
+        self.checker.commanded(&command);
         self.commands += 1;
         self.scheduler.handle(
             self.now,
@@ -255,8 +261,8 @@ impl<'a> Run<'a> {
         );
     }
 
-    /// With room for parked operations, only a failing operation holds up its subject.
-    fn check_other_subjects(&self) -> Verdict {
+    /// With room for parked operations, only a failing operation blocks its subject.
+    fn check_other_subjects(&self) -> InvariantResult {
         let scenario = self.scenario;
         let config = &self.scenario.config;
         if !config.parks() || config.policy.attempts_max.is_some() || self.scheduler.status().is_parking_full
@@ -267,10 +273,10 @@ impl<'a> Run<'a> {
         let stuck = scenario.operations().find(|operation| {
             let index = operation.index;
             let is_behind = !operation.subject().is_empty() && scenario.predecessors(index).any(is_poisoned);
-            let is_done = self.rules.is_executed(index) || self.store.current.settled.contains(&index);
+            let is_done = self.checker.is_executed(index) || self.store.current.settled.contains(&index);
             !is_poisoned(index) && !is_behind && !is_done
         });
-        demand(stuck.is_none(), "a failing subject stops no other", || {
+        check_invariant(stuck.is_none(), "a failing subject stops no other", || {
             format!("operation {:?}", stuck.map(|operation| operation.index))
         })
     }
@@ -282,46 +288,48 @@ impl<'a> Run<'a> {
             .collect()
     }
 
-    fn carry_out(&mut self) -> Verdict {
-        let run = self.committed(self.given + 1, usize::MAX);
+    fn handle_effects(&mut self) -> InvariantResult {
+        let run = self.committed(self.last_dispatched + 1, usize::MAX);
         if let Some(last) = run.last() {
-            self.given = last.index;
+            self.last_dispatched = last.index;
             self.scheduler.handle(self.now, SchedulerEvent::Committed(run));
         }
         let effects = self.scheduler.effects(self.now);
         for effect in &effects {
             match effect {
                 SchedulerEffect::Notice(notice) => {
-                    self.tell(|| format!("{notice:?}"));
-                    self.rules.notice(notice)?;
+                    self.trace_line(|| format!("{notice:?}"));
+                    self.checker.notice(notice)?;
                 }
-                SchedulerEffect::RecordDeadLetter { operation, .. } => self.rules.skips(operation.index),
+                SchedulerEffect::RecordDeadLetter { operation, .. } => self.checker.skips(operation.index),
                 _ => {}
             }
         }
         if let Some(report) = self.scheduler.report() {
             self.store.take(report.clone());
             let state = &self.store.current;
-            self.tell(|| format!("executed {}, parked {:?}", state.executed, state.parked.keys()));
-            self.rules.report(&report, state)?;
+            self.trace_line(|| format!("executed {}, parked {:?}", state.executed, state.parked.keys()));
+            self.checker.report(&report, state)?;
             for (id, _) in report.responses.iter().filter(|(_, outcomes)| outcomes.is_ok()) {
-                self.soon(Happening::Confirm(self.tenure, *id));
+                self.soon(DeliverySimEvent::Confirm(self.incarnation, *id));
             }
         }
-        effects.into_iter().try_for_each(|effect| self.act(effect))
+        effects
+            .into_iter()
+            .try_for_each(|effect| self.handle_effect(effect))
     }
 
-    fn act(&mut self, effect: SchedulerEffect) -> Verdict {
+    fn handle_effect(&mut self, effect: SchedulerEffect) -> InvariantResult {
         match effect {
             SchedulerEffect::Attempt { id, operations, .. } => {
-                self.tell(|| {
+                self.trace_line(|| {
                     let named = operations.iter().map(|it| (it.index.0, it.subject()));
                     format!("{id:?} begins: {:?}", named.collect::<Vec<_>>())
                 });
-                self.rules
+                self.checker
                     .attempt(self.now, id, &operations, &self.store.current)?;
-                self.rules.depends_on_durable(&operations, &self.store)?;
-                let endpoint = Endpoint {
+                self.checker.depends_on_durable(&operations, &self.store)?;
+                let endpoint = SimDeliveryEndpoint {
                     scenario: self.scenario,
                     now: self.now,
                     is_repaired: self.now >= REPAIR,
@@ -329,28 +337,34 @@ impl<'a> Run<'a> {
                 let (outcomes, latency) = endpoint.call(&operations, &mut self.random);
                 let random = self.random.random();
                 let event = SchedulerEvent::AttemptFinished { id, outcomes, random };
-                self.plan(self.now + latency, Happening::Event(self.tenure, event));
+                self.schedule(
+                    self.now + latency,
+                    DeliverySimEvent::Event(self.incarnation, event),
+                );
             }
-            SchedulerEffect::Load(indexes) => self.soon(Happening::Load(self.tenure, indexes)),
+            SchedulerEffect::Load(indexes) => self.soon(DeliverySimEvent::Load(self.incarnation, indexes)),
             SchedulerEffect::LookAhead(from) => {
                 let operations = self.committed(from, 6);
-                self.rules.looked_at(&operations);
-                self.soon(Happening::Event(
-                    self.tenure,
+                self.checker.looked_at(&operations);
+                self.soon(DeliverySimEvent::Event(
+                    self.incarnation,
                     SchedulerEvent::LookedAhead(operations),
                 ));
             }
             SchedulerEffect::RecordDeadLetter { operation, .. } => {
                 let is_full = self.now < FAULTS_END && self.random.random_bool(0.03);
                 let result = if is_full {
-                    self.plan(FAULTS_END + Duration::from_secs(1), Happening::MakeRoom);
+                    self.schedule(
+                        FAULTS_END + Duration::from_secs(1),
+                        DeliverySimEvent::FreeDiskSpace,
+                    );
                     Err(anyhow::anyhow!("the disk is full"))
                 } else {
                     Ok(())
                 };
                 let index = operation.index;
-                self.soon(Happening::Event(
-                    self.tenure,
+                self.soon(DeliverySimEvent::Event(
+                    self.incarnation,
                     SchedulerEvent::DeadLetterRecorded { index, result },
                 ));
             }
@@ -360,9 +374,9 @@ impl<'a> Run<'a> {
     }
 }
 
-fn describe(happening: &Happening) -> String {
+fn describe(happening: &DeliverySimEvent) -> String {
     match happening {
-        Happening::Event(_, SchedulerEvent::LookedAhead(operations)) => {
+        DeliverySimEvent::Event(_, SchedulerEvent::LookedAhead(operations)) => {
             format!("LookedAhead {:?}", operations.first().map(|first| first.index))
         }
         other => format!("{other:?}"),

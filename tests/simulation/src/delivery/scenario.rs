@@ -1,4 +1,4 @@
-//! What a seed determines before a run: the settings, the operations, and the faults of the endpoint.
+//! The scenario that a seed determines before a run: the settings, the operations, and the faults of the endpoint.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -22,32 +22,32 @@ pub(super) const BATCH_LIMIT: BatchLimit = BatchLimit {
 
 /// How the endpoint treats an operation until it is repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Poison {
+pub(super) enum PoisonMessageKind {
     Rejected,
     Fails,
     Hangs,
 }
 
 #[derive(Debug)]
-pub(super) struct Scenario {
+pub(super) struct DeliverySimScenario {
     pub(super) config: SchedulerConfig,
-    /// The endpoint answers each operation of a batch, like `exec` with lines.
-    pub(super) answers_each: bool,
+    /// The endpoint responds to each operation of a batch, like `exec` with lines.
+    pub(super) responds_per_operation: bool,
     /// The share of attempts that fail for no reason.
-    pub(super) noise: f64,
+    pub(super) random_failure_rate: f64,
     /// Far enough apart that every operation is tried in between.
     pub(super) outages: Vec<Range<MonotonicTime>>,
     pub(super) crashes: usize,
     pub(super) commands: usize,
     /// From index 1 on.
-    operations: Vec<(LogOperation, Option<Poison>)>,
+    operations: Vec<(LogOperation, Option<PoisonMessageKind>)>,
 }
 
 fn one_of<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
     choices[random.random_range(0..choices.len())]
 }
 
-impl Scenario {
+impl DeliverySimScenario {
     pub(super) fn draw(random: &mut ChaCha8Rng, planted: Planted) -> Self {
         use OnFailure::{Park, Skip, Stop};
         let defaults = SchedulerConfig::new(ExecutorRetryPolicy {
@@ -72,8 +72,8 @@ impl Scenario {
         let outages = [0..5_000_000, 35_000_000..45_000_000].map(|range| outage(random.random_range(range)));
         Self {
             config,
-            answers_each: random.random(),
-            noise: one_of(random, &[0.0, 0.0, 0.1]),
+            responds_per_operation: random.random(),
+            random_failure_rate: one_of(random, &[0.0, 0.0, 0.1]),
             outages: outages.into_iter().filter(|_| random.random_bool(0.7)).collect(),
             crashes: one_of(random, &[0, 3, 12]),
             commands: one_of(random, &[0, 20]),
@@ -85,7 +85,7 @@ impl Scenario {
         OperationIndex(self.operations.len() as u64)
     }
 
-    fn at(&self, index: OperationIndex) -> &(LogOperation, Option<Poison>) {
+    fn at(&self, index: OperationIndex) -> &(LogOperation, Option<PoisonMessageKind>) {
         &self.operations[usize::try_from(index.0 - 1).expect("there are few operations")]
     }
 
@@ -93,7 +93,7 @@ impl Scenario {
         &self.at(index).0
     }
 
-    pub(super) fn poison(&self, index: OperationIndex) -> Option<Poison> {
+    pub(super) fn poison(&self, index: OperationIndex) -> Option<PoisonMessageKind> {
         self.at(index).1
     }
 
@@ -108,21 +108,21 @@ impl Scenario {
         earlier.filter(move |earlier| self.operation(*earlier).subject() == subject)
     }
 
-    /// Whether the endpoint fails in outages only, and nothing is given up in them.
+    /// Whether the endpoint fails in outages only, and no operation fails permanently in them.
     pub(super) fn has_only_outages(&self) -> bool {
         let has_poison = self.operations.iter().any(|(_, poison)| poison.is_some());
-        !has_poison && self.noise == 0.0 && self.config.policy.attempts_max.is_none()
+        !has_poison && self.random_failure_rate == 0.0 && self.config.policy.attempts_max.is_none()
     }
 }
 
 /// Operations in bursts of a subject, which may be longer than the window.
-fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(LogOperation, Option<Poison>)> {
+fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(LogOperation, Option<PoisonMessageKind>)> {
     let all = [
-        ("fails", Some(Poison::Fails)),
+        ("fails", Some(PoisonMessageKind::Fails)),
         ("a", None),
-        ("hangs", Some(Poison::Hangs)),
-        ("", Some(Poison::Rejected)),
-        ("rejected", Some(Poison::Rejected)),
+        ("hangs", Some(PoisonMessageKind::Hangs)),
+        ("", Some(PoisonMessageKind::Rejected)),
+        ("rejected", Some(PoisonMessageKind::Rejected)),
         ("b", None),
         ("c", None),
         ("d", None),

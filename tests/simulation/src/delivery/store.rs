@@ -6,7 +6,7 @@ use raftlog_executors::scheduler::{ParkedEntry, SchedulerParkingChange, Schedule
 use raftlog_raft::ids::OperationIndex;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct State {
+pub(super) struct SimParkingState {
     pub(super) executed: OperationIndex,
     pub(super) parked: BTreeMap<OperationIndex, ParkedEntry>,
     /// Dropped or skipped.
@@ -14,16 +14,16 @@ pub(super) struct State {
 }
 
 #[derive(Debug)]
-enum Record {
+enum SimParkingRecord {
     Change(Box<SchedulerParkingChange>),
     Executed(OperationIndex),
 }
 
-impl State {
-    fn apply(&mut self, record: &Record) {
+impl SimParkingState {
+    fn apply(&mut self, record: &SimParkingRecord) {
         let change = match record {
-            Record::Executed(executed) => return self.executed = *executed,
-            Record::Change(change) => &**change,
+            SimParkingRecord::Executed(executed) => return self.executed = *executed,
+            SimParkingRecord::Change(change) => &**change,
         };
         match change {
             SchedulerParkingChange::Parked { operation, status } => {
@@ -56,19 +56,19 @@ impl State {
 
 /// A crash or a failover keeps any prefix of what was reported since the last sync.
 #[derive(Debug, Default)]
-pub(super) struct Store {
-    pub(super) current: State,
-    pub(super) durable: State,
-    unsynced: VecDeque<Record>,
+pub(super) struct SimParkingStore {
+    pub(super) current: SimParkingState,
+    pub(super) durable: SimParkingState,
+    unsynced: VecDeque<SimParkingRecord>,
 }
 
-impl Store {
+impl SimParkingStore {
     pub(super) fn take(&mut self, report: SchedulerReport) {
         let changes = report
             .changes
             .into_iter()
-            .map(|change| Record::Change(Box::new(change)));
-        for record in changes.chain(report.executed.map(Record::Executed)) {
+            .map(|change| SimParkingRecord::Change(Box::new(change)));
+        for record in changes.chain(report.executed.map(SimParkingRecord::Executed)) {
             self.current.apply(&record);
             self.unsynced.push_back(record);
         }

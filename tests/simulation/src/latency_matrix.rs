@@ -6,13 +6,13 @@ use raftlog_raft::ids::NodeNumber;
 
 /// Round-trip times between all nodes, and the latency of their disks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Distances {
+pub struct LatencyMatrix {
     /// Indexed by the numbers of the sender and the receiver, minus 1.
     round_trips: Vec<Vec<Duration>>,
     sync: Duration,
 }
 
-impl Distances {
+impl LatencyMatrix {
     /// `round_trips` is a square matrix with a row for each node.
     ///
     /// # Panics
@@ -73,7 +73,7 @@ mod tests {
             [40, 9, 1, 1, 0],
         ];
         let round_trips = rows.iter().map(|row| milliseconds(row)).collect();
-        let distances = Distances::new(round_trips, Duration::from_millis(2));
+        let distances = LatencyMatrix::new(round_trips, Duration::from_millis(2));
         let best: Vec<u128> = (1..=5).map(|node| distances.best(node).as_millis()).collect();
         assert_eq!(best, [22, 9, 3, 3, 3]);
         assert_eq!(distances.one_way(1, 4), Duration::from_millis(15));

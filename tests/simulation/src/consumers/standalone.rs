@@ -1,7 +1,7 @@
 //! Runs the core of consumers without a cluster, so that a run is cheap, and reads can be far worse than those of a replicator.
 //!
 //! A run has three phases. In the first, everything fails. In the second, everything has to be delivered. In the third, nobody calls, and
-//! the core has to come to rest. In most runs, a [service](super::service) works for one of the consumers. Some of those runs have slow
+//! the core has to become idle. In most runs, a [service](super::service) works for one of the consumers. Some of those runs have slow
 //! deployments between the first two phases, in which little happens for long enough that entries are removed from the filter.
 
 use std::collections::BTreeMap;
@@ -20,38 +20,38 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use super::clients::Errand;
-use super::service::{Service, Version};
-use super::steering::{self, Scenario};
+use super::clients::SimConsumerCall;
+use super::management::{self, ConsumerSimScenario};
+use super::service::{SimServiceVersion, SimWorkerService};
 use super::workers::ENTRY_STAYS_FOR;
-use super::{Server, World, decode, filters};
-use crate::coverage::Coverage;
-use crate::verdict::{Verdict, Violation, demand};
+use super::{CheckedConsumerCore, ConsumerSimWorld, decode, filters};
+use crate::coverage::SimCoverage;
+use crate::violation::{InvariantResult, InvariantViolation, check_invariant};
 
 const FAULTS_END: MonotonicTime = MonotonicTime(30_000_000);
 /// The last faults and commands take effect within this time.
 const SETTLING: Duration = Duration::from_secs(2);
-/// When it is calm, everything has to be delivered within this time.
+/// After the faults, everything has to be delivered within this time.
 const DELIVERY_MAX: Duration = Duration::from_secs(270);
 /// Longer than a slow pull of a pod that has ended, its leases, and a few reviews of the workers.
 const REMOVAL_MARGIN: Duration = Duration::from_secs(90);
-/// The time of the log at the beginning. It is far from the replicators' wall clocks, which must not end a wait.
+/// The log time at the beginning. It is far from the replicators' wall clocks, which must not end a wait.
 const LOG_BEGINS: UnixMicros = UnixMicros(1 << 50);
-/// In steered runs, the clocks of leaders differ by up to this much.
+/// In managed runs, the clocks of leaders differ by up to this much.
 const SKEW_MILLISECONDS_MAX: u64 = 3_000;
 /// Longer than any timer of the core.
-const REST: Duration = Duration::from_secs(70);
+const IDLE_PERIOD: Duration = Duration::from_secs(70);
 
 /// How often clients call.
 #[derive(Debug, Clone, Copy)]
-struct Pace {
+struct ClientCallRate {
     turn_milliseconds_max: u64,
-    /// The wait of the pulls of the service when it is calm.
+    /// How long the pulls of the service wait after the faults.
     wait_milliseconds: u64,
 }
 
-impl Pace {
-    const BRISK: Self = Self {
+impl ClientCallRate {
+    const FAST: Self = Self {
         turn_milliseconds_max: 150,
         wait_milliseconds: 300,
     };
@@ -61,49 +61,57 @@ impl Pace {
     };
 }
 
-/// Runs the scenario of a seed. If it fails, prints its events if `prints_story`.
-pub fn run_consumers(seed: u64, planted: Planted, prints_story: bool) -> Result<Coverage, Violation> {
-    run_scenario(seed, Scenario::Plain, planted, prints_story)
+/// Runs the scenario of a seed. If it fails, prints its events if `prints_trace`.
+pub fn run_consumers(
+    seed: u64,
+    planted: Planted,
+    prints_story: bool,
+) -> Result<SimCoverage, InvariantViolation> {
+    run_scenario(seed, ConsumerSimScenario::Plain, planted, prints_story)
 }
 
-/// Like [`run_consumers`], with delays, pauses, redeliveries and questions about subjects.
-pub fn run_steered_consumers(seed: u64, planted: Planted, prints_story: bool) -> Result<Coverage, Violation> {
-    run_scenario(seed, Scenario::Steered, planted, prints_story)
+/// Like [`run_consumers`], with delays, pauses, redeliveries and queries about subjects.
+pub fn run_managed_consumers(
+    seed: u64,
+    planted: Planted,
+    prints_story: bool,
+) -> Result<SimCoverage, InvariantViolation> {
+    run_scenario(seed, ConsumerSimScenario::Managed, planted, prints_story)
 }
 
 fn run_scenario(
     seed: u64,
-    scenario: Scenario,
+    scenario: ConsumerSimScenario,
     planted: Planted,
     prints_story: bool,
-) -> Result<Coverage, Violation> {
+) -> Result<SimCoverage, InvariantViolation> {
     let run = |prints_story| {
-        let mut run = Run::new(seed, scenario, planted);
-        run.world.prints_story = prints_story;
-        run.run().map_err(|Violation { invariant, what }| {
+        let mut run = ConsumerSimRun::new(seed, scenario, planted);
+        run.world.prints_trace = prints_story;
+        run.run().map_err(|InvariantViolation { invariant, what }| {
             let what = format!(
                 "{what}, at {:?} with {:?}",
                 run.now - MonotonicTime(0),
                 run.limits
             );
-            Violation { invariant, what }
+            InvariantViolation { invariant, what }
         })?;
         Ok(run.world.coverage)
     };
-    run(false).or_else(|_: Violation| run(prints_story))
+    run(false).or_else(|_: InvariantViolation| run(prints_story))
 }
 
 #[derive(Debug)]
-enum Happening {
+enum ConsumerSimEvent {
     Turn,
     Append,
     /// The replicator learns the commit index.
-    Learn,
-    /// For the core of this process.
+    LearnCommit,
+    /// The result of a read, for the core of the process with this number.
     Found(u64, ConsumerReadRequest, ConsumerReadResult),
     /// The checkpoint that the node has is committed.
     Commit(u64),
-    /// For the core in this epoch.
+    /// A control message for the core in this epoch.
     Control(u64, ConsumersControl),
     Fault,
     /// A pod of the service is replaced.
@@ -111,25 +119,25 @@ enum Happening {
     Begin(u64),
 }
 
-struct Run {
-    world: World,
-    server: Server,
+struct ConsumerSimRun {
+    world: ConsumerSimWorld,
+    server: CheckedConsumerCore,
     limits: ConsumerLimits,
     planted: Planted,
     subjects: u32,
     read_milliseconds_max: u64,
     fault_milliseconds_max: u64,
-    pace: Pace,
+    pace: ClientCallRate,
     drops_history: bool,
-    has_level_5: bool,
+    has_log_clock: bool,
     /// The process was asked to stop.
     is_stopping: bool,
     now: MonotonicTime,
     /// The leader's clock is ahead by this much.
     skew: Duration,
-    /// By time and number.
-    agenda: BTreeMap<(MonotonicTime, u64), Happening>,
-    planned: u64,
+    /// The scheduled events, by time and then in the order of scheduling.
+    event_queue: BTreeMap<(MonotonicTime, u64), ConsumerSimEvent>,
+    scheduled: u64,
     /// The oldest operation that is kept.
     first: OperationIndex,
     /// The commit index that the replicator knows.
@@ -139,69 +147,72 @@ struct Run {
     uncommitted: Option<EpochCheckpoint>,
 }
 
-impl Run {
-    fn new(seed: u64, scenario: Scenario, planted: Planted) -> Self {
-        let mut world = World::new(ChaCha8Rng::seed_from_u64(seed), ["s0", "s2", "s1"]);
+impl ConsumerSimRun {
+    fn new(seed: u64, scenario: ConsumerSimScenario, planted: Planted) -> Self {
+        let mut world = ConsumerSimWorld::new(ChaCha8Rng::seed_from_u64(seed), ["s0", "s2", "s1"]);
         world.clients.scenario = scenario;
         let limits = ConsumerLimits {
             queues_max: world.clients.one_of(&[2, 12, 10_000, 10_000]),
             cache_bytes: world.clients.one_of(&[0, 3_000, 30_000, 30_000, 8 << 20]),
         };
         let has_service = !world.clients.goes_wrong(4);
-        world.service = has_service.then(|| Service::new(&mut world.clients));
+        world.service = has_service.then(|| SimWorkerService::new(&mut world.clients));
         let mut run = Self {
-            server: Server::new(limits, planted, &mut world),
+            server: CheckedConsumerCore::new(limits, planted, &mut world),
             limits,
             planted,
             subjects: world.clients.one_of(&[1, 4, 20, 20]),
             read_milliseconds_max: world.clients.one_of(&[0, 20, 20, 1_500]),
             // A queue becomes a suspect only if a leader stays for several timeouts of leases.
             fault_milliseconds_max: world.clients.one_of(&[3_000, 3_000, 15_000]),
-            pace: Pace::BRISK,
+            pace: ClientCallRate::FAST,
             drops_history: world.clients.goes_wrong(3),
-            has_level_5: !world.clients.goes_wrong(3),
+            has_log_clock: !world.clients.goes_wrong(3),
             is_stopping: false,
             world,
             now: MonotonicTime(0),
             skew: Duration::ZERO,
-            agenda: BTreeMap::new(),
-            planned: 0,
+            event_queue: BTreeMap::new(),
+            scheduled: 0,
             first: OperationIndex(1),
             commit: OperationIndex(0),
             process: 0,
             epoch: 0,
             uncommitted: None,
         };
-        for happening in [
-            Happening::Begin(0),
-            Happening::Turn,
-            Happening::Append,
-            Happening::Fault,
-            Happening::Deploy,
+        for event in [
+            ConsumerSimEvent::Begin(0),
+            ConsumerSimEvent::Turn,
+            ConsumerSimEvent::Append,
+            ConsumerSimEvent::Fault,
+            ConsumerSimEvent::Deploy,
         ] {
-            run.plan(0, happening);
+            run.schedule(0, event);
         }
         run
     }
 
-    fn is_steered(&self) -> bool {
-        self.world.clients.scenario == Scenario::Steered
+    fn is_managed(&self) -> bool {
+        self.world.clients.scenario == ConsumerSimScenario::Managed
     }
 
-    fn plan(&mut self, milliseconds_max: u64, happening: Happening) {
-        self.planned += 1;
+    fn schedule(&mut self, milliseconds_max: u64, event: ConsumerSimEvent) {
+        self.scheduled += 1;
         let time = self.now + self.world.clients.span(milliseconds_max);
-        self.agenda.insert((time, self.planned), happening);
+        self.event_queue.insert((time, self.scheduled), event);
     }
 
-    fn run(&mut self) -> Verdict {
+    fn run(&mut self) -> InvariantResult {
         self.run_until(FAULTS_END)?;
-        self.world.clients.is_calm = true;
+        self.world.clients.is_fault_free = true;
         // Pods with a delay cannot start below that level.
-        self.has_level_5 |= self.is_steered();
+        self.has_log_clock |= self.is_managed();
         self.read_milliseconds_max = self.read_milliseconds_max.min(20);
         self.run_until(self.now + SETTLING)?;
-        self.plan(0, Happening::Control(self.epoch, ConsumersControl::Full(false)));
+        self.schedule(
+            0,
+            ConsumerSimEvent::Control(self.epoch, ConsumersControl::Full(false)),
+        );
         if self.world.service.is_some() {
             self.deploy_last_version()?;
         }
@@ -216,21 +227,21 @@ impl Run {
         }
         self.cancel_turn();
         self.world.service = None;
-        self.run_until(self.now + REST)?;
-        let planned = self.planned;
-        self.run_until(self.now + REST)?;
-        demand(
-            self.planned == planned && !self.server.has_calls(),
+        self.run_until(self.now + IDLE_PERIOD)?;
+        let planned = self.scheduled;
+        self.run_until(self.now + IDLE_PERIOD)?;
+        check_invariant(
+            self.scheduled == planned && !self.server.has_calls(),
             "without clients, consumers neither read nor write",
-            || format!("{} events: {:?}", self.planned - planned, self.server),
+            || format!("{} events: {:?}", self.scheduled - planned, self.server),
         )
     }
 
     /// Leaves the service with new pods that take everything that its consumer has.
-    fn deploy_last_version(&mut self) -> Verdict {
-        let mut version = Version::TAKING_ALL;
+    fn deploy_last_version(&mut self) -> InvariantResult {
+        let mut version = SimServiceVersion::TAKING_ALL;
         if self.world.clients.random.random_ratio(1, 3) {
-            version = Version::any(&mut self.world.clients);
+            version = SimServiceVersion::any(&mut self.world.clients);
             self.deploy_slowly(version)?;
         }
         self.roll_out(version);
@@ -238,8 +249,8 @@ impl Run {
     }
 
     /// Changes versions and leaders a few times, minutes apart. Then the filter and the delay have to follow the last version.
-    fn deploy_slowly(&mut self, last: Version) -> Verdict {
-        self.set_pace(Pace::SLOW);
+    fn deploy_slowly(&mut self, last: SimServiceVersion) -> InvariantResult {
+        self.set_pace(ClientCallRate::SLOW);
         for _ in 0..2 {
             self.append();
             match self.world.clients.random.random_range(0..5) {
@@ -256,19 +267,19 @@ impl Run {
         self.append();
         self.roll_out(last);
         self.run_until(self.now + ENTRY_STAYS_FOR + REMOVAL_MARGIN)?;
-        self.set_pace(Pace::BRISK);
+        self.set_pace(ClientCallRate::FAST);
         self.check_filter(last)?;
         self.check_delay(last)
     }
 
     /// Checks that the committed delay is that of the only version of the service.
-    fn check_delay(&self, version: Version) -> Verdict {
+    fn check_delay(&self, version: SimServiceVersion) -> InvariantResult {
         let (Some(service), Some(declared)) = (&self.world.service, version.delay_milliseconds) else {
             return Ok(());
         };
         let consumers = decode(self.world.table())?;
         let stored = consumers.get(service.consumer);
-        demand(
+        check_invariant(
             stored.is_some_and(|stored| stored.settings.to_wire().delay_milliseconds() == declared),
             "the delay of the only version applies in the end",
             || format!("{stored:?} instead of {declared} ms"),
@@ -276,14 +287,14 @@ impl Run {
     }
 
     /// Checks that the committed filter selects just what the only version of the service has declared.
-    fn check_filter(&self, version: Version) -> Verdict {
+    fn check_filter(&self, version: SimServiceVersion) -> InvariantResult {
         let (Some(service), Some(declared)) = (&self.world.service, version.filter()) else {
             return Ok(());
         };
         let consumers = decode(self.world.table())?;
         let stored = consumers.get(service.consumer);
         let filter = stored.and_then(|stored| stored.settings.to_wire().filter);
-        demand(
+        check_invariant(
             filter.is_some_and(|filter| {
                 filters::covers(&filter, &declared) && filters::covers(&declared, &filter)
             }),
@@ -292,7 +303,7 @@ impl Run {
         )
     }
 
-    fn roll_out(&mut self, version: Version) {
+    fn roll_out(&mut self, version: SimServiceVersion) {
         if let Some(service) = &mut self.world.service {
             service.roll_out(self.now, version, &mut self.world.clients);
         }
@@ -304,29 +315,33 @@ impl Run {
         }
     }
 
-    fn set_pace(&mut self, pace: Pace) {
+    fn set_pace(&mut self, pace: ClientCallRate) {
         self.pace = pace;
         self.cancel_turn();
-        self.plan(0, Happening::Turn);
+        self.schedule(0, ConsumerSimEvent::Turn);
     }
 
     fn cancel_turn(&mut self) {
-        self.agenda
-            .retain(|_, happening| !matches!(happening, Happening::Turn));
+        self.event_queue
+            .retain(|_, event| !matches!(event, ConsumerSimEvent::Turn));
     }
 
-    fn run_until(&mut self, end: MonotonicTime) -> Verdict {
+    fn run_until(&mut self, end: MonotonicTime) -> InvariantResult {
         while self.now < end {
             let of_service = self
                 .world
                 .service
                 .as_ref()
-                .map_or(MonotonicTime::NEVER, Service::deadline);
+                .map_or(MonotonicTime::NEVER, SimWorkerService::deadline);
             let deadline = self.server.core().deadline().min(of_service).min(end);
-            if let Some(next) = self.agenda.first_entry().filter(|next| next.key().0 <= deadline) {
-                let ((time, _), happening) = next.remove_entry();
+            if let Some(next) = self
+                .event_queue
+                .first_entry()
+                .filter(|next| next.key().0 <= deadline)
+            {
+                let ((time, _), event) = next.remove_entry();
                 self.now = time;
-                self.happen(happening)?;
+                self.handle_event(event)?;
                 self.poll()?;
             } else if deadline == of_service {
                 self.now = deadline;
@@ -339,8 +354,8 @@ impl Run {
         Ok(())
     }
 
-    fn run_service(&mut self) -> Verdict {
-        let World {
+    fn run_service(&mut self) -> InvariantResult {
+        let ConsumerSimWorld {
             service: Some(service),
             clients,
             coverage,
@@ -353,7 +368,7 @@ impl Run {
         self.call(errands)
     }
 
-    fn call(&mut self, errands: Vec<Errand>) -> Verdict {
+    fn call(&mut self, errands: Vec<SimConsumerCall>) -> InvariantResult {
         let range = [self.first, self.world.log.last()];
         for errand in errands {
             self.server.call(self.now, errand, range, &mut self.world)?;
@@ -362,34 +377,35 @@ impl Run {
         Ok(())
     }
 
-    fn happen(&mut self, happening: Happening) -> Verdict {
-        match happening {
-            Happening::Turn => {
-                self.plan(self.pace.turn_milliseconds_max, Happening::Turn);
+    fn handle_event(&mut self, event: ConsumerSimEvent) -> InvariantResult {
+        match event {
+            ConsumerSimEvent::Turn => {
+                self.schedule(self.pace.turn_milliseconds_max, ConsumerSimEvent::Turn);
                 let commit = self.world.log.last();
                 let errands = self
                     .world
                     .clients
                     .turn(self.now, commit, &mut self.world.coverage);
                 self.call(errands)?;
-                if self.is_steered() {
-                    self.steer()?;
+                if self.is_managed() {
+                    self.send_management_calls()?;
                 }
             }
-            Happening::Append | Happening::Fault | Happening::Deploy if self.world.clients.is_calm => {}
-            Happening::Deploy => {
-                self.plan(8_000, Happening::Deploy);
+            ConsumerSimEvent::Append | ConsumerSimEvent::Fault | ConsumerSimEvent::Deploy
+                if self.world.clients.is_fault_free => {}
+            ConsumerSimEvent::Deploy => {
+                self.schedule(8_000, ConsumerSimEvent::Deploy);
                 self.roll_one();
             }
-            Happening::Append => self.append(),
-            Happening::Learn => self.commit = self.world.log.last(),
-            Happening::Found(process, read, found) if process == self.process => {
+            ConsumerSimEvent::Append => self.append(),
+            ConsumerSimEvent::LearnCommit => self.commit = self.world.log.last(),
+            ConsumerSimEvent::Found(process, read, found) if process == self.process => {
                 self.server.found(self.now, &read, found, &mut self.world);
             }
-            Happening::Commit(epoch) if epoch == self.epoch => self.commit_checkpoint()?,
-            Happening::Control(epoch, control) if epoch == self.epoch => self.control(control)?,
-            Happening::Begin(epoch) if epoch == self.epoch => {
-                if self.is_steered() {
+            ConsumerSimEvent::Commit(epoch) if epoch == self.epoch => self.commit_checkpoint()?,
+            ConsumerSimEvent::Control(epoch, control) if epoch == self.epoch => self.control(control)?,
+            ConsumerSimEvent::Begin(epoch) if epoch == self.epoch => {
+                if self.is_managed() {
                     self.skew = self.world.clients.span(SKEW_MILLISECONDS_MAX);
                 }
                 let all = ReplicatedTableDelta(self.world.table().groups_after("").collect());
@@ -397,27 +413,30 @@ impl Run {
                 self.send_log_time()?;
                 self.control(ConsumersControl::Begin(epoch))?;
             }
-            Happening::Fault => self.fault()?,
-            Happening::Found(..) | Happening::Commit(_) | Happening::Control(..) | Happening::Begin(_) => {}
+            ConsumerSimEvent::Fault => self.fault()?,
+            ConsumerSimEvent::Found(..)
+            | ConsumerSimEvent::Commit(_)
+            | ConsumerSimEvent::Control(..)
+            | ConsumerSimEvent::Begin(_) => {}
         }
         Ok(())
     }
 
-    fn steer(&mut self) -> Verdict {
+    fn send_management_calls(&mut self) -> InvariantResult {
         self.send_log_time()?;
         self.poll()?;
-        let errands = steering::turn(self.server.core(), &mut self.world);
+        let errands = management::turn(self.server.core(), &mut self.world);
         self.call(errands)
     }
 
-    /// It may be before the reports of an earlier leader, but never before an operation.
+    /// The log time. It may be before the reports of an earlier leader, but never before an operation.
     fn log_time(&self) -> UnixMicros {
         let clock = LOG_BEGINS + self.skew + (self.now - MonotonicTime(0));
         clock.max(self.world.log.last_time())
     }
 
     fn append(&mut self) {
-        let time = if self.is_steered() {
+        let time = if self.is_managed() {
             self.log_time()
         } else {
             UnixMicros(0)
@@ -430,12 +449,12 @@ impl Run {
                 .one_of(&["", "$x", "s0", &numbered, &numbered, &numbered, &numbered]);
             self.world.log.push_at(subject, time);
         }
-        self.plan(50, Happening::Learn);
-        self.plan(2_000, Happening::Append);
+        self.schedule(50, ConsumerSimEvent::LearnCommit);
+        self.schedule(2_000, ConsumerSimEvent::Append);
     }
 
-    fn fault(&mut self) -> Verdict {
-        self.plan(self.fault_milliseconds_max, Happening::Fault);
+    fn fault(&mut self) -> InvariantResult {
+        self.schedule(self.fault_milliseconds_max, ConsumerSimEvent::Fault);
         match self.world.clients.random.random_range(0..12) {
             0 | 1 => self.fail_over(),
             2 => self.control(ConsumersControl::Handover),
@@ -451,7 +470,7 @@ impl Run {
                 Ok(())
             }
             8 => {
-                self.has_level_5 |= self.world.clients.goes_wrong(3);
+                self.has_log_clock |= self.world.clients.goes_wrong(3);
                 self.send_log_time()
             }
             _ => self.control(ConsumersControl::Full(false)),
@@ -463,18 +482,18 @@ impl Run {
         self.server.stop(self.now, &self.world);
     }
 
-    fn send_log_time(&mut self) -> Verdict {
-        if !self.has_level_5 {
+    fn send_log_time(&mut self) -> InvariantResult {
+        if !self.has_log_clock {
             return Ok(());
         }
         self.control(ConsumersControl::LogTime(self.log_time()))
     }
 
-    fn control(&mut self, control: ConsumersControl) -> Verdict {
+    fn control(&mut self, control: ConsumersControl) -> InvariantResult {
         self.server.control(self.now, control, &mut self.world)
     }
 
-    fn commit_checkpoint(&mut self) -> Verdict {
+    fn commit_checkpoint(&mut self) -> InvariantResult {
         let Some(checkpoint) = self.uncommitted.take() else {
             return Ok(());
         };
@@ -482,12 +501,15 @@ impl Run {
         if checkpoint.is_last && !self.is_stopping {
             return self.fail_over();
         }
-        self.plan(20, Happening::Control(self.epoch, ConsumersControl::Committed));
+        self.schedule(
+            20,
+            ConsumerSimEvent::Control(self.epoch, ConsumersControl::Committed),
+        );
         Ok(())
     }
 
     /// Ends the epoch, and sometimes the process. The next leader may still commit the last checkpoint.
-    fn fail_over(&mut self) -> Verdict {
+    fn fail_over(&mut self) -> InvariantResult {
         if let Some(checkpoint) = self
             .uncommitted
             .take()
@@ -496,19 +518,19 @@ impl Run {
             self.world.commit(&checkpoint.changes)?;
         }
         self.epoch += 1;
-        self.plan(300, Happening::Begin(self.epoch));
+        self.schedule(300, ConsumerSimEvent::Begin(self.epoch));
         if self.is_stopping || self.world.clients.goes_wrong(2) {
             self.is_stopping = false;
             self.process += 1;
-            self.server = Server::new(self.limits, self.planted, &mut self.world);
+            self.server = CheckedConsumerCore::new(self.limits, self.planted, &mut self.world);
         }
         self.control(ConsumersControl::End)
     }
 
-    fn poll(&mut self) -> Verdict {
+    fn poll(&mut self) -> InvariantResult {
         if let Some(checkpoint) = self.server.poll(self.now, self.commit, &mut self.world)? {
             let earlier = self.uncommitted.replace(checkpoint);
-            demand(
+            check_invariant(
                 earlier.is_none(),
                 "one checkpoint is uncommitted at a time",
                 || format!("{earlier:?}"),
@@ -518,13 +540,13 @@ impl Run {
             } else {
                 50
             };
-            self.plan(takes, Happening::Commit(self.epoch));
+            self.schedule(takes, ConsumerSimEvent::Commit(self.epoch));
         }
         for read in self.server.take_reads(self.commit, &self.world) {
             let found = self.read(&read);
-            self.plan(
+            self.schedule(
                 self.read_milliseconds_max,
-                Happening::Found(self.process, read, found),
+                ConsumerSimEvent::Found(self.process, read, found),
             );
         }
         if self.server.core().has_stopped() {

@@ -1,4 +1,4 @@
-//! The calls that only steered runs have: the owner changes delays, pauses, redelivers, and asks about subjects.
+//! The calls that only managed runs have: the owner changes delays, pauses, redelivers, and queries subjects.
 
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{ConsumerCore, Request};
@@ -6,26 +6,26 @@ use raftlog_proto::v1;
 use raftlog_proto::v1::consumer_start::At;
 use rand::RngExt as _;
 
-use super::World;
-use super::clients::{Errand, settings_of};
+use super::ConsumerSimWorld;
+use super::clients::{SimConsumerCall, settings_of};
 
 pub(super) const DELAYS_MILLISECONDS: [u64; 4] = [0, 300, 2_000, 10_000];
 
-/// The kind of a run of the core alone.
+/// The kind of a run of the consumer core without a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scenario {
+pub(super) enum ConsumerSimScenario {
     /// Workers get as much work as they can take, and operations have no time.
     Plain,
     /// The owner also makes the calls of this module, and versions of the service may have a delay.
-    Steered,
+    Managed,
 }
 
 /// Returns at most one call for each consumer.
-pub(super) fn turn(core: &ConsumerCore, world: &mut World) -> Vec<Errand> {
+pub(super) fn turn(core: &ConsumerCore, world: &mut ConsumerSimWorld) -> Vec<SimConsumerCall> {
     let names: Vec<_> = world.clients.names().collect();
     let errands = names.into_iter().filter_map(|name| {
         let request = next_request(name.to_owned(), &core.uncommitted(name)?, world)?;
-        Some(Errand {
+        Some(SimConsumerCall {
             name,
             request,
             leases: Vec::new(),
@@ -35,12 +35,12 @@ pub(super) fn turn(core: &ConsumerCore, world: &mut World) -> Vec<Errand> {
     errands.collect()
 }
 
-fn next_request(name: String, stored: &StoredConsumer, world: &mut World) -> Option<Request> {
+fn next_request(name: String, stored: &StoredConsumer, world: &mut ConsumerSimWorld) -> Option<Request> {
     let clients = &mut world.clients;
-    if stored.settings.is_paused() && (clients.is_calm || clients.goes_wrong(20)) {
+    if stored.settings.is_paused() && (clients.is_fault_free || clients.goes_wrong(20)) {
         return Some(Request::Resume(v1::ResumeConsumerRequest { name }));
     }
-    if clients.is_calm {
+    if clients.is_fault_free {
         return None;
     }
     Some(match clients.random.random_range(0..100) {
@@ -78,7 +78,7 @@ fn next_request(name: String, stored: &StoredConsumer, world: &mut World) -> Opt
 }
 
 /// Prefers the next operations of open queues, which may be leased or have failed. Returns `None` if the log is empty.
-fn any_operation(stored: &StoredConsumer, world: &mut World) -> Option<u64> {
+fn any_operation(stored: &StoredConsumer, world: &mut ConsumerSimWorld) -> Option<u64> {
     let open: Vec<_> = stored.rows.values().map(|row| row.next.0).collect();
     if !open.is_empty() && world.clients.random.random_ratio(2, 3) {
         return Some(world.clients.one_of(&open));

@@ -1,10 +1,10 @@
-//! The courses of runs that are about history. Independent faults hardly ever produce these sequences.
+//! The admin scenarios of runs that test history. Independent faults hardly ever produce these sequences.
 
-use crate::fault::Fault;
+use crate::fault::SimFault;
 
 /// The sequence of steps that an administrator takes with a cluster that keeps all operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Course {
+pub enum AdminScenario {
     /// The cluster starts at feature level 4, and is upgraded and raised under load.
     Raise,
     /// Every member is replaced in turn.
@@ -21,8 +21,8 @@ pub enum Course {
     Crowd,
 }
 
-impl Course {
-    /// All courses.
+impl AdminScenario {
+    /// All scenarios.
     pub const ALL: &[Self] = &[
         Self::Raise,
         Self::Replace,
@@ -33,15 +33,17 @@ impl Course {
         Self::Crowd,
     ];
 
-    /// Whether the course can continue despite this fault.
-    pub(crate) fn allows(self, fault: Fault) -> bool {
+    /// Whether the scenario can continue despite this fault.
+    pub(crate) fn allows(self, fault: SimFault) -> bool {
         match fault {
             // The administrator chooses the versions and the members.
-            Fault::Upgrade | Fault::Membership | Fault::Forgery | Fault::LogLoss | Fault::FreshLeader => {
-                false
-            }
-            Fault::Wipe | Fault::Rot => self == Self::Empty,
-            Fault::NodeKill | Fault::DiskStall => true,
+            SimFault::Upgrade
+            | SimFault::Membership
+            | SimFault::Forgery
+            | SimFault::LogLoss
+            | SimFault::FreshLeader => false,
+            SimFault::Wipe | SimFault::BitRot => self == Self::Empty,
+            SimFault::NodeKill | SimFault::DiskStall => true,
             _ => self != Self::Crowd,
         }
     }

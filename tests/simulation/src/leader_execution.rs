@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 
-use crate::verdict::{Verdict, demand};
+use crate::violation::{InvariantResult, check_invariant};
 
 /// The progress that a replicator reports.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SeenProgress {
+pub(crate) struct ObservedExecutionProgress {
     /// The last operation that it counts as executed.
     pub(crate) executed: OperationIndex,
-    /// The term in which it executes for all, if it does.
+    /// The term in which the replicator executes for the whole cluster, if it does.
     pub(crate) term: Option<Term>,
     /// The last operation whose execution is durable.
     pub(crate) durable: OperationIndex,
@@ -22,37 +22,37 @@ pub(crate) struct SeenProgress {
 
 /// The observed executions and marks.
 #[derive(Debug, Default)]
-pub(crate) struct ForAll {
+pub(crate) struct LeaderExecutionChecker {
     /// Committed marks in log order, each with its term and the highest index so far.
     marks: Vec<(Term, OperationIndex)>,
     /// The last executed operation of each term.
     executed: BTreeMap<Term, OperationIndex>,
     /// The last durably executed operation of each term, as replicators reported it.
     durable: BTreeMap<Term, OperationIndex>,
-    leading: BTreeMap<NodeNumber, Leading>,
-    given: BTreeMap<NodeNumber, LastHandedOver>,
+    leading: BTreeMap<NodeNumber, LeaderReplicatorModel>,
+    dispatched: BTreeMap<NodeNumber, LastDispatchedOperation>,
 }
 
 /// A replicator whose node leads.
 #[derive(Debug, Clone, Copy)]
-struct Leading {
+struct LeaderReplicatorModel {
     term: Term,
     /// The last mark that the replicator knows.
     after: OperationIndex,
-    life: u64,
+    incarnation: u64,
     /// Next operation for the executor; `None` before the first operation of this leadership.
     next: Option<OperationIndex>,
 }
 
 /// The last operation that an executor received.
 #[derive(Debug, Clone, Copy)]
-struct LastHandedOver {
+struct LastDispatchedOperation {
     term: Term,
-    life: u64,
+    incarnation: u64,
     last: OperationIndex,
 }
 
-impl ForAll {
+impl LeaderExecutionChecker {
     /// Records a committed mark.
     pub(crate) fn committed(&mut self, term: Term, through: OperationIndex) {
         let through = through.max(self.mark());
@@ -72,64 +72,65 @@ impl ForAll {
     }
 
     /// A new leader knows all marks of earlier terms, and replicators learn only committed marks.
-    pub(crate) fn hears(
+    pub(crate) fn learns_leadership(
         &mut self,
         node: NodeNumber,
-        life: u64,
+        incarnation: u64,
         leads: Option<Term>,
         after: OperationIndex,
-    ) -> Verdict {
+    ) -> InvariantResult {
         let mark = self.mark();
-        demand(after <= mark, "replicators learn only committed marks", || {
+        check_invariant(after <= mark, "replicators learn only committed marks", || {
             format!("replicator {node} learns that index {after} is executed, but the last mark is {mark}")
         })?;
         let Some(term) = leads else {
-            self.leads_no_more(node);
+            self.leadership_ended(node);
             return Ok(());
         };
         let before = self.mark_before(term);
         let known = self.leading.get(&node).filter(|known| known.term == term);
         let next = known.and_then(|known| known.next);
-        let leading = Leading {
+        let leading = LeaderReplicatorModel {
             term,
             after,
-            life,
+            incarnation,
             next,
         };
         self.leading.insert(node, leading);
-        demand(after >= before, "a leader knows earlier marks", || {
+        check_invariant(after >= before, "a leader knows earlier marks", || {
             format!(
                 "replicator {node} starts after index {after} in term {term}, but the last mark before is {before}"
             )
         })
     }
 
-    pub(crate) fn leads_no_more(&mut self, node: NodeNumber) {
+    pub(crate) fn leadership_ended(&mut self, node: NodeNumber) {
         self.leading.remove(&node);
     }
 
     /// Only the leader's replicator executes. It starts after the last mark, or continues where it was in the same term and process, and
     /// leaves no gaps. So no operation is skipped, and only operations after the mark are repeated.
-    pub(crate) fn given(
+    pub(crate) fn dispatched(
         &mut self,
         node: NodeNumber,
         term: Option<Term>,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Verdict {
+    ) -> InvariantResult {
         let leading = self
             .leading
             .get_mut(&node)
             .filter(|leading| Some(leading.term) == term);
         let Some(leading) = leading else {
-            return demand(false, "only the leader's replicator executes", || {
+            return check_invariant(false, "only the leader's replicator executes", || {
                 format!(
                     "replicator {node} executes index {first} in term {term:?}, but its node does not lead"
                 )
             });
         };
-        let given = self.given.get(&node);
-        let own = given.filter(|given| given.term == leading.term && given.life == leading.life);
+        let given = self.dispatched.get(&node);
+        let own =
+            given.filter(|given| given.term == leading.term && given.incarnation == leading.incarnation);
         let follows_mark = first == leading.after + 1;
         let is_next = if let Some(next) = leading.next {
             first == next || (follows_mark && first > next)
@@ -140,24 +141,36 @@ impl ForAll {
         leading.next = Some(last + 1);
         let after = leading.after;
         let next = leading.next;
-        let life = leading.life;
+        let incarnation = leading.incarnation;
         let term = leading.term;
-        self.given.insert(node, LastHandedOver { term, life, last });
-        demand(is_next, "execution continues after the mark", || {
+        self.dispatched.insert(
+            node,
+            LastDispatchedOperation {
+                term,
+                incarnation,
+                last,
+            },
+        );
+        check_invariant(is_next, "execution continues after the mark", || {
             format!(
                 "replicator {node} executes {first} to {last} in term {term} after mark {after}; the next operation is {next:?}"
             )
         })
     }
 
-    pub(crate) fn executed(&mut self, node: NodeNumber, term: Term, index: OperationIndex) -> Verdict {
+    pub(crate) fn executed(
+        &mut self,
+        node: NodeNumber,
+        term: Term,
+        index: OperationIndex,
+    ) -> InvariantResult {
         let executed = self.executed.entry(term).or_default();
         *executed = index.max(*executed);
         let given = self
-            .given
+            .dispatched
             .get(&node)
             .map_or(OperationIndex(0), |given| given.last);
-        demand(index <= given, "executed in order", || {
+        check_invariant(index <= given, "executed in order", || {
             format!("replicator {node} executes index {index}, but received operations up to {given}")
         })
     }
@@ -166,10 +179,10 @@ impl ForAll {
     pub(crate) fn progressed(
         &mut self,
         node: NodeNumber,
-        progress: SeenProgress,
+        progress: ObservedExecutionProgress,
         own: OperationIndex,
-    ) -> Verdict {
-        let SeenProgress {
+    ) -> InvariantResult {
+        let ObservedExecutionProgress {
             executed,
             term,
             durable,
@@ -179,7 +192,7 @@ impl ForAll {
             *known = durable.max(*known);
         }
         let mark = self.mark();
-        demand(
+        check_invariant(
             executed <= own.max(mark),
             "reported operations are executed",
             || {
@@ -191,13 +204,13 @@ impl ForAll {
     }
 
     /// A mark covers only operations that were durably executed in the term of its leader.
-    pub(crate) fn marks(&self, leader: MemberId, term: Term, through: OperationIndex) -> Verdict {
+    pub(crate) fn marks(&self, leader: MemberId, term: Term, through: OperationIndex) -> InvariantResult {
         let of = |indexes: &BTreeMap<Term, OperationIndex>| {
             indexes.get(&term).copied().unwrap_or(OperationIndex(0))
         };
         let executed = of(&self.executed);
         let durable = of(&self.durable);
-        demand(
+        check_invariant(
             through <= executed && through <= durable,
             "marked operations are durably executed",
             || {
@@ -218,15 +231,16 @@ mod tests {
     }
 
     /// Node 1 leads term 3, its replicator has executed operations up to 6, and the last mark is 4.
-    fn seen() -> ForAll {
-        let mut seen = ForAll::default();
-        seen.hears(1, 1, Some(Term(3)), OperationIndex(0)).unwrap();
-        seen.given(1, Some(Term(3)), OperationIndex(1), OperationIndex(6))
+    fn seen() -> LeaderExecutionChecker {
+        let mut seen = LeaderExecutionChecker::default();
+        seen.learns_leadership(1, 1, Some(Term(3)), OperationIndex(0))
+            .unwrap();
+        seen.dispatched(1, Some(Term(3)), OperationIndex(1), OperationIndex(6))
             .unwrap();
         seen.executed(1, Term(3), OperationIndex(6)).unwrap();
         seen.progressed(
             1,
-            SeenProgress {
+            ObservedExecutionProgress {
                 executed: OperationIndex(6),
                 term: Some(Term(3)),
                 durable: OperationIndex(4),
@@ -243,16 +257,17 @@ mod tests {
     fn next_leader_continues_after_the_mark() {
         for (first, is_valid) in [(4, false), (5, true), (6, false), (7, false)] {
             let mut seen = seen();
-            seen.hears(2, 1, Some(Term(5)), OperationIndex(4)).unwrap();
+            seen.learns_leadership(2, 1, Some(Term(5)), OperationIndex(4))
+                .unwrap();
             assert_eq!(
-                seen.given(2, Some(Term(5)), OperationIndex(first), OperationIndex(9))
+                seen.dispatched(2, Some(Term(5)), OperationIndex(first), OperationIndex(9))
                     .is_ok(),
                 is_valid,
                 "{first}"
             );
         }
         // The same applies to the same node, except for the same process in the same term.
-        for (term, life, first, is_valid) in [
+        for (term, incarnation, first, is_valid) in [
             (5, 1, 7, false),
             (5, 1, 5, true),
             (3, 1, 7, true),
@@ -260,22 +275,24 @@ mod tests {
             (3, 1, 8, false),
         ] {
             let mut seen = seen();
-            seen.leads_no_more(1);
-            seen.hears(1, life, Some(Term(term)), OperationIndex(4)).unwrap();
+            seen.leadership_ended(1);
+            seen.learns_leadership(1, incarnation, Some(Term(term)), OperationIndex(4))
+                .unwrap();
             assert_eq!(
-                seen.given(1, Some(Term(term)), OperationIndex(first), OperationIndex(9))
+                seen.dispatched(1, Some(Term(term)), OperationIndex(first), OperationIndex(9))
                     .is_ok(),
                 is_valid,
-                "{term} {life} {first}"
+                "{term} {incarnation} {first}"
             );
         }
         let mut seen = seen();
         assert!(
-            seen.hears(2, 1, Some(Term(5)), OperationIndex(3)).is_err(),
+            seen.learns_leadership(2, 1, Some(Term(5)), OperationIndex(3))
+                .is_err(),
             "the mark is 4"
         );
         assert!(
-            seen.hears(2, 1, None, OperationIndex(5)).is_err(),
+            seen.learns_leadership(2, 1, None, OperationIndex(5)).is_err(),
             "the mark is 4"
         );
     }
@@ -284,22 +301,25 @@ mod tests {
     fn replicator_of_a_follower_must_not_execute() {
         let mut seen = seen();
         assert!(
-            seen.given(1, Some(Term(3)), OperationIndex(7), OperationIndex(8))
+            seen.dispatched(1, Some(Term(3)), OperationIndex(7), OperationIndex(8))
                 .is_ok()
         );
         assert!(
-            seen.given(1, Some(Term(3)), OperationIndex(10), OperationIndex(10))
+            seen.dispatched(1, Some(Term(3)), OperationIndex(10), OperationIndex(10))
                 .is_err(),
             "there is a gap"
         );
         assert!(
-            seen.given(2, Some(Term(3)), OperationIndex(5), OperationIndex(5))
+            seen.dispatched(2, Some(Term(3)), OperationIndex(5), OperationIndex(5))
                 .is_err()
         );
-        assert!(seen.given(1, None, OperationIndex(9), OperationIndex(9)).is_err());
-        seen.hears(1, 1, None, OperationIndex(4)).unwrap();
         assert!(
-            seen.given(1, Some(Term(3)), OperationIndex(9), OperationIndex(9))
+            seen.dispatched(1, None, OperationIndex(9), OperationIndex(9))
+                .is_err()
+        );
+        seen.learns_leadership(1, 1, None, OperationIndex(4)).unwrap();
+        assert!(
+            seen.dispatched(1, Some(Term(3)), OperationIndex(9), OperationIndex(9))
                 .is_err()
         );
     }
@@ -319,7 +339,7 @@ mod tests {
         assert!(
             seen.progressed(
                 2,
-                SeenProgress {
+                ObservedExecutionProgress {
                     executed: OperationIndex(4),
                     term: None,
                     durable: OperationIndex(0)
@@ -331,7 +351,7 @@ mod tests {
         assert!(
             seen.progressed(
                 2,
-                SeenProgress {
+                ObservedExecutionProgress {
                     executed: OperationIndex(5),
                     term: None,
                     durable: OperationIndex(0)

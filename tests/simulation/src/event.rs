@@ -18,11 +18,11 @@ use raftlog_replicate_log::CopiedOperations;
 use raftlog_time::MonotonicTime;
 
 use crate::client::ClientNumber;
-use crate::fault::Fault;
+use crate::fault::SimFault;
 
 /// A simulated event.
 #[derive(Debug)]
-pub(crate) enum Happening {
+pub(crate) enum SimEvent {
     /// The deadline of a node may have passed.
     Tick,
     /// A message arrives.
@@ -43,8 +43,8 @@ pub(crate) enum Happening {
     LinkBroken(NodeNumber),
     /// A disk completes its first operation.
     Disk,
-    /// A peer requests the status of a node. `life` is the number of starts of the peer.
-    StatusRequest { by: NodeNumber, life: u64 },
+    /// A peer requests the status of a node. `incarnation` is the number of starts of the peer.
+    StatusRequest { by: NodeNumber, incarnation: u64 },
     /// A peer returns its status.
     StatusResponse(NodeNumber, PeerFormationState),
     /// A peer bootstraps a node.
@@ -52,15 +52,15 @@ pub(crate) enum Happening {
     /// A voter reports that the configuration with this version removed a member.
     Removed(MemberId, LogIndex),
     /// The next message arrives on the stream between node and replicator.
-    Said,
+    StreamMessage,
     /// The executor has completed the operations up to this index.
     Executed(OperationIndex),
     /// A step between a driver and its state machine, on the connection with this number.
-    Machine(u64, MachineStep),
-    /// The executor has stopped the execution that was taken back.
-    TakenBack,
+    Machine(u64, StateMachineStep),
+    /// The executor has stopped the execution that was revoked.
+    ExecutionRevoked,
     /// The executor with this number retries or drops parked operations.
-    AttendToParked(u64),
+    ProcessParked(u64),
     /// The wake-up time of a replicator has passed.
     Wake,
     /// A node opens a stream to its replicator.
@@ -70,12 +70,12 @@ pub(crate) enum Happening {
     /// A writer's request arrives, with these submissions.
     Append(Vec<RequestId>),
     /// A node asks its replicator for subjects.
-    LookUp(Lookup),
+    LookUp(SimSubjectLookup),
     /// A node learns the result of a lookup.
     Found(SubjectLookupId, Option<SubjectLookupResponse>),
     /// A node is asked for operations of its replicator.
-    CopyRequested(Box<CopyCall>),
-    /// A node gets the answer to the request with this ID, which is empty after a failure.
+    CopyRequested(Box<SimHistoryCopyCall>),
+    /// A node gets the response to the request with this ID, which is empty after a failure.
     Copied(u64, CopiedOperations),
     /// A replicator's compression ends.
     Compress(CompressionJob),
@@ -101,7 +101,7 @@ pub(crate) enum Happening {
     WriterTurn(u32),
     /// The concurrent callers of the client library act.
     CallersTurn,
-    /// The administrator takes the next step of the course.
+    /// The administrator takes the next step of the admin scenario.
     AdministratorTurn,
     /// The eraser acts.
     EraserTurn,
@@ -118,13 +118,13 @@ pub(crate) enum Happening {
     /// A client receives the result of a read.
     ReadCompleted(OperationIndex),
     /// A fault occurs.
-    Fault(Fault),
+    Fault(SimFault),
     /// A fault affects a new leader.
-    HitLeader(NodeNumber),
+    DisruptLeader(NodeNumber),
     /// A partition isolates a pod for up to this duration.
     Isolate(NodeNumber, Duration),
-    /// The next stage of an ambush starts.
-    Ambush(AmbushStage),
+    /// The next stage of a stale leader fault starts.
+    StaleLeader(StaleLeaderStage),
     /// An operator changes the members of the cluster.
     ChangeMembership,
     /// A partition ends.
@@ -137,26 +137,26 @@ pub(crate) enum Happening {
 
 /// A request of a member that copies history.
 #[derive(Debug)]
-pub(crate) struct CopyCall {
+pub(crate) struct SimHistoryCopyCall {
     pub(crate) by: NodeNumber,
     /// The number of starts of that node.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) request: HistoryCopyRequest,
 }
 
 /// A lookup of subjects.
 #[derive(Debug)]
-pub(crate) struct Lookup {
+pub(crate) struct SimSubjectLookup {
     pub(crate) id: SubjectLookupId,
     pub(crate) through: OperationIndex,
     pub(crate) conditions: Vec<AppendCondition>,
-    /// The node gives up at this true time.
+    /// The lookup times out at this true time.
     pub(crate) until: MonotonicTime,
 }
 
 /// A step between a driver and its state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum MachineStep {
+pub(crate) enum StateMachineStep {
     /// The driver connects.
     Attach,
     /// The state machine applies the operations up to this index.
@@ -169,17 +169,17 @@ pub(crate) enum MachineStep {
     TakePiece,
     /// The snapshot is stored.
     EndRestore,
-    /// The state machine answers a fetch of the outputs after this number.
+    /// The state machine responds to a fetch of the outputs after this number.
     Outputs(u64),
 }
 
-/// The stages of an ambush on a leader.
+/// The stages of a stale leader fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum AmbushStage {
+pub(crate) enum StaleLeaderStage {
     /// Some followers stop receiving messages from the leader, or their messages arrive late.
-    Hide,
+    PartialIsolation,
     /// No follower receives messages from the leader.
-    Spring,
+    FullIsolation,
     /// The partitions end.
     End,
 }
@@ -188,21 +188,21 @@ pub(crate) enum AmbushStage {
 #[derive(Debug, Clone)]
 pub(crate) enum SnapshotMessage {
     Piece(InstallSnapshot),
-    Answer(InstallSnapshotResponse),
+    Response(InstallSnapshotResponse),
 }
 
 impl SnapshotMessage {
     pub(crate) fn to(&self) -> MemberId {
         match self {
             Self::Piece(piece) => piece.to,
-            Self::Answer(answer) => answer.to,
+            Self::Response(answer) => answer.to,
         }
     }
 
     pub(crate) fn input(self) -> NodeInput {
         match self {
             Self::Piece(piece) => NodeInput::InstallSnapshot(piece),
-            Self::Answer(answer) => NodeInput::InstallSnapshotResponse(answer),
+            Self::Response(answer) => NodeInput::InstallSnapshotResponse(answer),
         }
     }
 
@@ -212,43 +212,43 @@ impl SnapshotMessage {
                 SnapshotPart::Offer(manifest) => manifest.index.hash(trace),
                 SnapshotPart::Data { id, offset, data } => (id.index, offset, data.len()).hash(trace),
             },
-            Self::Answer(answer) => (answer.id.index, answer.id.crc).hash(trace),
+            Self::Response(answer) => (answer.id.index, answer.id.crc).hash(trace),
         }
     }
 }
 
-/// The target of an event. The number of starts of a process identifies its lifetime: events for an earlier lifetime are lost. It is
-/// `None` if any lifetime may receive the event.
+/// The target of an event. The number of starts of a process is its incarnation: events for an earlier incarnation are lost. It is `None`
+/// if any incarnation may receive the event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Target {
+pub(crate) enum SimEventTarget {
     Node(NodeNumber, Option<u64>),
     Replicator(NodeNumber, Option<u64>),
     Pod(NodeNumber),
-    World,
+    Global,
 }
 
 /// A scheduled event.
 #[derive(Debug)]
-pub(crate) struct Entry {
-    pub(crate) target: Target,
-    pub(crate) happening: Happening,
+pub(crate) struct ScheduledSimEvent {
+    pub(crate) target: SimEventTarget,
+    pub(crate) event: SimEvent,
 }
 
 /// The scheduled events, ordered by time and then by the order of scheduling.
 #[derive(Debug, Default)]
-pub(crate) struct Agenda {
-    entries: BTreeMap<(MonotonicTime, u64), Entry>,
+pub(crate) struct SimEventQueue {
+    entries: BTreeMap<(MonotonicTime, u64), ScheduledSimEvent>,
     scheduled: u64,
 }
 
-impl Agenda {
-    pub(crate) fn add(&mut self, at: MonotonicTime, target: Target, happening: Happening) {
+impl SimEventQueue {
+    pub(crate) fn add(&mut self, at: MonotonicTime, target: SimEventTarget, event: SimEvent) {
         self.scheduled += 1;
         self.entries
-            .insert((at, self.scheduled), Entry { target, happening });
+            .insert((at, self.scheduled), ScheduledSimEvent { target, event });
     }
 
-    pub(crate) fn next(&mut self) -> Option<(MonotonicTime, Entry)> {
+    pub(crate) fn next(&mut self) -> Option<(MonotonicTime, ScheduledSimEvent)> {
         let ((at, _), entry) = self.entries.pop_first()?;
         Some((at, entry))
     }
@@ -258,42 +258,42 @@ impl Agenda {
     }
 }
 
-impl Entry {
+impl ScheduledSimEvent {
     /// Adds the event to the trace.
     pub(crate) fn hash(&self, trace: &mut impl Hasher) {
         self.target.hash(trace);
-        std::mem::discriminant(&self.happening).hash(trace);
-        match &self.happening {
-            Happening::Message { from, message, .. } => {
+        std::mem::discriminant(&self.event).hash(trace);
+        match &self.event {
+            SimEvent::Message { from, message, .. } => {
                 from.hash(trace);
                 message.term.hash(trace);
                 hash_body(&message.body, trace);
             }
-            Happening::Snapshot { from, message, .. } => {
+            SimEvent::Snapshot { from, message, .. } => {
                 from.hash(trace);
                 message.hash(trace);
             }
-            Happening::LinkBroken(other)
-            | Happening::HitLeader(other)
-            | Happening::BreakStream(other)
-            | Happening::Isolate(other, _)
-            | Happening::StatusRequest { by: other, .. }
-            | Happening::StatusResponse(other, _) => {
+            SimEvent::LinkBroken(other)
+            | SimEvent::DisruptLeader(other)
+            | SimEvent::BreakStream(other)
+            | SimEvent::Isolate(other, _)
+            | SimEvent::StatusRequest { by: other, .. }
+            | SimEvent::StatusResponse(other, _) => {
                 other.hash(trace);
             }
-            Happening::Bootstrap(cluster, member, _) => (cluster, member).hash(trace),
-            Happening::Removed(member, version) => (member, version).hash(trace),
-            Happening::Executed(index) | Happening::ReadCompleted(index) => index.hash(trace),
-            Happening::CopyRequested(call) => (call.by, call.request.first).hash(trace),
-            Happening::Copied(id, operations) => (id, operations.count()).hash(trace),
-            Happening::Append(ids) => ids.hash(trace),
-            Happening::LookUp(Lookup { id, .. })
-            | Happening::Found(id, _)
-            | Happening::Submit(id)
-            | Happening::AttendToParked(id)
-            | Happening::Read(id)
-            | Happening::RequestTimeout(id) => id.hash(trace),
-            Happening::Response(id, result) => {
+            SimEvent::Bootstrap(cluster, member, _) => (cluster, member).hash(trace),
+            SimEvent::Removed(member, version) => (member, version).hash(trace),
+            SimEvent::Executed(index) | SimEvent::ReadCompleted(index) => index.hash(trace),
+            SimEvent::CopyRequested(call) => (call.by, call.request.first).hash(trace),
+            SimEvent::Copied(id, operations) => (id, operations.count()).hash(trace),
+            SimEvent::Append(ids) => ids.hash(trace),
+            SimEvent::LookUp(SimSubjectLookup { id, .. })
+            | SimEvent::Found(id, _)
+            | SimEvent::Submit(id)
+            | SimEvent::ProcessParked(id)
+            | SimEvent::Read(id)
+            | SimEvent::RequestTimeout(id) => id.hash(trace),
+            SimEvent::Response(id, result) => {
                 id.hash(trace);
                 result
                     .as_ref()
@@ -301,34 +301,34 @@ impl Entry {
                     .ok()
                     .hash(trace);
             }
-            Happening::ConsumersFound(result) => (result.0.generation, result.0.from).hash(trace),
-            Happening::Ambush(stage) => stage.hash(trace),
-            Happening::Machine(epoch, step) => (epoch, step).hash(trace),
-            Happening::Fault(fault) => fault.name().hash(trace),
-            Happening::EndPartition(directions) | Happening::EndLeaderPartition(directions) => {
+            SimEvent::ConsumersFound(result) => (result.0.generation, result.0.from).hash(trace),
+            SimEvent::StaleLeader(stage) => stage.hash(trace),
+            SimEvent::Machine(epoch, step) => (epoch, step).hash(trace),
+            SimEvent::Fault(fault) => fault.name().hash(trace),
+            SimEvent::EndPartition(directions) | SimEvent::EndLeaderPartition(directions) => {
                 directions.hash(trace);
             }
-            Happening::ClientTurn(client) | Happening::WriterTurn(client) => client.hash(trace),
-            Happening::Tick
-            | Happening::CallersTurn
-            | Happening::ConsumersTurn
-            | Happening::Disk
-            | Happening::Said
-            | Happening::TakenBack
-            | Happening::Compress(_)
-            | Happening::Search(_)
-            | Happening::EraserTurn
-            | Happening::AdministratorTurn
-            | Happening::Wake
-            | Happening::Connect
-            | Happening::Start
-            | Happening::PowerFails
-            | Happening::Resume
-            | Happening::FreeDiskSpace
-            | Happening::Upgrade
-            | Happening::RollBack
-            | Happening::ChangeMembership
-            | Happening::EndFaults => {}
+            SimEvent::ClientTurn(client) | SimEvent::WriterTurn(client) => client.hash(trace),
+            SimEvent::Tick
+            | SimEvent::CallersTurn
+            | SimEvent::ConsumersTurn
+            | SimEvent::Disk
+            | SimEvent::StreamMessage
+            | SimEvent::ExecutionRevoked
+            | SimEvent::Compress(_)
+            | SimEvent::Search(_)
+            | SimEvent::EraserTurn
+            | SimEvent::AdministratorTurn
+            | SimEvent::Wake
+            | SimEvent::Connect
+            | SimEvent::Start
+            | SimEvent::PowerFails
+            | SimEvent::Resume
+            | SimEvent::FreeDiskSpace
+            | SimEvent::Upgrade
+            | SimEvent::RollBack
+            | SimEvent::ChangeMembership
+            | SimEvent::EndFaults => {}
         }
     }
 }

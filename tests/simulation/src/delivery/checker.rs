@@ -11,24 +11,24 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
-use super::scenario::{BATCH_LIMIT, Poison, Scenario};
-use super::store::{State, Store};
-use crate::verdict::{Verdict, demand};
+use super::scenario::{BATCH_LIMIT, DeliverySimScenario, PoisonMessageKind};
+use super::store::{SimParkingState, SimParkingStore};
+use crate::violation::{InvariantResult, check_invariant};
 
 #[derive(Debug)]
-pub(super) struct Rules<'a> {
-    scenario: &'a Scenario,
+pub(super) struct DeliveryChecker<'a> {
+    scenario: &'a DeliverySimScenario,
     /// For each operation that the endpoint has executed: the number of its last execution.
     executions: BTreeMap<OperationIndex, u64>,
     execution_count: u64,
     /// Operations that a scheduler has reported as executed, dropped or skipped.
     done: BTreeSet<OperationIndex>,
-    tenure: Tenure<'a>,
+    incarnation: SchedulerIncarnation<'a>,
 }
 
-/// What is known of the current scheduler.
+/// The observed state of the current scheduler.
 #[derive(Debug, Default)]
-struct Tenure<'a> {
+struct SchedulerIncarnation<'a> {
     running: BTreeMap<AttemptId, Vec<OperationIndex>>,
     /// The last operation of each subject that it has reported as executed.
     last_executed: BTreeMap<&'a str, OperationIndex>,
@@ -38,12 +38,12 @@ struct Tenure<'a> {
     /// Operations without a subject that it has set aside.
     alone: BTreeSet<OperationIndex>,
     is_stopped: bool,
-    evidence: Evidence,
+    evidence: OutageEvidenceModel,
 }
 
-/// Tells the failures of an operation from an outage. Attempts are numbered in the order in which they begin.
+/// Distinguishes the failures of an operation from an outage. Attempts are numbered in the order in which they begin.
 #[derive(Debug, Default)]
-struct Evidence {
+struct OutageEvidenceModel {
     attempts: u64,
     /// The latest attempt that has executed something.
     succeeded: u64,
@@ -55,17 +55,17 @@ struct Evidence {
     fail_alone: BTreeSet<OperationIndex>,
 }
 
-impl Evidence {
+impl OutageEvidenceModel {
     fn attempt(&mut self, id: AttemptId) {
         self.attempts += 1;
         self.running.insert(id, (self.attempts, self.succeeded));
     }
 
-    fn answered(&mut self, id: AttemptId, indexes: &[OperationIndex], answer: &AttemptOutcomes) {
+    fn on_response(&mut self, id: AttemptId, indexes: &[OperationIndex], response: &AttemptOutcomes) {
         let (number, succeeded_before) = self.running.remove(&id).expect("the attempt runs");
         for (position, &index) in indexes.iter().enumerate() {
             self.fail_alone.remove(&index);
-            match answer.of(position) {
+            match response.of(position) {
                 Some(Ok(_)) => self.succeeded = self.succeeded.max(number),
                 Some(Err(_)) => {
                     let before = self.failed.insert(index, self.attempts);
@@ -79,32 +79,32 @@ impl Evidence {
     }
 }
 
-impl<'a> Rules<'a> {
-    pub(super) fn new(scenario: &'a Scenario) -> Self {
+impl<'a> DeliveryChecker<'a> {
+    pub(super) fn new(scenario: &'a DeliverySimScenario) -> Self {
         Self {
             scenario,
             executions: BTreeMap::new(),
             execution_count: 0,
             done: BTreeSet::new(),
-            tenure: Tenure::default(),
+            incarnation: SchedulerIncarnation::default(),
         }
     }
 
-    pub(super) fn crashed(&mut self, state: &State) {
-        self.tenure = Tenure::default();
+    pub(super) fn crashed(&mut self, state: &SimParkingState) {
+        self.incarnation = SchedulerIncarnation::default();
         let alone = state.parked.values().filter(|entry| entry.subject.is_empty());
-        self.tenure.alone.extend(alone.map(|entry| entry.index));
+        self.incarnation.alone.extend(alone.map(|entry| entry.index));
     }
 
     pub(super) fn looked_at(&mut self, operations: &[LogOperation]) {
-        self.tenure
+        self.incarnation
             .looked_at
             .extend(operations.iter().map(|operation| operation.index));
     }
 
     pub(super) fn commanded(&mut self, command: &ExecutorAdminCommand) {
-        self.tenure.not_before.clear();
-        self.tenure.is_stopped &= !matches!(
+        self.incarnation.not_before.clear();
+        self.incarnation.is_stopped &= !matches!(
             command,
             ExecutorAdminCommand::Resume | ExecutorAdminCommand::Skip(_)
         );
@@ -112,7 +112,7 @@ impl<'a> Rules<'a> {
 
     /// The subject within which the operation has to keep its order.
     fn subject(&self, index: OperationIndex) -> Option<&'a str> {
-        (!self.tenure.alone.contains(&index)).then(|| self.scenario.operation(index).subject())
+        (!self.incarnation.alone.contains(&index)).then(|| self.scenario.operation(index).subject())
     }
 
     /// The earlier operations that have to be done first.
@@ -126,54 +126,58 @@ impl<'a> Rules<'a> {
         now: MonotonicTime,
         id: AttemptId,
         operations: &[LogOperation],
-        state: &State,
-    ) -> Verdict {
+        state: &SimParkingState,
+    ) -> InvariantResult {
         let config = &self.scenario.config;
         let indexes: Vec<_> = operations.iter().map(|operation| operation.index).collect();
         let what = || format!("attempt at {indexes:?}");
-        demand(!self.tenure.is_stopped, "nothing is attempted after a stop", what)?;
-        demand(
-            self.tenure.running.len() < config.parallel,
+        check_invariant(
+            !self.incarnation.is_stopped,
+            "nothing is attempted after a stop",
+            what,
+        )?;
+        check_invariant(
+            self.incarnation.running.len() < config.parallel,
             "at most --parallel attempts",
             what,
         )?;
         let bytes: usize = operations.iter().map(BATCH_LIMIT.bytes).sum();
         let fits = indexes.len() <= config.batch.unwrap_or(1) && bytes <= BATCH_LIMIT.bytes_max;
-        demand(
+        check_invariant(
             fits && indexes.is_sorted(),
             "a batch is in log order, and within its limits",
             what,
         )?;
         let is_next = indexes == [state.executed + 1];
-        demand(
+        check_invariant(
             is_next || !config.is_serial(),
             "the defaults keep the log order",
             what,
         )?;
         let is_early = self
-            .tenure
+            .incarnation
             .not_before
             .get(&indexes[0])
             .is_some_and(|time| now < *time);
-        demand(!is_early, "Retry-After is honoured", what)?;
+        check_invariant(!is_early, "Retry-After is honoured", what)?;
         for &index in &indexes {
             let what = || format!("operation {index} in {indexes:?}");
             let subject = self.subject(index);
-            let mut running = self.tenure.running.values().flatten();
+            let mut running = self.incarnation.running.values().flatten();
             let overlaps =
                 running.any(|other| *other == index || subject.is_some() && self.subject(*other) == subject);
-            demand(!overlaps, "one attempt of a subject at a time", what)?;
+            check_invariant(!overlaps, "one attempt of a subject at a time", what)?;
             let is_done = |earlier| self.done.contains(&earlier) && !state.parked.contains_key(&earlier);
             let follows = self
                 .predecessors(index)
                 .all(|earlier| is_done(earlier) || indexes.contains(&earlier));
-            let last = subject.and_then(|subject| self.tenure.last_executed.get(subject));
-            demand(
+            let last = subject.and_then(|subject| self.incarnation.last_executed.get(subject));
+            check_invariant(
                 follows && last < Some(&index),
                 "a subject is delivered in log order",
                 what,
             )?;
-            demand(
+            check_invariant(
                 !state.settled.contains(&index),
                 "nothing is delivered after a drop or skip",
                 what,
@@ -182,16 +186,20 @@ impl<'a> Rules<'a> {
                 (state.executed.0 + 1..=index.0).map(|index| self.scenario.operation(OperationIndex(index)));
             let is_inside = ahead.clone().count() <= config.window
                 && ahead.map(LogOperation::weight).sum::<usize>() <= config.window_bytes;
-            let is_exempt = state.parked.contains_key(&index) || self.tenure.looked_at.contains(&index);
-            demand(is_inside || is_exempt, "execution stays within the window", what)?;
+            let is_exempt = state.parked.contains_key(&index) || self.incarnation.looked_at.contains(&index);
+            check_invariant(is_inside || is_exempt, "execution stays within the window", what)?;
         }
-        self.tenure.running.insert(id, indexes);
-        self.tenure.evidence.attempt(id);
+        self.incarnation.running.insert(id, indexes);
+        self.incarnation.evidence.attempt(id);
         Ok(())
     }
 
     /// An attempt begins only once a crash can no longer undo the retry, drop or skip that has let it begin.
-    pub(super) fn depends_on_durable(&self, operations: &[LogOperation], store: &Store) -> Verdict {
+    pub(super) fn depends_on_durable(
+        &self,
+        operations: &[LogOperation],
+        store: &SimParkingStore,
+    ) -> InvariantResult {
         let config = &self.scenario.config;
         // Nothing waits for the skips of the policy.
         let is_commanded = config.policy.on_failure != OnFailure::Skip;
@@ -204,26 +212,26 @@ impl<'a> Rules<'a> {
             parked.is_some_and(|entry| entry.status.state == ParkedState::GivenUp)
                 || is_commanded && undecided.any(precedes)
         });
-        demand(
+        check_invariant(
             early.is_none(),
             "no command takes effect before it is durable",
             || format!("attempt at {early:?}"),
         )
     }
 
-    pub(super) fn answered(&mut self, now: MonotonicTime, id: AttemptId, answer: &AttemptOutcomes) {
-        let indexes = self.tenure.running.remove(&id).expect("the attempt runs");
-        self.tenure.evidence.answered(id, &indexes, answer);
+    pub(super) fn on_response(&mut self, now: MonotonicTime, id: AttemptId, response: &AttemptOutcomes) {
+        let indexes = self.incarnation.running.remove(&id).expect("the attempt runs");
+        self.incarnation.evidence.on_response(id, &indexes, response);
         for (position, index) in indexes.iter().enumerate() {
-            if let Some(Ok(_)) = answer.of(position) {
+            if let Some(Ok(_)) = response.of(position) {
                 self.execution_count += 1;
                 self.executions.insert(*index, self.execution_count);
             }
         }
-        if let Some(Err(failed)) = answer.of(0)
+        if let Some(Err(failed)) = response.of(0)
             && let DeliveryFailureKind::Transient(wait) = failed.kind
         {
-            self.tenure.not_before.insert(indexes[0], now + wait);
+            self.incarnation.not_before.insert(indexes[0], now + wait);
         }
     }
 
@@ -232,7 +240,7 @@ impl<'a> Rules<'a> {
         self.done.insert(index);
     }
 
-    pub(super) fn notice(&mut self, notice: &SchedulerNotice) -> Verdict {
+    pub(super) fn notice(&mut self, notice: &SchedulerNotice) -> InvariantResult {
         let (SchedulerNotice::Stopped(failure)
         | SchedulerNotice::Skipped(failure)
         | SchedulerNotice::Parks(failure)) = notice
@@ -240,38 +248,38 @@ impl<'a> Rules<'a> {
             return Ok(());
         };
         let what = || format!("{notice:?}");
-        let is_rejected = self.scenario.poison(failure.index) == Some(Poison::Rejected);
+        let is_rejected = self.scenario.poison(failure.index) == Some(PoisonMessageKind::Rejected);
         // Where failures are parked, only a user skips, and may also skip an operation for which there is no space.
         let parks = self.scenario.config.policy.on_failure == OnFailure::Park;
         let is_commanded = parks && matches!(notice, SchedulerNotice::Skipped(_));
         let is_innocent =
             failure.failed.kind == DeliveryFailureKind::Permanent && !is_rejected && !is_commanded;
-        demand(
+        check_invariant(
             !is_innocent,
             "only the rejected operations of a batch are given up",
             what,
         )?;
-        self.tenure.is_stopped |= matches!(notice, SchedulerNotice::Stopped(_));
+        self.incarnation.is_stopped |= matches!(notice, SchedulerNotice::Stopped(_));
         if let SchedulerNotice::Parks(_) = notice {
             let attempts_max = self.scenario.config.policy.attempts_max;
             let is_given_up = failure.failed.kind == DeliveryFailureKind::Permanent
                 || attempts_max.is_some_and(|attempts_max| failure.attempts >= attempts_max);
             // Otherwise an outage would have looked the same to the scheduler.
-            let is_justified = is_given_up || self.tenure.evidence.fail_alone.contains(&failure.index);
-            demand(
+            let is_justified = is_given_up || self.incarnation.evidence.fail_alone.contains(&failure.index);
+            check_invariant(
                 is_justified && !self.scenario.has_only_outages(),
                 "an outage parks nothing",
                 what,
             )?;
             if self.subject(failure.index) == Some("") {
-                self.tenure.alone.insert(failure.index);
+                self.incarnation.alone.insert(failure.index);
             }
         }
         Ok(())
     }
 
     /// `state` includes the report.
-    pub(super) fn report(&mut self, report: &SchedulerReport, state: &State) -> Verdict {
+    pub(super) fn report(&mut self, report: &SchedulerReport, state: &SimParkingState) -> InvariantResult {
         let mut executed: Vec<_> = report.results.iter().map(|(index, _)| *index).collect();
         for change in &report.changes {
             match change {
@@ -284,21 +292,21 @@ impl<'a> Rules<'a> {
         for index in executed {
             let what = || format!("operation {index}");
             let execution = self.executions.get(&index);
-            demand(
+            check_invariant(
                 execution.is_some(),
                 "only what the endpoint has executed is reported so",
                 what,
             )?;
             let is_before = |earlier| self.done.contains(&earlier) && !state.parked.contains_key(&earlier);
-            demand(
+            check_invariant(
                 self.predecessors(index).all(is_before),
                 "a subject is executed in log order",
                 what,
             )?;
             if let Some(subject) = self.subject(index) {
-                let last = self.tenure.last_executed.insert(subject, index);
+                let last = self.incarnation.last_executed.insert(subject, index);
                 let last_execution = last.and_then(|last| self.executions.get(&last));
-                demand(
+                check_invariant(
                     last_execution < execution,
                     "a subject is executed in log order",
                     what,
@@ -309,13 +317,13 @@ impl<'a> Rules<'a> {
         let config = &self.scenario.config;
         let bytes: usize = state.parked.values().map(|entry| entry.weight).sum();
         let fits = state.parked.len() <= config.parked_max && bytes <= config.parked_bytes_max;
-        demand(fits, "parked operations stay within their limits", || {
+        check_invariant(fits, "parked operations stay within their limits", || {
             format!("{bytes} bytes")
         })?;
         let lost = (1..=state.executed.0).map(OperationIndex).find(|index| {
             !self.is_executed(*index) && !state.parked.contains_key(index) && !state.settled.contains(index)
         });
-        demand(
+        check_invariant(
             lost.is_none(),
             "the executed index passes only what is done",
             || format!("{lost:?}"),

@@ -1,15 +1,15 @@
-//! The truth about one subject at one moment. The answer to a question about the subject has to fit a moment since its call.
+//! The expected state of one subject at one moment. The response to a query about the subject has to match a moment since its call.
 
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{ConsumerOrder, SubjectProgress, SubjectState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::model::Model;
-use super::{Moment, Subjects};
+use super::model::ConsumerModel;
+use super::{SimClockReading, SubjectIndexModel};
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Sight {
+pub(super) struct ExpectedSubjectState {
     order: ConsumerOrder,
     position: OperationIndex,
     /// The first operation that is not done.
@@ -20,13 +20,13 @@ pub(super) struct Sight {
     is_parked: bool,
 }
 
-impl Sight {
+impl ExpectedSubjectState {
     pub(super) fn of(
-        moment: Moment,
+        moment: SimClockReading,
         subject: &str,
-        model: &Model,
+        model: &ConsumerModel,
         current: &StoredConsumer,
-        log: &Subjects,
+        log: &SubjectIndexModel,
     ) -> Self {
         let queue = model.progress.queue_of(subject);
         let first = model.progress.first_pending(log, subject);
@@ -41,22 +41,24 @@ impl Sight {
         }
     }
 
-    /// Whether this is a true answer to a call that has arrived at this commit index.
-    pub(super) fn fits(&self, answer: &SubjectProgress, commit: OperationIndex) -> bool {
-        let is_first = self.first == Some(answer.index);
-        let is_passed = answer.index <= self.position.0;
+    /// Whether the response is correct for a call that has arrived at this commit index.
+    pub(super) fn fits(&self, response: &SubjectProgress, commit: OperationIndex) -> bool {
+        let is_first = self.first == Some(response.index);
+        let is_passed = response.index <= self.position.0;
         // With a single queue, the state depends on the operations of other subjects, and not on the position.
         let is_one_queue = self.order == ConsumerOrder::Log;
-        match answer.state() {
+        match response.state() {
             // A lease that has lost its operations still shows the first of them.
             SubjectState::Leased => self.may_be_leased,
-            _ if answer.out_of_range => self.first.is_none_or(|first| first >= answer.index),
+            _ if response.out_of_range => self.first.is_none_or(|first| first >= response.index),
             SubjectState::Done => self.first.is_none_or(|first| first > commit.0),
             SubjectState::Parked => is_first && self.is_parked,
             SubjectState::Ready | SubjectState::Waiting => {
                 is_first && !self.is_parked && (is_passed || is_one_queue)
             }
-            SubjectState::Scheduled => is_first && self.due_time == Some(UnixMicros(answer.due_time_micros)),
+            SubjectState::Scheduled => {
+                is_first && self.due_time == Some(UnixMicros(response.due_time_micros))
+            }
             SubjectState::Behind => is_first && self.due_time.is_none() && (!is_passed || is_one_queue),
             SubjectState::Unspecified => false,
         }

@@ -2,24 +2,28 @@
 
 use raftlog_planted::{Bug, Planted};
 
-use crate::options::Options;
+use crate::options::SimOptions;
 use crate::seed::run_seed;
 
 /// Disabled faults, and a planted bug.
 #[derive(Debug, Clone, Default)]
-pub struct Variation {
+pub struct SimOverrides {
     without: Vec<&'static str>,
     bug: Option<Bug>,
     planted: Planted,
     only_erasures: bool,
 }
 
-impl Variation {
-    /// Disables a fault: one of [`Options::PARTS`].
-    pub fn leave_out(&mut self, name: &str) -> Result<(), String> {
-        let known = Options::PARTS.iter().find(|part| **part == name);
-        let part =
-            known.ok_or_else(|| format!("unknown fault '{name}': use {}", Options::PARTS.join(", ")))?;
+impl SimOverrides {
+    /// Disables a fault: one of [`SimOptions::FAULT_NAMES`].
+    pub fn disable_fault(&mut self, name: &str) -> Result<(), String> {
+        let known = SimOptions::FAULT_NAMES.iter().find(|part| **part == name);
+        let part = known.ok_or_else(|| {
+            format!(
+                "unknown fault '{name}': use {}",
+                SimOptions::FAULT_NAMES.join(", ")
+            )
+        })?;
         if !self.without.contains(part) {
             self.without.push(part);
         }
@@ -49,10 +53,10 @@ impl Variation {
     }
 
     /// The options that a seed draws, with these changes.
-    pub fn options(&self, seed: u64) -> Options {
-        let mut options = Options::draw(seed);
+    pub fn options(&self, seed: u64) -> SimOptions {
+        let mut options = SimOptions::draw(seed);
         for part in &self.without {
-            options.leave_out(part);
+            options.disable_fault(part);
         }
         options.planted = self.planted;
         if self.only_erasures {
@@ -86,7 +90,7 @@ impl Variation {
         let Some(invariant) = violated(&minimal) else {
             return minimal;
         };
-        for part in self.options(seed).parts() {
+        for part in self.options(seed).enabled_faults() {
             let mut candidate = minimal.clone();
             candidate.without.push(part);
             if violated(&candidate) == Some(invariant) {
@@ -103,15 +107,15 @@ mod tests {
 
     #[test]
     fn disabled_faults_are_not_drawn() {
-        let mut variation = Variation::default();
-        for part in Options::PARTS {
-            variation.leave_out(part).unwrap();
-            variation.leave_out(part).unwrap();
+        let mut variation = SimOverrides::default();
+        for part in SimOptions::FAULT_NAMES {
+            variation.disable_fault(part).unwrap();
+            variation.disable_fault(part).unwrap();
         }
-        assert!(variation.leave_out("everything").is_err());
+        assert!(variation.disable_fault("everything").is_err());
         for seed in 0..20 {
             let options = variation.options(seed);
-            assert_eq!(options.parts(), Vec::<&str>::new(), "{options}");
+            assert_eq!(options.enabled_faults(), Vec::<&str>::new(), "{options}");
             assert!(options.faults.is_empty());
         }
         let command = variation.replay_command(7);
