@@ -1,7 +1,7 @@
 //! Shortens the durations in alert rules, so that tests can wait for alerts.
 
 /// The rules, as YAML or JSON, with a second in place of each minute, and 15 seconds in place of an hour.
-pub fn hurried(rules: &str) -> String {
+pub fn with_short_durations(rules: &str) -> String {
     let is_separator = |letter: char| !letter.is_ascii_alphanumeric();
     let shorten = |part: &str| {
         let word = part.trim_end_matches(is_separator);

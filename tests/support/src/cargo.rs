@@ -5,13 +5,13 @@ use std::process::Command;
 /// The cargo that runs this process, as it is started from a terminal.
 pub fn command() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    forget_package(&mut cargo);
+    remove_package_variables(&mut cargo);
     cargo
 }
 
 /// Removes the variables with which cargo describes the package that it runs. Build scripts, such as that of ring, run
 /// again when they change, and all that depends on them is compiled again.
-pub fn forget_package(command: &mut Command) {
+pub fn remove_package_variables(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let describes_package = name.to_str().is_some_and(|name| {
             ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_", "CARGO_CRATE_"]

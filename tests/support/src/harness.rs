@@ -18,12 +18,12 @@ use crate::times;
 pub use inventory::submit;
 
 /// The payload with which a skipped test unwinds.
-pub(crate) struct Skipped(pub(crate) String);
+pub(crate) struct TestSkipReason(pub(crate) String);
 
 /// A registered test.
 #[doc(hidden)]
-pub struct Test {
-    /// With the name of the crate.
+pub struct RegisteredTest {
+    /// The path of the test function, including the name of the crate.
     pub path: &'static str,
     pub group: Option<TestGroup>,
     /// The reason in `#[ignore = "REASON"]`.
@@ -31,7 +31,7 @@ pub struct Test {
     pub run: fn(),
 }
 
-impl Test {
+impl RegisteredTest {
     /// Returns `None` if this run is about other tests, so that it does not even list this one.
     fn to_trial(&self, groups: GroupFilter, arguments: &Arguments) -> Option<Trial> {
         let name = self.path.split_once("::").map_or(self.path, |(_, name)| name);
@@ -55,7 +55,7 @@ fn ignored(name: &str, reason: String) -> Trial {
     Trial::ignorable_test(name, move || Ok(Completion::ignored_with(reason)))
 }
 
-inventory::collect!(Test);
+inventory::collect!(RegisteredTest);
 
 /// Defines `main`, which runs the tests of this target. `main!(mostly_waiting)` runs five tests at a time for every two CPUs.
 #[macro_export]
@@ -93,7 +93,7 @@ macro_rules! register {
     };
     ([$($group:ident)?] [$(ignore = $reason:literal)?] $name:ident) => {
         $crate::harness::submit! {
-            $crate::harness::Test {
+            $crate::harness::RegisteredTest {
                 path: concat!(module_path!(), "::", stringify!($name)),
                 group: $crate::register!(@option $($crate::group::TestGroup::$group)?),
                 ignore: $crate::register!(@option $($reason)?),
@@ -114,7 +114,7 @@ pub fn cpus() -> usize {
 #[doc(hidden)]
 pub fn run(root: &str, at_once: Option<usize>) -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(root);
-    refuse_lost_tests(
+    reject_lost_tests(
         root.parent()
             .filter(|_| root.ends_with("main.rs"))
             .unwrap_or(&root),
@@ -122,7 +122,7 @@ pub fn run(root: &str, at_once: Option<usize>) -> ExitCode {
     let (flags, _) = split_filters(std::env::args());
     let arguments = Arguments::from_iter(flags);
     let groups = GroupFilter::from_environment();
-    let mut trials: Vec<_> = inventory::iter::<Test>()
+    let mut trials: Vec<_> = inventory::iter::<RegisteredTest>()
         .filter_map(|test| test.to_trial(groups, &arguments))
         .collect();
     trials.sort_by(|one, other| one.name().cmp(other.name()));
@@ -180,7 +180,7 @@ fn completion(ended: thread::Result<()>) -> Result<Completion, Failed> {
     let Err(payload) = ended else {
         return Ok(Completion::Completed);
     };
-    if let Some(Skipped(why)) = payload.downcast_ref() {
+    if let Some(TestSkipReason(why)) = payload.downcast_ref() {
         return Ok(Completion::ignored_with(why));
     }
     let message = payload.downcast_ref::<String>().map(String::as_str);
@@ -191,9 +191,9 @@ fn completion(ended: thread::Result<()>) -> Result<Completion, Failed> {
 }
 
 /// Without Rust's harness, the compiler silently drops functions with its attribute.
-fn refuse_lost_tests(path: &Path) {
+fn reject_lost_tests(path: &Path) {
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-        refuse_lost_tests(&entry.path());
+        reject_lost_tests(&entry.path());
     }
     let source = fs::read_to_string(path).unwrap_or_default();
     let is_lost = |line: &str| {
@@ -249,7 +249,7 @@ mod tests {
             (Some(Java), long, Only(Java), Some("--include-ignored"), PASSED),
             (Some(Java), None, Only(Browser), None, UNLISTED),
         ] {
-            let test = Test {
+            let test = RegisteredTest {
                 path: "main::a",
                 group,
                 ignore,
@@ -280,6 +280,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "has a test that would not run")]
     fn a_test_with_the_usual_attribute_is_refused() {
-        refuse_lost_tests(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+        reject_lost_tests(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::harness::Skipped;
+use crate::harness::TestSkipReason;
 
 /// With any value, a skipped test fails. It is for hosts that have everything that tests need.
 const REQUIRE_ALL: &str = "RAFT_TEST_REQUIRE_ALL";
@@ -21,7 +21,7 @@ pub fn skip(why: &str) -> ! {
 
 /// Like [`skip`], even with `RAFT_TEST_REQUIRE_ALL`: for a reason that no installation can remove, such as a feature of the kernel.
 pub fn unsupported(why: &str) -> ! {
-    std::panic::resume_unwind(Box::new(Skipped(why.to_owned())))
+    std::panic::resume_unwind(Box::new(TestSkipReason(why.to_owned())))
 }
 
 /// Returns the path of a binary on PATH, or skips the test.

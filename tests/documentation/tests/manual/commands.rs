@@ -167,7 +167,7 @@ fn shell(script: &str) -> Command {
         .args(["-e", "-o", "pipefail", "-c", script])
         .current_dir(root())
         .stdin(Stdio::null());
-    cargo::forget_package(&mut command);
+    cargo::remove_package_variables(&mut command);
     command
 }
 

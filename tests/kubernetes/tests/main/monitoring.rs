@@ -148,7 +148,7 @@ impl<'a> InClusterPrometheus<'a> {
         let rules = installed.object("prometheusrule", RELEASE).unwrap();
         fs::write(
             directory.path().join("alerts.yaml"),
-            alerts::hurried(&rules["spec"].to_string()),
+            alerts::with_short_durations(&rules["spec"].to_string()),
         )
         .unwrap();
         fs::write(directory.path().join("prometheus.yaml"), configuration(installed)).unwrap();

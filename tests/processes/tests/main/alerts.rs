@@ -48,7 +48,7 @@ impl TestPrometheus {
                 ]
             })
             .collect();
-        write("alerts.yaml", &alerts::hurried(ALERTS));
+        write("alerts.yaml", &alerts::with_short_durations(ALERTS));
         let configuration = json!({
             "global": {"scrape_interval": "500ms", "scrape_timeout": "500ms", "evaluation_interval": "500ms"},
             "rule_files": ["alerts.yaml"],
