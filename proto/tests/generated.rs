@@ -23,7 +23,7 @@ const FILES: [&str; 14] = [
     "raftlog/v1/erasures.proto",
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits have default implementations.
-const LATER_METHODS: [&str; 21] = [
+const LATER_METHODS: [&str; 22] = [
     "accept_history_loss",
     "announce_addresses",
     "append",
@@ -41,6 +41,7 @@ const LATER_METHODS: [&str; 21] = [
     "outputs",
     "raise_feature_level",
     "read_history",
+    "read_many",
     "read_own_history",
     "read_own_results",
     "read_results",

@@ -2549,6 +2549,37 @@ pub struct ReadResponse {
     #[prost(uint64, tag = "4")]
     pub since_index: u64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadManyRequest {
+    /// 1 to 256.
+    #[prost(message, repeated, tag = "1")]
+    pub reads: ::prost::alloc::vec::Vec<ReadRequest>,
+}
+/// At most 4 MiB.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadManyResponse {
+    /// In the order of the reads.
+    #[prost(message, repeated, tag = "1")]
+    pub outcomes: ::prost::alloc::vec::Vec<ReadOutcome>,
+}
+/// Has a response, needs_stream, or an error.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadOutcome {
+    /// Everything that Read would have sent, as one message.
+    #[prost(message, optional, tag = "1")]
+    pub response: ::core::option::Option<ReadResponse>,
+    /// Repeat this read with Read. Its result is long or did not fit beside the others, or it has no subjects, or it has subject_prefixes or
+    /// since_micros.
+    #[prost(bool, tag = "2")]
+    pub needs_stream: bool,
+    /// The gRPC code, the message and the details of the error that Read would have returned.
+    #[prost(int32, tag = "3")]
+    pub code: i32,
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub details: ::prost::bytes::Bytes,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSubjectsRequest {
     /// Only subjects that begin with this text. Empty: all subjects.
@@ -2854,6 +2885,32 @@ pub mod operation_log_client {
                 .insert(GrpcMethod::new("raftlog.v1.OperationLog", "Read"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+        /// and linearizable. After UNIMPLEMENTED, use Read.
+        pub async fn read_many(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadManyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadManyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.OperationLog/ReadMany",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.OperationLog", "ReadMany"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
         /// UNIMPLEMENTED.
         pub async fn list_subjects(
@@ -2943,6 +3000,18 @@ pub mod operation_log_server {
             &self,
             request: tonic::Request<super::ReadRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadStream>, tonic::Status>;
+        /// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+        /// and linearizable. After UNIMPLEMENTED, use Read.
+        async fn read_many(
+            &self,
+            request: tonic::Request<super::ReadManyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadManyResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
         /// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
         /// UNIMPLEMENTED.
         async fn list_subjects(
@@ -3137,6 +3206,51 @@ pub mod operation_log_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.OperationLog/ReadMany" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadManySvc<T: OperationLog>(pub Arc<T>);
+                    impl<
+                        T: OperationLog,
+                    > tonic::server::UnaryService<super::ReadManyRequest>
+                    for ReadManySvc<T> {
+                        type Response = super::ReadManyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadManyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OperationLog>::read_many(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadManySvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
