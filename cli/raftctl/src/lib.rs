@@ -2,55 +2,28 @@
 //!
 //! The binary also contains `raft-node` and `raft-replicator`, and runs as either
 //! when it is called by that name. So `raftctl demo` starts a whole cluster of real processes from a single file.
+//!
+//! Each module imports only those that follow it in this list: `command_line`, `commands`, `web_ui`, `diagnosis`, `cluster`,
+//! `operation`, `settings`, `process`, `terminal`.
 
-mod advice;
-mod archives;
-mod attributes;
-mod binary;
-mod certificates;
-mod cluster_status;
+mod cluster;
+mod command_line;
 mod commands;
-mod common;
-mod confirmation;
-mod consumer_causes;
-mod consumers;
-mod credentials;
-mod declaration;
-mod executor_status;
-mod failure;
+mod diagnosis;
 #[cfg(test)]
 #[path = "../../../common/health/src/tests/fixture.rs"]
 #[allow(dead_code, reason = "the tests of its own crate use the rest")]
 mod fixture;
-mod flags;
-mod json_fields;
-mod json_line;
-mod kubectl;
-mod listening;
-mod location;
-mod logged_operation;
-mod original_time;
-mod output;
-mod parking;
-#[cfg(test)]
-mod printed_commands;
-mod replicators;
-mod retained;
-mod run;
-mod saved_clusters;
-mod status_collector;
-mod status_json;
-mod subject_progress;
-mod text;
-mod traced;
-mod usage;
-mod user_process;
+mod operation;
+mod process;
+mod settings;
+mod terminal;
 mod web_ui;
-mod wildcards;
 
 use std::process::ExitCode;
 
-use binary::LinkedBinary;
+use command_line::{kubectl, run};
+use process::binary::{self, LinkedBinary};
 
 /// Runs the binary that the process is called as.
 pub fn main() -> ExitCode {

@@ -8,10 +8,14 @@ use raftlog_tls::ca::CertificatePurpose;
 use serde::Serialize;
 
 use crate::{
-    certificates::{CLIENT_CA, CertificateDirectory, PEER_CA, names, shell_quote},
-    failure::CliError,
-    flags::file_name,
-    output::{BufferedStdout, OutputFormat},
+    settings::{
+        certificates::{CLIENT_CA, CertificateDirectory, PEER_CA, names, shell_quote},
+        flags::file_name,
+    },
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat},
+    },
 };
 
 #[derive(Clone, Debug, Subcommand)]

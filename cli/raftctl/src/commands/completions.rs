@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use clap_complete::Shell;
 
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 pub(crate) fn print(shell: Shell, mut root: clap::Command) -> Result<(), CliError> {
     let mut script = Vec::new();

@@ -5,11 +5,15 @@ use raftlog_client::Endpoint;
 use serde::Serialize;
 
 use crate::{
-    common::EndpointList,
-    failure::CliError,
-    flags::{CommonFlags, file_name},
-    output::{BufferedStdout, table},
-    saved_clusters::{ContextFile, FILE_VARIABLE, SavedClusters, unknown},
+    settings::{
+        common::EndpointList,
+        flags::{CommonFlags, file_name},
+        saved_clusters::{ContextFile, FILE_VARIABLE, SavedClusters, unknown},
+    },
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, table},
+    },
 };
 
 #[derive(Clone, Debug, Subcommand)]

@@ -8,7 +8,7 @@ use std::{
 use raftlog_storage::{FileDisk, identity::DataDirectoryIdentity};
 use tempfile::TempDir;
 
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 pub(super) enum LocalDataDirectory {
     Persistent(PathBuf),

@@ -30,10 +30,9 @@ use tokio::{
 
 use super::{data::LocalDataDirectory, http_access::LocalHttpAccessFlags};
 use crate::{
-    cluster_status,
-    failure::CliError,
-    output::BufferedStdout,
-    user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
+    cluster::cluster_status,
+    process::user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
+    terminal::{failure::CliError, output::BufferedStdout},
 };
 
 /// The interval between checks of whether the member is ready. It is short, because each test of an application starts a member.

@@ -4,9 +4,9 @@ use clap::{Args, Subcommand};
 use raftlog_proto::v1::control_execution_request::Command;
 
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    parking::{ReplicatorTargetFlags, TargetReplicators},
+    cluster::parking::{ReplicatorTargetFlags, TargetReplicators},
+    settings::common::CommandContext,
+    terminal::failure::CliError,
 };
 
 #[derive(Clone, Debug, Args)]

@@ -8,14 +8,14 @@ use raftlog_health::{ClusterHealth, history::CHUNKS_LEVEL, member};
 use serde::Serialize;
 
 use crate::{
-    cluster_status::EVENT_STORE_LEVEL,
-    common::CommandContext,
-    failure::CliError,
-    flags::duration,
-    output::{BufferedStdout, table},
-    status_collector::ClusterStatusCollector,
-    status_json::{self, OrderedJsonObject, known},
-    text,
+    cluster::{cluster_status::EVENT_STORE_LEVEL, status_collector::ClusterStatusCollector},
+    diagnosis::status_json::{self, OrderedJsonObject, known},
+    settings::{common::CommandContext, flags::duration},
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, table},
+        text,
+    },
 };
 
 /// Time limit for the status of each node.
@@ -83,7 +83,7 @@ struct RaisedLevelView {
 pub(crate) async fn run(common: &CommandContext, arguments: &FeatureLevelArgs) -> Result<(), CliError> {
     match arguments.command {
         None | Some(FeatureLevelCommand::Raise { dry_run: true, .. }) => {
-            crate::listening::wait_for_names(&common.endpoints, Options::default().timeout).await;
+            crate::cluster::listening::wait_for_names(&common.endpoints, Options::default().timeout).await;
             let levels = fetch(&ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?)
                 .await
                 .ok_or_else(|| {

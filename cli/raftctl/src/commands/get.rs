@@ -6,12 +6,13 @@ use clap::Args;
 use raftlog_client::Options;
 
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    flags::duration,
-    logged_operation,
-    output::{BufferedStdout, RecordPrinter},
-    replicators,
+    cluster::replicators,
+    operation::logged_operation,
+    settings::{common::CommandContext, flags::duration},
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, RecordPrinter},
+    },
 };
 
 #[derive(Clone, Debug, Args)]

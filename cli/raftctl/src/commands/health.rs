@@ -13,13 +13,13 @@ use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
 use crate::{
-    advice,
-    common::{CommandContext, EndpointOrigin},
-    consumers,
-    failure::CliError,
-    flags::duration,
-    output::BufferedStdout,
-    status_collector::ClusterStatusCollector,
+    cluster::status_collector::ClusterStatusCollector,
+    diagnosis::consumers,
+    settings::{
+        common::{CommandContext, EndpointOrigin},
+        flags::duration,
+    },
+    terminal::{advice, failure::CliError, output::BufferedStdout},
 };
 
 /// Time limit for the response of each node.

@@ -9,12 +9,13 @@ use raftlog_proto::v1::{AcceptHistoryLossRequest, NodeStatus};
 use serde::Serialize;
 
 use crate::{
-    common::CommandContext,
-    confirmation,
-    failure::CliError,
-    flags::duration,
-    output::{BufferedStdout, OutputFormat},
-    status_collector::ClusterStatusCollector,
+    cluster::status_collector::ClusterStatusCollector,
+    settings::{common::CommandContext, flags::duration},
+    terminal::{
+        confirmation,
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat},
+    },
 };
 
 /// Time limit for the status of each node.

@@ -5,7 +5,10 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde::Serialize;
 
-use crate::{common::CommandContext, failure::CliError, flags::duration, output::BufferedStdout, text};
+use crate::{
+    settings::{common::CommandContext, flags::duration},
+    terminal::{failure::CliError, output::BufferedStdout, text},
+};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum LeaderCommand {

@@ -39,7 +39,7 @@ pub(crate) mod watch;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::flags::CommonFlags;
+use crate::settings::flags::CommonFlags;
 
 /// Command line client for clusters of the Raft Log Replicator.
 ///
@@ -194,7 +194,7 @@ mod tests {
     use raftlog_client::Endpoint;
 
     use super::*;
-    use crate::output::OutputFormat;
+    use crate::terminal::output::OutputFormat;
 
     fn parse(arguments: &[&str]) -> Result<RaftctlArgs, clap::Error> {
         RaftctlArgs::try_parse_from(std::iter::once(&"raftctl").chain(arguments))

@@ -12,7 +12,7 @@ use raftlog_server::confirm::{UserConfirmation, confirm};
 use raftlog_storage::LOCK_FILE;
 use serde::Serialize;
 
-use crate::{
+use crate::terminal::{
     advice,
     failure::CliError,
     output::{BufferedStdout, OutputFormat},

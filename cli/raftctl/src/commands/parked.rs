@@ -7,13 +7,17 @@ use raftlog_client::Options;
 use raftlog_proto::v1::{ParkedSelection, control_execution_request::Command};
 
 use crate::{
-    cluster_status,
-    common::CommandContext,
-    consumers,
-    failure::CliError,
-    output::{BufferedStdout, OutputFormat, RecordPrinter},
-    parking::{ParkedListing, ParkedOperationView, ReplicatorTargetFlags, TargetReplicators},
-    text::{count, printable},
+    cluster::{
+        cluster_status,
+        parking::{ParkedListing, ParkedOperationView, ReplicatorTargetFlags, TargetReplicators},
+    },
+    diagnosis::consumers,
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat, RecordPrinter},
+        text::{count, printable},
+    },
 };
 
 /// Longer subjects do not widen their column.
@@ -157,7 +161,7 @@ mod tests {
 
     use raftlog_proto::v1::{ParkedOperation, ParkedState};
 
-    use crate::{commands::RaftctlArgs, parking::ParkedOperationView};
+    use crate::{cluster::parking::ParkedOperationView, commands::RaftctlArgs};
 
     #[test]
     fn an_error_that_a_later_leader_lacks_is_pointed_to() {

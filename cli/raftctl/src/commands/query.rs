@@ -9,11 +9,12 @@ use raftlog_client::QueryAnswer;
 use serde::Serialize;
 
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    flags::duration,
-    output::{BufferedStdout, RecordPrinter},
-    text,
+    settings::{common::CommandContext, flags::duration},
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, RecordPrinter},
+        text,
+    },
 };
 
 #[derive(Clone, Debug, Args)]

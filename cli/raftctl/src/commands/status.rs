@@ -10,14 +10,17 @@ use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
 use crate::{
-    common::CommandContext,
-    executor_status::remark,
-    failure::CliError,
-    flags::duration,
-    output::{BufferedStdout, fitting_table, table, terminal_width},
-    status_collector::ClusterStatusCollector,
-    status_json::{self, OrderedJsonObject, role},
-    text,
+    cluster::status_collector::ClusterStatusCollector,
+    diagnosis::{
+        executor_status::remark,
+        status_json::{self, OrderedJsonObject, role},
+    },
+    settings::{common::CommandContext, flags::duration},
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, fitting_table, table, terminal_width},
+        text,
+    },
 };
 
 #[derive(Clone, Debug, Args)]
@@ -64,14 +67,15 @@ pub(crate) async fn run(common: &CommandContext, arguments: &StatusArgs) -> Resu
         Err(CliError::failed(format!(
             "no node answered at {}: check --endpoints and that the nodes are running{}",
             endpoints.join(", "),
-            crate::advice::demo(&endpoints)
+            crate::terminal::advice::demo(&endpoints)
         )))
     }
 }
 
 fn notes(nodes: &[NodeObservation]) -> Vec<String> {
     let health = ClusterHealth::new(nodes);
-    let findings = raftlog_health::feature_findings(&health, crate::advice::IN_FINDINGS).into_iter();
+    let findings =
+        raftlog_health::feature_findings(&health, crate::terminal::advice::IN_FINDINGS).into_iter();
     let sentences = findings
         .map(|finding| match finding.problem {
             FindingKind::HistoryLost => format!("{}: {}", finding.cause, finding.next),

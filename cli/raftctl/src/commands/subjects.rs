@@ -7,13 +7,20 @@ use raftlog_client::{ListedSubject, Options, SubjectQuery};
 use serde::Serialize;
 
 use crate::{
-    attributes,
-    common::CommandContext,
-    failure::CliError,
-    flags::{duration, subject},
-    logged_operation::{self, LoggedOperationView},
-    output::{BufferedStdout, RecordPrinter},
-    replicators, text, wildcards,
+    cluster::replicators,
+    operation::{
+        attributes,
+        logged_operation::{self, LoggedOperationView},
+    },
+    settings::{
+        common::CommandContext,
+        flags::{duration, subject},
+    },
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, RecordPrinter},
+        text, wildcards,
+    },
 };
 
 #[derive(Clone, Debug, Args)]

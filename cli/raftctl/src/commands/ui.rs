@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use clap::Args;
 
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    output::BufferedStdout,
+    settings::common::CommandContext,
+    terminal::{failure::CliError, output::BufferedStdout},
     web_ui::{WebUiServer, on_localhost},
 };
 

@@ -3,7 +3,7 @@
 use raftlog_version::{COMMIT, VERSION, WITH_COMMIT};
 use serde::Serialize;
 
-use crate::{
+use crate::terminal::{
     failure::CliError,
     output::{BufferedStdout, OutputFormat},
 };

@@ -6,13 +6,14 @@ use raftlog_web_ui::{UiClusterState, UiFinding, UiMember, UiOperation, UiOperati
 
 use super::{RESPONSE_TIMEOUT, consumers, operations::UiOperationReader, read_probe::ReadLatencyProbe};
 use crate::{
-    advice, attributes,
-    common::CommandContext,
-    failure::CliError,
-    location::{OperationStage, locate},
-    parking,
-    status_collector::ClusterStatusCollector,
-    status_json, text,
+    cluster::{parking, status_collector::ClusterStatusCollector},
+    diagnosis::{
+        location::{OperationStage, locate},
+        status_json,
+    },
+    operation::attributes,
+    settings::common::CommandContext,
+    terminal::{advice, failure::CliError, text},
 };
 
 /// Maximum number of bytes of an operation that the web UI shows.
@@ -226,6 +227,6 @@ fn reachable_member(address: String, view: &NodeStatus) -> UiMember {
         commit_microseconds: view.commit_microseconds,
         disk_bytes: view.disk_bytes,
         disk_free_bytes: view.disk_free_bytes,
-        version: crate::text::version(&view.version, &view.git_commit),
+        version: crate::terminal::text::version(&view.version, &view.git_commit),
     }
 }

@@ -9,7 +9,10 @@ use raftlog_web_ui::{UiConsumer, UiParkedQueue};
 use tokio::sync::Mutex;
 
 use super::operations;
-use crate::{common::CommandContext, consumer_causes, consumers};
+use crate::{
+    diagnosis::{consumer_causes, consumers},
+    settings::common::CommandContext,
+};
 
 /// Time limit for each call. The leader may count for half a second before it responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

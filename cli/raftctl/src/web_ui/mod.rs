@@ -12,7 +12,7 @@ use raftlog_net::address;
 use raftlog_telemetry::http;
 use tokio::net::TcpListener;
 
-use crate::{common::CommandContext, failure::CliError};
+use crate::{settings::common::CommandContext, terminal::failure::CliError};
 use collector::UiStateCollector;
 
 /// Time limit for the response of each node and replicator. A paused node delays the web UI by this time.

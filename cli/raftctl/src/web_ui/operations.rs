@@ -14,7 +14,12 @@ use raftlog_web_ui::UiOperation;
 use tokio::task::JoinSet;
 
 use super::RESPONSE_TIMEOUT;
-use crate::{attributes, common::CommandContext, failure::CliError, replicators, text};
+use crate::{
+    cluster::replicators,
+    operation::attributes,
+    settings::common::CommandContext,
+    terminal::{failure::CliError, text},
+};
 
 /// The variable with the path of a file that says why the web UI may not read operations, or is empty. The operator maintains it.
 const REJECTION_FILE: &str = "RAFTCTL_UI_REFUSAL_FILE";

@@ -7,7 +7,7 @@ use raftlog_health::NodeObservation;
 use tokio::{sync::Mutex, time::timeout};
 
 use super::{RESPONSE_TIMEOUT, operations::ReachableReplicator};
-use crate::common::CommandContext;
+use crate::settings::common::CommandContext;
 
 pub(super) struct ReadLatencyProbe {
     common: CommandContext,

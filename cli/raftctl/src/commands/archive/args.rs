@@ -8,7 +8,7 @@ use raftlog_archive::{ArchiveLocation, restore::RestoreTarget};
 use raftlog_client::Endpoint;
 
 use super::keep::ArchiveRetentionPeriod;
-use crate::archives::BucketFlags;
+use crate::cluster::archives::BucketFlags;
 
 /// The longest interval that a flag accepts.
 const INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
@@ -78,10 +78,10 @@ pub(super) struct ArchiveReadArgs {
     #[arg(long, value_name = "ID", value_parser = cluster)]
     pub(super) cluster: Option<u64>,
     /// Print only operations with this subject; can be repeated, and combined with --prefix
-    #[arg(long = "subject", value_name = "SUBJECT", value_parser = crate::flags::subject)]
+    #[arg(long = "subject", value_name = "SUBJECT", value_parser = crate::settings::flags::subject)]
     pub(super) subjects: Vec<String>,
     /// Print only operations whose subject begins with PREFIX; can be repeated
-    #[arg(long = "prefix", value_name = "PREFIX", value_parser = crate::flags::subject)]
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = crate::settings::flags::subject)]
     pub(super) prefixes: Vec<String>,
     /// Index of the first operation to print [default: the first in the archive]
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
@@ -127,7 +127,7 @@ pub(super) struct ArchiveRestoreArgs {
     #[arg(long)]
     pub(super) without_history: bool,
     /// Replace the data and headers of all operations with this subject; may be repeated. The subject itself stays
-    #[arg(long, value_name = "SUBJECT", value_parser = crate::flags::subject)]
+    #[arg(long, value_name = "SUBJECT", value_parser = crate::settings::flags::subject)]
     pub(super) erase_subject: Vec<String>,
     /// Replace the data and headers of the operation with this index; may be repeated
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
@@ -161,7 +161,7 @@ fn keep(text: &str) -> anyhow::Result<ArchiveRetentionPeriod> {
 }
 
 fn period(text: &str) -> anyhow::Result<Duration> {
-    crate::flags::positive_duration(text, "60s or 24h")
+    crate::settings::flags::positive_duration(text, "60s or 24h")
 }
 
 fn cluster(text: &str) -> anyhow::Result<u64> {
@@ -176,7 +176,7 @@ fn target(text: &str) -> anyhow::Result<RestoreTarget> {
             .map(RestoreTarget::Index)
             .ok_or_else(|| anyhow!("must be 1 or more"));
     }
-    let target = crate::flags::time(text).map(|time| RestoreTarget::Time(time.end_micros()));
+    let target = crate::settings::flags::time(text).map(|time| RestoreTarget::Time(time.end_micros()));
     target.ok_or_else(|| {
         anyhow!("must be an index, or a time such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00")
     })

@@ -2,7 +2,7 @@
 
 use raftlog_archive::restore::ArchiveRestore;
 
-use crate::text::count;
+use crate::terminal::text::count;
 
 /// Whether tombstones enter the node's log, which then has other hashes than the archived cluster.
 pub(super) fn changes_hashes(restore: &ArchiveRestore<'_>, has_replicator: bool) -> bool {

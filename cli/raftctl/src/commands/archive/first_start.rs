@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::args::ArchiveRestoreArgs;
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 /// Set once the cluster is formed. A volume that is lost later must not be restored, because the other members have newer data.
 const FORMED: &str = "RAFTCTL_FORMED";

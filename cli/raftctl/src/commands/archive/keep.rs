@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::text::count;
+use crate::terminal::text::count;
 
 /// The value of `--keep`.
 #[derive(Clone, Debug)]

@@ -5,9 +5,11 @@ use serde::Serialize;
 
 use super::{utc, warn};
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    output::{BufferedStdout, OutputFormat, RecordPrinter, table},
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat, RecordPrinter, table},
+    },
 };
 
 /// Archived operations without gaps.

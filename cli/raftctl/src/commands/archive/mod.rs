@@ -23,10 +23,9 @@ pub(crate) use args::ArchiveArgs;
 use args::ArchiveCommand;
 
 use crate::{
-    archives::{self, print_warning, utc},
-    common::CommandContext,
-    failure::CliError,
-    text,
+    cluster::archives::{self, print_warning, utc},
+    settings::common::CommandContext,
+    terminal::{failure::CliError, text},
 };
 
 /// Maximum number of corrupt objects of a cluster that `list` and `restore` report.

@@ -14,7 +14,7 @@ use raftlog_telemetry::http::{HealthProbe, ProbeResult};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::text;
+use crate::terminal::text;
 
 #[derive(Debug, Default, Serialize)]
 struct ArchiverState {

@@ -10,11 +10,13 @@ use raftlog_proto::v1::LoggedOperation;
 
 use super::{args::ArchiveReadArgs, cluster};
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    logged_operation::{self, OperationColumns},
-    output::{BufferedStdout, RecordPrinter},
-    wildcards,
+    operation::logged_operation::{self, OperationColumns},
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, RecordPrinter},
+        wildcards,
+    },
 };
 
 impl ArchiveReadArgs {

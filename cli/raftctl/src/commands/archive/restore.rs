@@ -22,12 +22,14 @@ use super::{
     erasures, first_start, print_warning, rewind, utc, warn,
 };
 use crate::{
-    attributes,
     commands::new_directory::{RestoreDestination, RestoredDirectoryView},
-    common::CommandContext,
-    failure::CliError,
-    output::{BufferedStdout, OutputFormat, transfer_bar},
-    text,
+    operation::attributes,
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat, transfer_bar},
+        text,
+    },
 };
 
 /// The result of `--dry-run`.

@@ -15,7 +15,7 @@ use raftlog_raft::ids::ClusterId;
 use serde_json::json;
 
 use super::{first_start, print_warning};
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 /// The URL of `spec.archive`. The operator leaves it out once a user has confirmed the restore.
 const OWN_ARCHIVE: &str = "RAFTCTL_OWN_ARCHIVE";

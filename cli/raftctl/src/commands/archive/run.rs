@@ -10,10 +10,12 @@ use serde::Serialize;
 
 use super::{ArchiveArgs, milliseconds, source};
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    output::{BufferedStdout, OutputFormat, RecordPrinter, progress_bar},
-    text::{self, count},
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat, RecordPrinter, progress_bar},
+        text::{self, count},
+    },
 };
 
 /// The allocator reuses freed blocks up to this size. A segment is written only after it has reached its nominal size, so its buffer is

@@ -12,7 +12,7 @@ use super::{
     monitor::ArchiverMonitor,
     run::{announce, archive, signals},
 };
-use crate::{common::CommandContext, failure::CliError};
+use crate::{settings::common::CommandContext, terminal::failure::CliError};
 
 /// Maximum number of open connections for health, status and metrics.
 const CONNECTIONS_MAX: usize = 64;

@@ -7,7 +7,7 @@ use raftlog_archive::{
 };
 use raftlog_client::Options;
 
-use crate::{common::CommandContext, failure::CliError, replicators};
+use crate::{cluster::replicators, settings::common::CommandContext, terminal::failure::CliError};
 
 /// Time limit for finding the replicators at the start.
 const FIND_TIMEOUT: Duration = Duration::from_secs(15);

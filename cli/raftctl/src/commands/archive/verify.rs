@@ -3,10 +3,12 @@
 use raftlog_archive::{ArchiveStore, names, verify};
 
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    output::{BufferedStdout, OutputFormat, RecordPrinter, transfer_bar},
-    text::count,
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat, RecordPrinter, transfer_bar},
+        text::count,
+    },
 };
 
 pub(super) async fn run(common: &CommandContext, store: &ArchiveStore) -> Result<(), CliError> {

@@ -18,7 +18,10 @@ use raftlog_load::{
 use raftlog_proto::OPERATION_BYTES_MAX;
 use serde::Serialize;
 
-use crate::{common::CommandContext, failure::CliError, flags::duration, output::BufferedStdout, text};
+use crate::{
+    settings::{common::CommandContext, flags::duration},
+    terminal::{failure::CliError, output::BufferedStdout, text},
+};
 
 /// Size of the cluster that the floor is calculated for.
 const MEMBERS: usize = 5;

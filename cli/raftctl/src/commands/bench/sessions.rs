@@ -3,7 +3,7 @@
 use raftlog_client::{Options, Session};
 use tokio::task::JoinSet;
 
-use crate::{common::CommandContext, failure::CliError};
+use crate::{settings::common::CommandContext, terminal::failure::CliError};
 
 /// Opens a session for each client, over separate connections.
 pub(super) async fn open(common: &CommandContext, clients: u16) -> Result<Vec<Session>, CliError> {

@@ -9,7 +9,7 @@ use raftlog_client::Committed;
 use raftlog_telemetry::logging::LogFormat;
 use serde_json::Map;
 
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 /// Printed before each operation.
 pub(super) const SENDS: &str = "Client sends RPC SubmitClientRequest to Node Cluster Leader.";

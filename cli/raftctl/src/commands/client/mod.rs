@@ -22,7 +22,11 @@ use self::{
     log::TestClientLogger,
     resume::{LastSequenceSearch, SequenceSearchStep},
 };
-use crate::{cluster_status, common::CommandContext, failure::CliError, flags::duration, traced};
+use crate::{
+    cluster::cluster_status,
+    settings::{common::CommandContext, flags::duration, traced},
+    terminal::failure::CliError,
+};
 
 /// Interval between attempts to find a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

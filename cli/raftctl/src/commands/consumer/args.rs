@@ -6,7 +6,7 @@ use anyhow::ensure;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use raftlog_proto::v1::{ConsumerSettings, ConsumerStart, DeclareConsumerRequest, QueueState};
 
-use crate::{
+use crate::settings::{
     declaration::{DeclarationFlags, STARTS, milliseconds, start},
     flags::duration,
 };

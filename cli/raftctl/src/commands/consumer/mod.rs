@@ -14,11 +14,13 @@ use serde::Serialize;
 pub(crate) use self::args::ConsumerArgs;
 use self::args::{ConsumerAddArgs, ConsumerCommand};
 use crate::{
-    common::CommandContext,
-    consumers,
-    failure::CliError,
-    output::{BufferedStdout, OutputFormat},
-    text::{count, quote},
+    diagnosis::consumers,
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat},
+        text::{count, quote},
+    },
 };
 
 pub(crate) async fn run(common: &CommandContext, arguments: &ConsumerArgs) -> Result<(), CliError> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raftlog_client::{Client, Error};
 use raftlog_proto::v1::{ListQueuesRequest, Queue, QueueState};
 
-use crate::{failure::CliError, text::count};
+use crate::terminal::{failure::CliError, text::count};
 
 /// The maximum number of queues of a consumer, so that only long subjects and errors need a second page.
 const PAGE_QUEUES: u32 = 10_000;

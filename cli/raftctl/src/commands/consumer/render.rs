@@ -6,9 +6,12 @@ use raftlog_health::{HealthFinding, ObservedConsumer, words};
 use raftlog_proto::v1::{Consumer, ConsumerOrder, ConsumerSettings, Queue, QueueState};
 
 use crate::{
-    attributes, consumer_causes, consumers,
-    output::table,
-    text::{count, printable},
+    diagnosis::{consumer_causes, consumers},
+    operation::attributes,
+    terminal::{
+        output::table,
+        text::{count, printable},
+    },
 };
 
 const MILLISECONDS_PER_DAY: u64 = 86_400_000;

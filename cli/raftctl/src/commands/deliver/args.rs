@@ -6,7 +6,7 @@ use clap::Args;
 use raftlog_delivery::{HttpDeliveryFlags, RetryBackoffRange, attempt_timeout};
 use raftlog_proto::v1::{ConsumerSettings, DeclareConsumerRequest};
 
-use crate::declaration::{DeclarationFlags, milliseconds};
+use crate::settings::declaration::{DeclarationFlags, milliseconds};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DeliverArgs {

@@ -19,7 +19,10 @@ use tokio::{sync::watch, time::sleep};
 
 pub(crate) use self::args::DeliverArgs;
 use self::progress::DeliverProgressBar;
-use crate::{common::CommandContext, failure::CliError, text::count};
+use crate::{
+    settings::common::CommandContext,
+    terminal::{failure::CliError, text::count},
+};
 
 /// Maximum number of open connections for health, status and metrics.
 const CONNECTIONS_MAX: usize = 64;

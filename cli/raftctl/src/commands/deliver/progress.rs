@@ -14,7 +14,7 @@ use raftlog_telemetry::{
     logging::{self, LogFormat, LoggingHandle},
 };
 
-use crate::{
+use crate::terminal::{
     failure::CliError,
     output::{OutputFormat, progress_bar},
     text::count,

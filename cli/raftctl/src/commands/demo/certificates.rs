@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf};
 use raftlog_client::Credentials;
 use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
 
-use crate::certificates::{CLIENT_CA, CertificateDirectory, PEER_CA, names, shell_quote};
+use crate::settings::certificates::{CLIENT_CA, CertificateDirectory, PEER_CA, names, shell_quote};
 
 /// The certificate of the test client, which users may use as well.
 const CLIENT: &str = "client";

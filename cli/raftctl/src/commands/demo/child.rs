@@ -17,7 +17,7 @@ use super::{
     plan::{self, DemoProcessSpec},
     restart::ProcessExitCause,
 };
-use crate::{
+use crate::process::{
     binary::{LinkedBinary, PARENT_VARIABLE},
     user_process::ProcessGroupGuard,
 };

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::plan;
-use crate::certificates::shell_quote;
+use crate::settings::certificates::shell_quote;
 
 /// Two groups of commands, each after a line that says what they do. `binary` is raftctl, which is not on `PATH` after `cargo run`.
 pub(super) fn commands(options: &plan::DemoConfig<'_>, binary: &Path) -> String {

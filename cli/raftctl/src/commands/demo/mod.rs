@@ -40,7 +40,11 @@ use self::{
     supervisor::DemoSupervisor,
 };
 use super::{data::LocalDataDirectory, http_access::LocalHttpAccessFlags};
-use crate::{failure::CliError, flags::duration, text, user_process};
+use crate::{
+    process::user_process,
+    settings::flags::duration,
+    terminal::{failure::CliError, text},
+};
 
 /// Maximum number of lines that wait to be printed.
 const EVENTS_QUEUE: usize = 1024;

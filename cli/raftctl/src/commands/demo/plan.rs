@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::certificates::DemoCertificates;
-use crate::{binary::LinkedBinary, user_process::StateMachineProcessSpec};
+use crate::process::{binary::LinkedBinary, user_process::StateMachineProcessSpec};
 
 /// Distance of a replicator's port from the port of its node.
 const REPLICATOR_OFFSET: u16 = 1000;

@@ -33,8 +33,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        binary::LinkedBinary,
         commands::demo::plan::{DemoProcessCommand, DemoProcessRole},
+        process::binary::LinkedBinary,
     };
 
     #[test]

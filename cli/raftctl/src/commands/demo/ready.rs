@@ -7,8 +7,8 @@ use raftlog_health::member;
 
 use super::{plan, web_ui};
 use crate::{
-    cluster_status::{self, EVENT_STORE_LEVEL},
-    failure::CliError,
+    cluster::cluster_status::{self, EVENT_STORE_LEVEL},
+    terminal::failure::CliError,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);

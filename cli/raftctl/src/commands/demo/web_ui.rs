@@ -4,9 +4,8 @@ use raftlog_client::{Credentials, Endpoint};
 
 use super::{certificates::DemoCertificates, plan};
 use crate::{
-    common::{CommandContext, EndpointList, EndpointOrigin},
-    failure::CliError,
-    output::OutputFormat,
+    settings::common::{CommandContext, EndpointList, EndpointOrigin},
+    terminal::{failure::CliError, output::OutputFormat},
     web_ui::{self, WebUiServer},
 };
 

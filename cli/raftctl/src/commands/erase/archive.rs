@@ -11,7 +11,9 @@ use super::EraseArgs;
 use super::poller::ErasurePoller;
 use super::status::{ArchiveErasureView, CopyErasureState};
 use crate::{
-    archives, common::CommandContext, failure::CliError, status_collector::ClusterStatusCollector, text,
+    cluster::{archives, status_collector::ClusterStatusCollector},
+    settings::common::CommandContext,
+    terminal::{failure::CliError, text},
 };
 
 /// Time limit for the status of each node.

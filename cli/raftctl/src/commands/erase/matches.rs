@@ -12,7 +12,10 @@ use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use serde::Serialize;
 
 use crate::{
-    attributes, common::CommandContext, failure::CliError, output::progress_bar, replicators, text::count,
+    cluster::replicators,
+    operation::attributes,
+    settings::common::CommandContext,
+    terminal::{failure::CliError, output::progress_bar, text::count},
 };
 
 /// No more subjects are counted, since each takes memory.

@@ -15,13 +15,17 @@ use raftlog_replicate_log::erasure::ErasureSelection;
 use serde::Serialize;
 
 use crate::{
-    archives::{BucketFlags, print_warning},
-    common::CommandContext,
-    confirmation,
-    failure::CliError,
-    flags::{duration, past_time, subject},
-    output::{BufferedStdout, OutputFormat},
-    wildcards,
+    cluster::archives::{BucketFlags, print_warning},
+    settings::{
+        common::CommandContext,
+        flags::{duration, past_time, subject},
+    },
+    terminal::{
+        confirmation,
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat},
+        wildcards,
+    },
 };
 use archive::ArchiveErasureChecker;
 use matches::ErasureMatches;

@@ -8,7 +8,12 @@ use raftlog_proto::v1::{EraseRequest, LoggedOperation};
 use raftlog_replicate_log::erasure::ErasureSelection;
 
 use super::{EraseArgs, matches};
-use crate::{archives::print_warning, common::CommandContext, failure::CliError, original_time, text::count};
+use crate::{
+    cluster::archives::print_warning,
+    operation::original_time,
+    settings::common::CommandContext,
+    terminal::{failure::CliError, text::count},
+};
 
 /// A run erases at most this many operations by index, which takes a tenth of the erasures that may be pending.
 const INDEXES_MAX: usize = 1_000_000;

@@ -8,7 +8,10 @@ use raftlog_proto::v1::{ErasureState, GetErasureRequest, MemberErasure};
 use serde::Serialize;
 
 use super::{ArchiveErasureChecker, EraseArgs, poller::ErasurePoller};
-use crate::{common::CommandContext, failure::CliError, output::BufferedStdout, text::printable};
+use crate::{
+    settings::common::CommandContext,
+    terminal::{failure::CliError, output::BufferedStdout, text::printable},
+};
 
 /// The state of one copy.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]

@@ -12,16 +12,17 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
-    advice,
-    attributes::OperationAttributesView,
-    common::CommandContext,
-    consumers,
-    failure::CliError,
-    flags::{self, duration},
-    location::{OperationLocation, dead_letters, locate},
-    output::BufferedStdout,
-    parking, replicators,
-    status_collector::ClusterStatusCollector,
+    cluster::{parking, replicators, status_collector::ClusterStatusCollector},
+    diagnosis::{
+        consumers,
+        location::{OperationLocation, dead_letters, locate},
+    },
+    operation::attributes::OperationAttributesView,
+    settings::{
+        common::CommandContext,
+        flags::{self, duration},
+    },
+    terminal::{advice, failure::CliError, output::BufferedStdout},
 };
 
 #[derive(Clone, Debug, Args)]
@@ -132,7 +133,7 @@ async fn read(
     let replicators = match &common.replicators {
         Some(given) => given.to_vec(),
         // `kubectl raft` passes the replicators if the user may read from them.
-        None if common.origin == crate::common::EndpointOrigin::Forwarded => Vec::new(),
+        None if common.origin == crate::settings::common::EndpointOrigin::Forwarded => Vec::new(),
         None => named.collect(),
     };
     if replicators.is_empty() {

@@ -8,16 +8,19 @@ use raftlog_http_api::ConsumerJson;
 use serde::Serialize;
 
 use crate::{
-    advice,
-    attributes::OperationAttributesView,
-    common::CommandContext,
-    consumers::{self, ConsumerSelection},
-    failure::CliError,
-    output::BufferedStdout,
-    replicators,
-    retained::read_retained,
-    subject_progress::SubjectProgressReport,
-    text::{printable, quote},
+    cluster::{replicators, retained::read_retained},
+    diagnosis::{
+        consumers::{self, ConsumerSelection},
+        subject_progress::SubjectProgressReport,
+    },
+    operation::attributes::OperationAttributesView,
+    settings::common::CommandContext,
+    terminal::{
+        advice,
+        failure::CliError,
+        output::BufferedStdout,
+        text::{printable, quote},
+    },
 };
 
 const NO_CONSUMER: &str = "No consumer that you may view has this subject in its filter.\n  Next: `raftctl consumer list` shows the \

@@ -9,7 +9,7 @@ use super::{
     fingerprint::{FIRST_ID_ORIGIN, IMPORT_ID, ImportFingerprint},
     operation::{ImportMarkHeader, ImportOperation},
 };
-use crate::original_time::ORIGINAL_TIME;
+use crate::operation::original_time::ORIGINAL_TIME;
 
 /// This many take about 500 MiB. An input in the order of the log needs only one page of each scan.
 pub(super) const CANDIDATES_MAX: usize = 4_000_000;

@@ -6,7 +6,7 @@ use super::{
     candidates::{DuplicateCandidate, DuplicateCandidateKind, DuplicateCandidatePool},
     operation::ImportOperation,
 };
-use crate::text;
+use crate::terminal::text;
 
 const NAMED_LINES_MAX: usize = 20;
 

@@ -4,8 +4,8 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::json_fields::JsonStringState;
-use crate::original_time::{self, ORIGINAL_TIME};
+use crate::operation::json_fields::JsonStringState;
+use crate::operation::original_time::{self, ORIGINAL_TIME};
 
 /// The header of an operation without a time. It tells the copy from an equal operation of another writer, as the time does otherwise.
 pub(super) const IMPORT_ID: &str = "import-id";

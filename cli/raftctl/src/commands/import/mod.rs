@@ -35,7 +35,10 @@ use clap::Args;
 use raftlog_client::{Client, Error};
 use raftlog_process::signals::ShutdownSignals;
 
-use crate::{common::CommandContext, failure::CliError, flags::duration};
+use crate::{
+    settings::{common::CommandContext, flags::duration},
+    terminal::failure::CliError,
+};
 use formats::ImportFormat;
 use pass::{ImportPass, ImportPassKind};
 use progress::ImportProgress;

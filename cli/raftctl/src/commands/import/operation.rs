@@ -16,7 +16,10 @@ use super::{
     fingerprint::{IMPORT_ID, ImportFingerprint},
     formats::ImportSourceEvent,
 };
-use crate::{flags, json_fields::quoted, json_line::PrintedOperation, original_time::ORIGINAL_TIME};
+use crate::{
+    operation::{json_fields::quoted, json_line::PrintedOperation, original_time::ORIGINAL_TIME},
+    settings::flags,
+};
 
 /// The state of the header by which a later run recognizes the copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

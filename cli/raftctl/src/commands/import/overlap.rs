@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use raftlog_client::Error;
 
 use super::{candidates::DuplicateCandidatePool, operation::ImportOperation};
-use crate::text;
+use crate::terminal::text;
 
 /// The first line of a subject that the log lacks.
 struct MissingLine {

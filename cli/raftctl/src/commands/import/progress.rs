@@ -23,10 +23,12 @@ use super::{
     reader::ImportInputPart,
 };
 use crate::{
-    failure::CliError,
-    original_time::ORIGINAL_TIME,
-    output::{self, BufferedStdout, OutputFormat},
-    text,
+    operation::original_time::ORIGINAL_TIME,
+    terminal::{
+        failure::CliError,
+        output::{self, BufferedStdout, OutputFormat},
+        text,
+    },
 };
 
 const BAR_INTERVAL: Duration = Duration::from_millis(100);

@@ -18,7 +18,7 @@ use super::{
     operation::{ImportOperation, ImportSequencer},
     splitter::RecordSplitter,
 };
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 const BUFFER_BYTES: usize = 128 << 10;
 /// This many parts are read ahead, which fills the next submission.

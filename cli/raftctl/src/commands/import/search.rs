@@ -13,7 +13,7 @@ use super::{
     candidates::{CANDIDATES_MAX, DuplicateCandidate, DuplicateCandidatePool},
     operation::ImportOperation,
 };
-use crate::retained::read_retained;
+use crate::cluster::retained::read_retained;
 
 const PAGE_OPERATIONS_MIN: usize = 16;
 const PAGE_OPERATIONS_MAX: usize = 2_048;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 
-use crate::json_fields::JsonStringState;
+use crate::operation::json_fields::JsonStringState;
 
 /// JSON takes up to six bytes for a byte of data, and raftctl prints the 1 MiB of an operation under two names.
 const RECORD_BYTES_MAX: usize = 16 << 20;

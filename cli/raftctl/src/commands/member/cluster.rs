@@ -6,7 +6,7 @@ use raftlog_client::{Client, Endpoint};
 use raftlog_proto::v1::{Member, NodeStatus, Role};
 use tokio::task::JoinSet;
 
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 /// Time limit for the response of a node.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

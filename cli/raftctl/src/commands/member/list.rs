@@ -5,10 +5,12 @@ use serde::Serialize;
 
 use super::configuration::{ConfigurationView, configuration_of};
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    output::{BufferedStdout, fitting_table, table, terminal_width},
-    text,
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, fitting_table, table, terminal_width},
+        text,
+    },
 };
 
 #[derive(Serialize)]

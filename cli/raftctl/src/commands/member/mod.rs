@@ -13,12 +13,12 @@ use raftlog_health::member::promotion_obstacle;
 use raftlog_proto::v1::{self, MembershipChange, NodeStatus, membership_change::Change};
 
 use crate::{
-    common::{CommandContext, node_address},
-    failure::CliError,
-    flags::duration,
-    listening,
-    output::BufferedStdout,
-    text,
+    cluster::listening,
+    settings::{
+        common::{CommandContext, node_address},
+        flags::duration,
+    },
+    terminal::{failure::CliError, output::BufferedStdout, text},
 };
 use cluster::{leader_status, member_status, status_of};
 use configuration::{MembershipChangeView, configuration_of};
@@ -417,7 +417,7 @@ impl<'a> MembershipUpdate<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::REJECTED;
+    use crate::terminal::failure::REJECTED;
 
     #[test]
     fn node_without_the_feature_level_of_the_cluster_is_rejected() {

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use anyhow::bail;
 use raftlog_proto::v1::Member;
 
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 /// The argument that selects a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,10 +7,10 @@ use raftlog_executors::STATE_HEADER_BYTES;
 use raftlog_raft::membership::RaftMember;
 use serde::Serialize;
 
-use crate::common::CommandContext;
-use crate::failure::CliError;
-use crate::output::BufferedStdout;
-use crate::{attributes, text};
+use crate::settings::common::CommandContext;
+use crate::terminal::failure::CliError;
+use crate::terminal::output::BufferedStdout;
+use crate::{operation::attributes, terminal::text};
 
 #[derive(Serialize)]
 struct SnapshotView {

@@ -15,7 +15,10 @@ use clap::Subcommand;
 
 use raftlog_core::SavedSnapshot;
 
-use crate::{common::CommandContext, failure::CliError, flags::duration, output::transfer_bar};
+use crate::{
+    settings::{common::CommandContext, flags::duration},
+    terminal::{failure::CliError, output::transfer_bar},
+};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {

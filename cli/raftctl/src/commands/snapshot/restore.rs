@@ -12,9 +12,11 @@ use raftlog_storage::FileDisk;
 use super::{consumers, open};
 use crate::{
     commands::new_directory::{RestoreDestination, RestoredDirectoryView},
-    common::CommandContext,
-    failure::CliError,
-    output::{BufferedStdout, OutputFormat},
+    settings::common::CommandContext,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat},
+    },
 };
 
 #[derive(Clone, Debug, Args)]

@@ -18,7 +18,10 @@ use raftlog_storage::snapshots::{SnapshotChecksum, SnapshotFileWriter, StoredSna
 use tonic::{Code, Status};
 
 use super::{consumers, standard_output::SnapshotStdoutWriter};
-use crate::{common::CommandContext, failure::CliError, output::transfer_bar};
+use crate::{
+    settings::common::CommandContext,
+    terminal::{failure::CliError, output::transfer_bar},
+};
 
 /// Number of snapshots that the node may replace during their download before the command fails.
 const ATTEMPTS_MAX: u32 = 5;

@@ -14,7 +14,7 @@ use super::{
     report::{ConformanceReport, ConformanceRule, ConformanceViolation, OrViolation as _},
     restores, upgrade,
 };
-use crate::text::quote;
+use crate::terminal::text::quote;
 
 /// The second instance applies each operation at least this much later than the first, so that a clock with whole seconds differs.
 const SECOND_INSTANCE_DELAY: Duration = Duration::from_millis(1_050);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftlog_proto::{OPERATION_BYTES_MAX, QUERY_BYTES_MAX, v1::AppliedOperation};
 
 use super::{StateMachineTestArgs, outputs::is_output};
-use crate::{failure::CliError, json_line};
+use crate::{operation::json_line, terminal::failure::CliError};
 
 const FILE_BYTES_MAX: usize = 64 << 20;
 const LINES_MAX: usize = 100_000;

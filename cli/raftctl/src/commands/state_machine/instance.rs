@@ -31,9 +31,8 @@ use tonic::{
 
 use super::report::{ConformanceRule, ConformanceViolation, OrViolation as _};
 use crate::{
-    failure::CliError,
-    text,
-    user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
+    process::user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
+    terminal::{failure::CliError, text},
 };
 
 /// The ID of the test's cluster. Like half of all cluster IDs, it does not fit into a signed integer.

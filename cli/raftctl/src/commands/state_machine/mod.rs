@@ -17,9 +17,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::{instance::StateMachineLauncher, report::ConformanceReport};
 use crate::{
-    failure::CliError,
-    flags::duration,
-    output::{BufferedStdout, OutputFormat},
+    settings::flags::duration,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat},
+    },
 };
 
 #[derive(Clone, Debug, Subcommand)]

@@ -5,7 +5,7 @@ use raftlog_application::attributes::SubmitterIdentity;
 use raftlog_proto::v1::{AppliedOperation, StateMachineOutput};
 
 use super::instance::StateMachineInstance;
-use crate::text::quote;
+use crate::terminal::text::quote;
 
 /// Whether the operation is an output.
 pub(super) fn is_output(operation: &AppliedOperation) -> bool {

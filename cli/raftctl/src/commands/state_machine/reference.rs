@@ -14,7 +14,7 @@ use super::{
     outputs::{OutputQueueRange, ReferenceOutputs, is_output},
     report::{ConformanceRule, ConformanceViolation, OrViolation as _},
 };
-use crate::{attributes, text::quote};
+use crate::{operation::attributes, terminal::text::quote};
 
 /// A short file is repeated until the log has this many of its lines. Every file is applied twice at least, as results often show the
 /// state only when an operation is repeated.

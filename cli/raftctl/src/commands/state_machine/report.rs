@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::{failure::CliError, output, text};
+use crate::terminal::{failure::CliError, output, text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ConformanceRule {

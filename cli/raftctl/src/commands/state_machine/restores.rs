@@ -111,7 +111,7 @@ pub(super) async fn restore_and_finish(
     let compare = async {
         restore(instance, index, snapshot).await?;
         reference.finish(instance).await?;
-        let dropped = crate::text::printable(instance.dropped_fields.join(", ").as_bytes());
+        let dropped = crate::terminal::text::printable(instance.dropped_fields.join(", ").as_bytes());
         ensure!(dropped.is_empty(), "it has dropped stored values of {dropped}");
         Ok(())
     };

@@ -14,10 +14,12 @@ use serde::Serialize;
 
 use super::{AppendFlags, SubmitWaitFor, failed_after, short_session};
 use crate::{
-    attributes,
-    failure::CliError,
-    output::{BufferedStdout, OutputFormat, RecordPrinter},
-    text::printable,
+    operation::attributes,
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat, RecordPrinter},
+        text::printable,
+    },
 };
 
 /// A leader still rejects submissions for up to this long after space was freed: members try a full disk once a second, and report the

@@ -15,10 +15,11 @@ use raftlog_client::{Client, Error, Session};
 use raftlog_trace::OtlpEndpoint;
 
 use crate::{
-    common::CommandContext,
-    failure::{CliError, FAILED},
-    flags::duration,
-    text, traced,
+    settings::{common::CommandContext, flags::duration, traced},
+    terminal::{
+        failure::{CliError, FAILED},
+        text,
+    },
 };
 use options::AppendFlags;
 
@@ -151,7 +152,7 @@ fn failed_after(error: &Error, appended: u64, last: &str) -> CliError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::{REJECTED, UNKNOWN};
+    use crate::terminal::failure::{REJECTED, UNKNOWN};
 
     #[test]
     fn hyphen_stands_for_standard_input() {

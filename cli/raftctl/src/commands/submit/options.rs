@@ -8,7 +8,7 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use raftlog_application::attributes::resembles_prefix;
 use raftlog_client::{Append, NewOperation};
 
-use crate::{failure::CliError, text};
+use crate::terminal::{failure::CliError, text};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct AppendFlags {

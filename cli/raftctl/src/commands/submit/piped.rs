@@ -28,7 +28,7 @@ use super::{
     AppendFlags, failed_after,
     lines::{SubmitInputLine, SubmitLineReader},
 };
-use crate::{
+use crate::terminal::{
     failure::CliError,
     output::{BufferedStdout, OutputFormat},
     text,

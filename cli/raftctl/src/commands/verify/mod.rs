@@ -16,13 +16,12 @@ use raftlog_client::{Client, Endpoint, OperationLog, Options, ResultComparison};
 use raftlog_proto::v1::{GetLogStatusResponse, GetResultHashesResponse, NodeStatus};
 
 use crate::{
-    cluster_status,
-    common::CommandContext,
-    failure::CliError,
-    flags::duration,
-    output::BufferedStdout,
-    replicators::{self, DiscoveredReplicators},
-    text,
+    cluster::{
+        cluster_status,
+        replicators::{self, DiscoveredReplicators},
+    },
+    settings::{common::CommandContext, flags::duration},
+    terminal::{failure::CliError, output::BufferedStdout, text},
 };
 use compare::{
     LogComparisonOutcome, LogDivergence, ReplicaIndex, ReplicaLogRange, RunningHashLookup, compare, has_hash,

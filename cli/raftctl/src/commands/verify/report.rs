@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::results::VerifyResultsSection;
 use super::scrub::{self, ChunkScrubView};
-use crate::{attributes::OperationAttributesView, text};
+use crate::{operation::attributes::OperationAttributesView, terminal::text};
 
 #[derive(Debug, Serialize)]
 pub(super) struct VerifyReport {

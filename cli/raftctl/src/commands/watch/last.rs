@@ -6,7 +6,7 @@ use raftlog_client::{Endpoint, OperationLog, Watch};
 use tokio::task::JoinSet;
 
 use super::WatchArgs;
-use crate::{failure::CliError, listening};
+use crate::{cluster::listening, terminal::failure::CliError};
 
 /// Time limit for the status of each replicator.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -14,12 +14,17 @@ use raftlog_proto::FILTERS_MAX;
 use serde::Serialize;
 
 use crate::{
-    common::CommandContext,
-    failure::CliError,
-    flags::{self, duration, subject},
-    logged_operation::{self, OperationColumns},
-    output::{BufferedStdout, OutputFormat, RecordPrinter},
-    replicators, wildcards,
+    cluster::replicators,
+    operation::logged_operation::{self, OperationColumns},
+    settings::{
+        common::CommandContext,
+        flags::{self, duration, subject},
+    },
+    terminal::{
+        failure::CliError,
+        output::{BufferedStdout, OutputFormat, RecordPrinter},
+        wildcards,
+    },
 };
 use resume_file::ResumeFile;
 

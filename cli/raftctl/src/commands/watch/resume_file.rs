@@ -9,7 +9,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use crate::failure::CliError;
+use crate::terminal::failure::CliError;
 
 /// Longer than any token.
 const BYTES_MAX: u64 = 4096;

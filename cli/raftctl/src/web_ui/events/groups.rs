@@ -4,7 +4,7 @@ use raftlog_client::ListedSubject;
 use raftlog_proto::SUBJECT_BYTES_MAX;
 use raftlog_web_ui::events::{UiSubjectPage, UiSubjectRow};
 
-use crate::attributes;
+use crate::operation::attributes;
 
 /// Number of entries in a page.
 pub(super) const ENTRIES_MAX: usize = 50;

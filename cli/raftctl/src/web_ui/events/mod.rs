@@ -17,12 +17,14 @@ use raftlog_web_ui::events::{
 
 use super::operations;
 use crate::{
-    attributes,
-    common::CommandContext,
-    consumers::{self, ConsumerSelection},
-    failure::CliError,
-    retained::read_retained,
-    subject_progress::SubjectProgressReport,
+    cluster::retained::read_retained,
+    diagnosis::{
+        consumers::{self, ConsumerSelection},
+        subject_progress::SubjectProgressReport,
+    },
+    operation::attributes,
+    settings::common::CommandContext,
+    terminal::failure::CliError,
 };
 use groups::SubjectPageBuilder;
 

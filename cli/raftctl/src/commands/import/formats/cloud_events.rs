@@ -4,8 +4,8 @@ use anyhow::Result;
 
 use super::{ImportInputNotes, ImportSourceEvent};
 use crate::{
-    json_fields::{JsonFields, on_one_line},
-    text,
+    operation::json_fields::{JsonFields, on_one_line},
+    terminal::text,
 };
 
 pub(super) fn read(

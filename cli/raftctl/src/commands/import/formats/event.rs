@@ -5,7 +5,7 @@ use raftlog_application::attributes::{OperationEnvelope, check_subject};
 use raftlog_http_api::UserTimestamp;
 
 use super::order::StreamPosition;
-use crate::{
+use crate::operation::{
     json_fields::{JsonFields, on_one_line, quoted},
     json_line::PrintedOperation,
 };

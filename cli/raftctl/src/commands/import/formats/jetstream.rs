@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use super::{ImportInputNotes, ImportSourceEvent, event::header_name, order::StreamPosition};
-use crate::json_fields::JsonFields;
+use crate::operation::json_fields::JsonFields;
 
 type MessageHeaders = BTreeMap<String, Vec<String>>;
 

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::{ImportInputNotes, ImportSourceEvent, order::StreamPosition};
-use crate::json_fields::JsonFields;
+use crate::operation::json_fields::JsonFields;
 
 /// The fields in which an entry of a feed, or a client's resolved event, has the event.
 const WRAPPERS: [&str; 2] = ["content", "event"];

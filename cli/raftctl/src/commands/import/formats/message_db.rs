@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::{ImportInputNotes, ImportSourceEvent, order::StreamPosition};
-use crate::json_fields::JsonFields;
+use crate::operation::json_fields::JsonFields;
 
 pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> Result<ImportSourceEvent> {
     let mut event = ImportSourceEvent::default();

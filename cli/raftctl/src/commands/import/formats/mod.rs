@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 use serde::Serialize;
 
-use crate::{
+use crate::operation::{
     json_fields::JsonFields,
     json_line::{self, JsonLineContent},
 };

@@ -5,7 +5,7 @@ use std::{collections::HashMap, hash::BuildHasher as _};
 use anyhow::{Result, bail, ensure};
 
 use super::ImportSourceEvent;
-use crate::{json_fields::JsonFields, text};
+use crate::{operation::json_fields::JsonFields, terminal::text};
 
 /// This many streams take about 530 MiB.
 const STREAMS_MAX: usize = 14_000_000;

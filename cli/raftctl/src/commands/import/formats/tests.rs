@@ -14,7 +14,7 @@ fn read(format: Option<ImportFormat>, records: &[&str]) -> Result<(Vec<String>, 
                 .map(|(name, value)| format!("{name}={value};"))
                 .collect();
             let time = printed.time.unwrap_or_else(|| "-".to_owned());
-            let data = crate::text::printable(&printed.data);
+            let data = crate::terminal::text::printable(&printed.data);
             lines.push(format!("{} {headers} {time} {data}", printed.subject));
         }
     }

@@ -1,0 +1,82 @@
+//! The parts of a `RaftCluster` that the plugin needs.
+
+use serde_json::Value;
+
+use super::{arguments::KubectlPluginArgs, output_of};
+use crate::terminal::failure::CliError;
+
+/// Limits the number of port-forwards. The CRD allows fewer replicas.
+const PODS_MAX: u64 = 16;
+
+pub(super) struct RaftClusterJson(Value);
+
+impl RaftClusterJson {
+    pub(super) fn get(arguments: &KubectlPluginArgs) -> Result<Self, CliError> {
+        let name = &arguments.cluster;
+        let text = output_of(arguments.kubectl(&["get", "raftcluster", name, "-o", "json"]));
+        let object = text.and_then(|text| Ok(serde_json::from_str(&text)?));
+        object.map(Self).map_err(|error| {
+            CliError::failed(format!(
+                "cannot read RaftCluster {name}: {error}; see `kubectl get raft --all-namespaces`"
+            ))
+        })
+    }
+
+    /// The number of pods that exist or should exist.
+    pub(super) fn pods(&self) -> u64 {
+        let numbers = ["/spec/replicas", "/status/replicas"].map(|field| self.0.pointer(field)?.as_u64());
+        numbers.into_iter().flatten().max().unwrap_or(0).min(PODS_MAX)
+    }
+
+    /// Whether `spec.tls.clients` has this value. kubectl reads Off without quotes as false.
+    pub(super) fn has_client_tls(&self, mode: &str) -> bool {
+        self.0
+            .pointer("/spec/tls/clients")
+            .is_some_and(|given| given == mode || (mode == "Off" && given == false))
+    }
+
+    /// Whether clients without an identity have this permission.
+    pub(super) fn allows_anonymous(&self, permission: &str) -> bool {
+        let anonymous = self.0.pointer("/spec/access/anonymous").and_then(Value::as_array);
+        if permission == "erase" && self.0.pointer("/spec/access").is_some() {
+            // `admin` does not include `erase`, which is of no use without `read`, because the command counts what it erases.
+            let is_named = anonymous.into_iter().flatten().any(|given| given == permission);
+            return is_named && self.allows_anonymous("read");
+        }
+        match anonymous {
+            Some(given) => given.iter().any(|given| given == permission || given == "admin"),
+            None => !self.has_client_tls("Require"),
+        }
+    }
+
+    /// The message of the condition `Degraded`, if that is true or has a notice.
+    pub(super) fn problem(&self) -> Option<&str> {
+        let mut conditions = self.0.pointer("/status/conditions")?.as_array()?.iter();
+        let degraded =
+            conditions.find(|condition| condition["type"] == "Degraded" && condition["reason"] != "Fine");
+        degraded?.get("message")?.as_str()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn anonymous_clients_erase_only_without_rules_or_with_the_permission() {
+        for (spec, expected) in [
+            (json!({}), true),
+            (json!({"tls": {"clients": "Off"}}), true),
+            (json!({"tls": {"clients": "Require"}}), false),
+            (json!({"access": {"rules": []}}), false),
+            (json!({"access": {"anonymous": ["admin"]}}), false),
+            (json!({"access": {"anonymous": ["erase"]}}), false),
+            (json!({"access": {"anonymous": ["erase", "read"]}}), true),
+        ] {
+            let resource = RaftClusterJson(json!({"spec": spec}));
+            assert_eq!(resource.allows_anonymous("erase"), expected, "{spec}");
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Describes in lines of text what blocks a consumer. Subjects, errors and the names of workers are text of users, and are escaped.
+
+use std::time::Duration;
+
+use raftlog_health::{ObservedConsumer, words};
+use raftlog_proto::v1::{ConsumerFilter, Queue};
+use raftlog_time::UnixMicros;
+
+use crate::{
+    settings::declaration::milliseconds,
+    terminal::text::{count, printable},
+};
+
+/// [`blockers`], and the longest lease if its worker has had to extend it.
+pub(crate) fn lines(observed: &ObservedConsumer) -> Vec<String> {
+    let settings = observed.consumer.settings.as_ref();
+    let timeout = settings.and_then(|settings| settings.lease_timeout_milliseconds);
+    let timeout = Duration::from_millis(timeout.unwrap_or_default());
+    let is_long = |queue: &&Queue| lease_age(observed, queue) > timeout;
+    let long = longest_leased(observed).filter(is_long);
+    let mut lines = blockers(observed);
+    lines.extend(long.map(|queue| format!("leased at {}", lease(observed, queue))));
+    lines
+}
+
+/// The oldest failing queue, the number of the others, and the entries of the filter that no worker has.
+pub(crate) fn blockers(observed: &ObservedConsumer) -> Vec<String> {
+    let Some(causes) = &observed.consumer.causes else {
+        return Vec::new();
+    };
+    let status = observed.status();
+    let mut lines = Vec::new();
+    if let Some(queue) = &causes.oldest_failing {
+        lines.push(format!("failing at {}", failure(queue)));
+    }
+    if status.failing > 1 {
+        let others = count(u64::from(status.failing - 1), "failing queue");
+        lines.push(format!("{others} not shown"));
+    }
+    if let Some(unserved) = &causes.unserved {
+        lines.push(format!("no worker has {}", entries(unserved)));
+    }
+    if status.unserved_queues > 0 {
+        let queues = count(status.unserved_queues.into(), "queue");
+        lines.push(format!("{queues} outside the filters of all workers"));
+    }
+    lines
+}
+
+/// The lease that has run longest, such as `operation 7 of users/1 by worker a for 3 minutes`.
+pub(crate) fn longest_lease(observed: &ObservedConsumer) -> Option<String> {
+    longest_leased(observed).map(|queue| lease(observed, queue))
+}
+
+/// A queue that has failed, such as `operation 7 of users/1 after 2 attempts: no such user`.
+pub(crate) fn failure(queue: &Queue) -> String {
+    let mut line = operation(queue);
+    if queue.attempts > 0 {
+        line += &format!(" after {}", count(queue.attempts.into(), "attempt"));
+    }
+    if !queue.waits_for.is_empty() {
+        line += &format!(", waits for worker {}", printable(queue.waits_for.as_bytes()));
+    }
+    if !queue.error.is_empty() {
+        line += &format!(": {}", printable(queue.error.as_bytes()));
+    }
+    line
+}
+
+/// The entries of a filter, such as `subject a, prefix b/`.
+pub(crate) fn entries(filter: &ConsumerFilter) -> String {
+    let subjects = filter.subjects.iter().map(|subject| ("subject", subject));
+    let prefixes = filter.prefixes.iter().map(|prefix| ("prefix", prefix));
+    let parts = subjects
+        .chain(prefixes)
+        .map(|(kind, text)| format!("{kind} {}", printable(text.as_bytes())));
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+fn longest_leased(observed: &ObservedConsumer) -> Option<&Queue> {
+    observed.consumer.causes.as_ref()?.longest_leased.as_ref()
+}
+
+fn lease_age(observed: &ObservedConsumer, queue: &Queue) -> Duration {
+    UnixMicros(observed.time_micros) - UnixMicros(queue.leased_since_micros)
+}
+
+fn lease(observed: &ObservedConsumer, queue: &Queue) -> String {
+    let mut line = operation(queue);
+    if !queue.worker.is_empty() {
+        line += &format!(" by worker {}", printable(queue.worker.as_bytes()));
+    }
+    let age = words::time(milliseconds(lease_age(observed, queue)));
+    format!("{line} for {age}")
+}
+
+fn operation(queue: &Queue) -> String {
+    let mut line = format!("operation {}", queue.index);
+    if !queue.subject.is_empty() {
+        line += &format!(" of {}", printable(queue.subject.as_bytes()));
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_proto::v1::{Consumer, ConsumerCauses, ConsumerSettings};
+
+    use super::*;
+
+    #[test]
+    fn a_lease_is_a_cause_only_once_it_has_outlasted_its_timeout() {
+        let leased = Queue {
+            subject: "a\n".into(),
+            index: 7,
+            worker: "w".into(),
+            leased_since_micros: 1_000_000,
+            ..Queue::default()
+        };
+        let consumer = Consumer {
+            settings: Some(ConsumerSettings {
+                lease_timeout_milliseconds: Some(30_000),
+                ..ConsumerSettings::default()
+            }),
+            causes: Some(ConsumerCauses {
+                longest_leased: Some(leased),
+                ..ConsumerCauses::default()
+            }),
+            ..Consumer::default()
+        };
+        let mut observed = crate::diagnosis::consumers::observed(consumer);
+        for early in [0, 31_000_000] {
+            observed.time_micros = early;
+            assert_eq!(lines(&observed), [""; 0]);
+        }
+        observed.time_micros = 41_000_000;
+        assert_eq!(
+            lines(&observed),
+            [r"leased at operation 7 of a\x0A by worker w for 40 seconds"]
+        );
+    }
+}
