@@ -1,7 +1,11 @@
 //! Bugs that tests plant in the system to prove that the simulator finds them.
 //!
 //! Binaries contain none of them. Only the simulator's feature `planted-bugs` enables the feature of that name here;
-//! without it, [`Planted`] has no field and [`Planted::has`] is the constant `false`.
+//! without it, [`planted_bug`] is the constant `None`.
+//!
+//! A bug is planted in a thread, so no type or function of the product carries it. The simulator runs each seed in one thread.
+
+use std::cell::Cell;
 
 macro_rules! bugs {
     ($($variant:ident $name:literal $description:literal,)*) => {
@@ -223,55 +227,77 @@ bugs! {
 /// Plants a bug: the only form that a bug has in the code of the product.
 ///
 /// It is a statement of its own, so a reader can skip it: without its `plant!` statements, a function is the correct one. A bug either
-/// replaces the value of a variable, or does something wrong:
+/// replaces the value of a variable, or does something wrong, always or under a condition:
 ///
 /// ```text
 /// let of_this_term = self.log.term_at(reached) == Some(self.term);
-/// plant!(self.config.planted, OlderTermByCount, let of_this_term = true);
+/// plant!(OlderTermByCount, let of_this_term = true);
 ///
-/// plant!(self.config.planted, VoteNotPersisted, return self.send(candidate, vote));
+/// plant!(VoteNotPersisted, return self.send(candidate, vote));
+/// plant!(WaitsInsteadOfCopying if commit > view.last_persisted(), return false);
 /// ```
 #[macro_export]
 macro_rules! plant {
-    ($planted:expr, $bug:ident, let $name:ident = $wrong:expr) => {
-        let $name = if $planted.has($crate::Bug::$bug) {
+    ($bug:ident, let $name:ident = $wrong:expr) => {
+        let $name = if $crate::Bug::$bug.is_planted() {
             $wrong
         } else {
             $name
         };
     };
-    ($planted:expr, $bug:ident, $wrong:expr) => {
-        if $planted.has($crate::Bug::$bug) {
+    ($bug:ident if let $pattern:pat = $value:expr, $wrong:expr) => {
+        if $crate::Bug::$bug.is_planted()
+            && let $pattern = $value
+        {
+            $wrong;
+        }
+    };
+    ($bug:ident $(if $condition:expr)?, $wrong:expr) => {
+        if $crate::Bug::$bug.is_planted() $(&& $condition)? {
             $wrong;
         }
     };
 }
 
-/// The planted bug of a part of the system, if any.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Planted {
-    #[cfg(feature = "planted-bugs")]
-    bug: Option<Bug>,
+thread_local! {
+    static PLANTED_BUG: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-impl Planted {
-    /// Plants that bug.
-    #[cfg(feature = "planted-bugs")]
-    pub const fn with(bug: Bug) -> Self {
-        Self { bug: Some(bug) }
+/// The bug that is planted in this thread.
+#[inline]
+pub fn planted_bug() -> Option<Bug> {
+    if cfg!(feature = "planted-bugs") {
+        PLANTED_BUG.get()
+    } else {
+        None
     }
+}
 
-    /// Whether that bug is planted.
-    #[cfg(feature = "planted-bugs")]
-    pub fn has(self, bug: Bug) -> bool {
-        self.bug == Some(bug)
-    }
-
-    /// Whether that bug is planted: never.
-    #[cfg(not(feature = "planted-bugs"))]
+impl Bug {
+    /// Whether this bug is planted in this thread.
     #[inline]
-    pub const fn has(self, _: Bug) -> bool {
-        false
+    pub fn is_planted(self) -> bool {
+        cfg!(feature = "planted-bugs") && planted_bug() == Some(self)
+    }
+}
+
+/// Calls `run` with `bug` as the only bug of this thread. The previous bug returns afterwards, also after a panic.
+pub fn with_bug<T>(bug: Option<Bug>, run: impl FnOnce() -> T) -> T {
+    let _previous = PreviousBugGuard(PLANTED_BUG.replace(bug));
+    run()
+}
+
+/// Calls `run` without this thread's bug, for a checker that relies on code of the product.
+pub fn without_bug<T>(run: impl FnOnce() -> T) -> T {
+    with_bug(None, run)
+}
+
+/// Plants the previous bug of the thread again when it is dropped.
+struct PreviousBugGuard(Option<Bug>);
+
+impl Drop for PreviousBugGuard {
+    fn drop(&mut self) {
+        PLANTED_BUG.set(self.0);
     }
 }
 
@@ -279,11 +305,30 @@ impl Planted {
 mod tests {
     use super::*;
 
+    const BUG: Option<Bug> = Some(Bug::NotUpToDate);
+
     #[test]
-    fn no_bug_is_planted_by_default() {
-        assert!(Bug::ALL.iter().all(|&bug| !Planted::default().has(bug)));
-        #[cfg(not(feature = "planted-bugs"))]
-        assert_eq!(size_of::<Planted>(), 0, "Planted has no field");
+    fn bug_takes_effect_only_with_the_feature() {
+        let is_wrong = || {
+            plant!(NotUpToDate, return true);
+            false
+        };
+        assert_eq!(with_bug(BUG, is_wrong), cfg!(feature = "planted-bugs"));
+        assert!(!with_bug(Some(Bug::VoteNotPersisted), is_wrong));
+        assert!(!is_wrong());
+    }
+
+    #[test]
+    fn bug_is_limited_to_its_call_and_thread() {
+        let current = || PLANTED_BUG.get();
+        with_bug(BUG, || {
+            assert_eq!(std::thread::spawn(current).join().unwrap(), None);
+            assert_eq!(without_bug(current), None);
+            assert_eq!(current(), BUG);
+        });
+        let outcome = std::panic::catch_unwind(|| with_bug(BUG, || panic!("an invariant is violated")));
+        assert!(outcome.is_err());
+        assert_eq!(current(), None);
     }
 
     #[test]

@@ -13,7 +13,6 @@ use raftlog_access::{AccessFiles, AccessGuard};
 use raftlog_http_api::HttpApi;
 use raftlog_net::listener;
 use raftlog_net::listener::{BoundedListener, ConnectionLimiter};
-use raftlog_planted::Planted;
 use raftlog_process::clock;
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
@@ -222,7 +221,6 @@ async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(NodeCore, FileDi
             lease_reads: config.lease_reads,
             limits: NodeLimits::default(),
             supports: config.supports,
-            planted: Planted::default(),
             feature_level_delay: config.feature_level_delay,
             bootstrap_wait: BOOTSTRAP_WAIT,
             retain_all: false,

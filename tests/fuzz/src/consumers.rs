@@ -15,7 +15,6 @@ use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
     ConsumerReadRequest, ConsumerReadResult, Request, Response, stored,
 };
-use raftlog_planted::Planted;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, ToReplicator};
@@ -75,7 +74,7 @@ pub fn consumers(data: &[u8]) {
 /// Returns the last table.
 pub(crate) fn run(data: &[u8]) -> ReplicatedTable {
     let mut fixture = ConsumerFuzzHarness {
-        core: ConsumerCore::new(LIMITS, Planted::default(), 1),
+        core: ConsumerCore::new(LIMITS, 1),
         now: MonotonicTime(1),
         log: Vec::new(),
         first: OperationIndex(1),

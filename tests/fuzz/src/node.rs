@@ -16,7 +16,6 @@ use raftlog_core::{
     ProposalBatch, ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineQuery,
     SubjectLookupId, SubjectLookupResponse, ToReplicator,
 };
-use raftlog_planted::Planted;
 use raftlog_proto::v1;
 use raftlog_raft::RaftRole;
 use raftlog_raft::feature::FeatureLevelRange;
@@ -201,7 +200,6 @@ fn config(retain_all: bool) -> NodeConfig {
             subjects_max: 2,
             ..NodeLimits::default()
         },
-        planted: Planted::default(),
     }
 }
 

@@ -3,6 +3,7 @@
 use raftlog_application::entry::LogEntry;
 use raftlog_core::{HistoryStart, NodeConfig, NodeCore};
 use raftlog_history::LogConfig;
+use raftlog_planted::without_bug;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
@@ -48,14 +49,14 @@ impl DurableLog {
             retain_all: true,
             ..LogConfig::new(node)
         };
-        let (_, mut log, state) = raftlog_history::open(&config, disk, random)?;
+        let (_, mut log, state) = without_bug(|| raftlog_history::open(&config, disk, random))?;
         let mut found = Self {
             after: state.base.index,
             operations: Vec::new(),
         };
         while found.last() < state.commit.index {
             let next = found.last() + 1;
-            let operations = log.read_blocking(disk, next)?;
+            let operations = without_bug(|| log.read_blocking(disk, next))?;
             anyhow::ensure!(
                 !operations.is_empty(),
                 "the replicator lacks its operation {next}"
@@ -90,13 +91,17 @@ impl DurableNode {
         };
         let start = raft.history_start();
         let mut entries = Vec::<LogEntry>::new();
-        Wal::open(disk, WalOptions::new(node.member_id().get()), &mut |visit| {
-            match visit {
-                WalReplayItem::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
-                WalReplayItem::Record(entry) => entries.push(entry),
-                WalReplayItem::State(_) => {}
-            }
-            Ok(())
+        without_bug(|| {
+            Wal::open(disk, WalOptions::new(node.member_id().get()), &mut |visit| {
+                match visit {
+                    WalReplayItem::Truncate(from) => {
+                        entries.retain(|entry: &LogEntry| entry.log_index < from);
+                    }
+                    WalReplayItem::Record(entry) => entries.push(entry),
+                    WalReplayItem::State(_) => {}
+                }
+                Ok(())
+            })
         })?;
         let mut log = DurableLog {
             after: start.operation_index,

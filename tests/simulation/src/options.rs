@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raftlog_application::session::SESSIONS_MAX;
 use raftlog_core::NodeLimits;
-use raftlog_planted::Planted;
+use raftlog_planted::Bug;
 use raftlog_raft::ids::NodeNumber;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -130,8 +130,8 @@ pub struct SimOptions {
     pub erases: bool,
     /// The mean time between occurrences of each fault.
     pub faults: BTreeMap<SimFault, Duration>,
-    /// A planted bug that the simulation has to find.
-    pub planted: Planted,
+    /// A bug that [`run_seed`](crate::run_seed) plants, and has to find.
+    pub planted: Option<Bug>,
     /// Whether the trace lines include the messages between nodes.
     pub prints_messages: bool,
 }
@@ -233,7 +233,7 @@ impl SimOptions {
             consumers: false,
             erases: false,
             faults: BTreeMap::new(),
-            planted: Planted::default(),
+            planted: None,
             prints_messages: false,
         };
         if options.bounds.append_bytes_max == 1 {

@@ -1,6 +1,6 @@
 //! Changes to the options that a seed draws.
 
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::Bug;
 
 use crate::options::SimOptions;
 use crate::seed::run_seed;
@@ -10,7 +10,6 @@ use crate::seed::run_seed;
 pub struct SimOverrides {
     without: Vec<&'static str>,
     bug: Option<Bug>,
-    planted: Planted,
     only_erasures: bool,
 }
 
@@ -39,7 +38,6 @@ impl SimOverrides {
     #[cfg(feature = "planted-bugs")]
     pub fn plant(&mut self, bug: Bug) -> Result<(), String> {
         self.bug = Some(bug);
-        self.planted = Planted::with(bug);
         Ok(())
     }
 
@@ -58,7 +56,7 @@ impl SimOverrides {
         for part in &self.without {
             options.disable_fault(part);
         }
-        options.planted = self.planted;
+        options.planted = self.bug;
         if self.only_erasures {
             options.erasing()
         } else {

@@ -4,6 +4,8 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use raftlog_planted::with_bug;
+
 use crate::cluster::{SimCluster, SimRunOutcome};
 use crate::consumers::{run_consumers, run_managed_consumers};
 use crate::delivery::run_delivery;
@@ -24,10 +26,10 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
         if options.erases {
             return Ok(run_cluster(options));
         }
-        run_delivery(options.seed, options.planted, prints_story)?;
-        run_consumers(options.seed, options.planted, prints_story)?;
+        run_delivery(options.seed, prints_story)?;
+        run_consumers(options.seed, prints_story)?;
         if options.seed.is_multiple_of(2) {
-            run_managed_consumers(options.seed, options.planted, prints_story)?;
+            run_managed_consumers(options.seed, prints_story)?;
         }
         let mut outcome = run_cluster(options);
         for options in [
@@ -48,7 +50,8 @@ pub fn run_seed(options: &SimOptions, prints_story: bool) -> Result<SimRunOutcom
         }
         Ok(outcome)
     };
-    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| InvariantViolation {
+    let result = with_bug(options.planted, || catch_unwind(AssertUnwindSafe(run)));
+    result.map_err(|panic| InvariantViolation {
         invariant: "no panic",
         what: panic_message(&*panic),
     })?

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raftlog_core::NodeLimits;
-use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
 use simulation::coverage::{CoveragePoint, SimCoverage};
 use simulation::{
@@ -84,7 +83,7 @@ fn delivery_keeps_its_rules_under_faults() {
     let full_disk_at_the_last_skip = 93_445_046;
     let skip_without_space_to_park = 832;
     for seed in (0..40).chain([full_disk_at_the_last_skip, skip_without_space_to_park]) {
-        if let Err(violation) = run_delivery(seed, Planted::default(), true) {
+        if let Err(violation) = run_delivery(seed, true) {
             panic!("seed {seed} violates {violation}");
         }
     }
@@ -105,7 +104,7 @@ fn core_of_consumers_keeps_its_rules_under_faults() {
         if seed >= 40 && unseen_of_workers(&coverage).is_empty() {
             break;
         }
-        let result = run_consumers(seed, Planted::default(), true);
+        let result = run_consumers(seed, true);
         coverage.add(&result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}")));
     }
     let needs_cluster = [
@@ -128,7 +127,7 @@ fn delays_pauses_and_redeliveries_keep_their_rules_under_faults() {
         if seed >= 40 && unseen.is_empty() {
             break;
         }
-        let result = run_managed_consumers(seed, Planted::default(), true);
+        let result = run_managed_consumers(seed, true);
         let coverage = result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}"));
         unseen.retain(|&seen| coverage.of(seen) == 0);
     }

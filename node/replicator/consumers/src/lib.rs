@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use raftlog_application::codec::LogDecodeError;
 use raftlog_application::table::ReplicatedTable;
-use raftlog_planted::{Planted, plant};
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
 use raftlog_time::MonotonicTime;
@@ -97,7 +97,6 @@ impl Default for ConsumerLimits {
 #[derive(Debug)]
 struct ConsumerContext {
     limits: ConsumerLimits,
-    planted: Planted,
     random: ChaCha8Rng,
     last_generation: u64,
     /// The last committed `$erase` operation, or 0.
@@ -122,7 +121,7 @@ impl ConsumerContext {
 
     fn token_prefix(&mut self) -> u64 {
         let prefix = self.random.random();
-        plant!(self.planted, TokensRepeat, let prefix = 0);
+        plant!(TokensRepeat, let prefix = 0);
         prefix
     }
 
@@ -144,10 +143,9 @@ pub struct ConsumerCore {
 
 impl ConsumerCore {
     /// `seed` has to differ between processes, because tokens derive from it.
-    pub fn new(limits: ConsumerLimits, planted: Planted, seed: u64) -> Self {
+    pub fn new(limits: ConsumerLimits, seed: u64) -> Self {
         let context = ConsumerContext {
             limits,
-            planted,
             random: ChaCha8Rng::seed_from_u64(seed),
             last_generation: 0,
             last_erasure: OperationIndex(0),

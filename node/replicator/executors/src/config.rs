@@ -1,7 +1,6 @@
 //! The settings that say which replicators execute, and how many operations an executor gets at a time.
 
 use clap::ValueEnum;
-use raftlog_planted::Planted;
 use raftlog_raft::ids::NodeNumber;
 
 use crate::snapshot_header::ExecutorKind;
@@ -39,8 +38,6 @@ pub struct ExecutionConfig {
     pub executing_bytes_max: usize,
     /// The limit for the number of outstanding operations. It applies in the same way as `executing_bytes_max`.
     pub executing_operations_max: usize,
-    /// Bugs that tests of the simulator plant.
-    pub planted: Planted,
 }
 
 impl ExecutionConfig {
@@ -53,7 +50,6 @@ impl ExecutionConfig {
             parks: false,
             executing_bytes_max: RUNS_AT_EXECUTOR * RUN_BYTES_MAX,
             executing_operations_max: RUNS_AT_EXECUTOR * RUN_OPERATIONS_MAX,
-            planted: Planted::default(),
         }
     }
 

@@ -3,7 +3,6 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use raftlog_planted::Planted;
 use raftlog_raft::ids::NodeNumber;
 
 use crate::log::retention::RetentionLimits;
@@ -44,8 +43,6 @@ pub struct LogConfig {
     pub scrub_interval: Duration,
     /// An audit of erasures collects no more once it has this many subjects, prefixes and indexes in memory.
     pub audit_selectors_max: usize,
-    /// Bugs that tests of the simulator plant.
-    pub planted: Planted,
 }
 
 impl LogConfig {
@@ -66,7 +63,6 @@ impl LogConfig {
             chunk_operations: NonZeroU64::MAX,
             scrub_interval: Duration::from_hours(24),
             audit_selectors_max: 100_000,
-            planted: Planted::default(),
         }
     }
 }

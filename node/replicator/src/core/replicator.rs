@@ -11,7 +11,6 @@ use raftlog_executors::{
 use raftlog_history::{
     DiskReadPurpose, LogEvent, LogNotice, NodePairing, ReplicatorDurableState, ReplicatorLog, STORE_IDENTITY,
 };
-use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{
@@ -382,7 +381,7 @@ impl ReplicatorCore {
     /// it changes any state.
     fn assert_invariants(&self) {
         // A fatal error may leave a message half applied. Planted bugs test the simulator's own checks.
-        if self.phase == ReplicatorPhase::Ended || self.config.log.planted != Planted::default() {
+        if self.phase == ReplicatorPhase::Ended || raftlog_planted::planted_bug().is_some() {
             return;
         }
         self.log.assert_invariants();
@@ -495,7 +494,7 @@ impl ReplicatorCore {
             commit: self.log.commit(),
             seals_history: self.log.durable_state().sealed.is_some(),
         };
-        if let Some(quarantine) = admission.quarantine(hello, &self.config) {
+        if let Some(quarantine) = admission.quarantine(hello) {
             return self.end(quarantine);
         }
         if self.phase == ReplicatorPhase::Stopping {

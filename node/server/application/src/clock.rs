@@ -243,10 +243,9 @@ impl ClusterClocks {
         let Some(medians) = self.in_term.medians else {
             return last;
         };
-        let planted = log.state().planted;
-        plant!(planted, TimeGoesBack, return medians.lower.at(now));
-        plant!(planted, JumpFollowed, return medians.lower.at(now).max(last));
-        plant!(planted, OwnClockTrusted, return medians.lower.at(now).max(last));
+        plant!(TimeGoesBack, return medians.lower.at(now));
+        plant!(JumpFollowed, return medians.lower.at(now).max(last));
+        plant!(OwnClockTrusted, return medians.lower.at(now).max(last));
         self.log_clock(now, medians).at(now)
     }
 
@@ -268,7 +267,7 @@ impl ClusterClocks {
     fn medians(&self, leader: MemberId, log: &ReplicaLog) -> Option<QuorumClockMedians> {
         let own = self.own;
         let clock_of = |id| {
-            plant!(log.state().planted, OwnClockTrusted, return own);
+            plant!(OwnClockTrusted, return own);
             if id == leader {
                 own
             } else {

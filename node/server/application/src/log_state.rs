@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use raftlog_planted::{Planted, plant};
+use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::log::{LogBase, RaftLogState};
@@ -32,7 +32,6 @@ pub struct ReplicaLogState {
     sessions_evicted: u64,
     /// Number of times that a session has forgotten responses for lack of memory.
     session_responses_forgotten: u64,
-    pub(crate) planted: Planted,
 }
 
 impl RaftLogState for ReplicaLogState {
@@ -49,21 +48,18 @@ impl RaftLogState for ReplicaLogState {
 
     fn successor(&self, mut replicated: ReplicatedState) -> Self {
         plant!(
-            self.planted,
             SessionsNotTakenOver,
             replicated.sessions.clone_from(&self.replicated.sessions)
         );
         Self {
             sessions_evicted: self.sessions_evicted,
             session_responses_forgotten: self.session_responses_forgotten,
-            planted: self.planted,
             ..Self::new(replicated)
         }
     }
 
     /// Resets the counters, so that they leave out the entries that were read from disk.
-    fn start(&mut self, planted: Planted) {
-        self.planted = planted;
+    fn start(&mut self) {
         self.sessions_evicted = 0;
         self.session_responses_forgotten = 0;
     }
@@ -74,11 +70,7 @@ impl RaftLogState for ReplicaLogState {
 
     fn check(&self, entry: &LogEntry) -> Result<(), EntryValidationError> {
         let checked = self.replicated.check(entry);
-        plant!(self.planted, TimeGoesBack, {
-            if matches!(checked, Err(EntryValidationError::Time(_))) {
-                return Ok(());
-            }
-        });
+        plant!(TimeGoesBack if matches!(checked, Err(EntryValidationError::Time(_))), return Ok(()));
         checked
     }
 
@@ -104,17 +96,12 @@ impl RaftLogState for ReplicaLogState {
             .undo
             .pop_back()
             .expect("every uncommitted entry has an undo record");
-        plant!(self.planted, SessionsNotRewound, undo.session = None);
-        plant!(self.planted, KeysNotRewound, undo.keys = None);
-        plant!(self.planted, TableNotRewound, undo.table = None);
-        plant!(self.planted, ConfigurationNotRewound, undo.configuration = None);
+        plant!(SessionsNotRewound, undo.session = None);
+        plant!(KeysNotRewound, undo.keys = None);
+        plant!(TableNotRewound, undo.table = None);
+        plant!(ConfigurationNotRewound, undo.configuration = None);
+        plant!(OutputsNotRewound, undo.outputs = self.replicated.outputs);
         plant!(
-            self.planted,
-            OutputsNotRewound,
-            undo.outputs = self.replicated.outputs
-        );
-        plant!(
-            self.planted,
             LevelNotRewound,
             undo.feature_level = self.replicated.feature_level
         );

@@ -39,7 +39,6 @@ impl NodeCore {
             limits: config.limits,
             supports: config.supports,
             retain_all: Some(config.retain_all),
-            planted: config.planted,
         };
         let (store, recovered) = recovery::recover(disk, &identity, settings, &log_budget)?;
         let node = config.node;
@@ -78,7 +77,7 @@ impl NodeCore {
 }
 
 fn new_identity(config: &NodeConfig, random: &mut ChaCha8Rng) -> DataDirectoryIdentity {
-    plant!(config.planted, LostDiskSameVoter, {
+    plant!(LostDiskSameVoter, {
         let member = MemberId::new(u64::from(config.node) << 32).expect("nodes are numbered from 1");
         return DataDirectoryIdentity::new(ServerBinaryKind::Node, config.node, member);
     });
@@ -133,7 +132,6 @@ pub(super) fn start_member(
             origin,
             base_replicated_state,
             base,
-            config.planted,
         ),
     };
     ClusterMember::new(raft, parts)
@@ -189,7 +187,6 @@ fn raft_config(
         in_flight_bytes_max: log_budget.in_flight_bytes_max(in_flight_bytes_max),
         uncommitted_bytes_max: log_budget.in_flight_bytes_max(uncommitted_bytes_max.min(reserved_bytes)),
         reserved_bytes: Some(reserved_bytes),
-        planted: config.planted,
         ..raftlog_raft::RaftConfig::new(id)
     }
 }

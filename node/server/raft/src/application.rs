@@ -42,13 +42,8 @@ pub trait RaftApplication: Debug + Sized {
         effects: &mut Vec<RaftEffectOf<Self>>,
     );
 
-    /// This member no longer leads, for that reason. Its uncommitted entries may still be committed.
-    fn stepped_down(
-        &mut self,
-        why: &'static str,
-        log: &RaftLog<Self::State>,
-        effects: &mut Vec<RaftEffectOf<Self>>,
-    );
+    /// This member no longer leads. Its uncommitted entries may still be committed.
+    fn stepped_down(&mut self, effects: &mut Vec<RaftEffectOf<Self>>);
 
     /// A valid message has arrived. `term` and `leader` are those of this member before it handles the message.
     fn received(

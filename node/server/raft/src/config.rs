@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use raftlog_planted::Planted;
-
 use crate::feature::FeatureLevelRange;
 use crate::ids::{MemberId, NodeNumber};
 
@@ -62,8 +60,6 @@ pub struct RaftConfig {
     pub bootstrap_wait: Duration,
     /// The log on disk keeps the entries that a snapshot covers, and no snapshot replaces it.
     pub retain_all: bool,
-    /// A planted bug, in tests of the simulator.
-    pub planted: Planted,
 }
 
 impl RaftConfig {
@@ -87,7 +83,6 @@ impl RaftConfig {
             feature_level_delay: Duration::from_mins(10),
             bootstrap_wait: Duration::from_secs(3),
             retain_all: false,
-            planted: Planted::default(),
         }
     }
 

@@ -107,7 +107,7 @@ impl SimCluster {
         });
         let verdict = self.calls.ended(data, may_be_sent);
         self.record_check(verdict);
-        if call.sequence.is_some() && self.options.planted.has(Bug::ResentAfterGivingUp) {
+        if call.sequence.is_some() && Bug::ResentAfterGivingUp.is_planted() {
             self.callers.calls.insert(
                 data.clone(),
                 SharedClientCall {
@@ -121,7 +121,7 @@ impl SimCluster {
     }
 
     fn retry_call(&mut self, data: Bytes, sequence: u64, deadline: MonotonicTime) {
-        if self.options.planted.has(Bug::RepeatedUnderNewSequence) {
+        if Bug::RepeatedUnderNewSequence.is_planted() {
             self.callers.end(&data);
             self.callers.enqueue(data, deadline);
             return self.send_shared_message();
@@ -131,7 +131,7 @@ impl SimCluster {
     }
 
     fn send_shared_message(&mut self) {
-        let checks_callers = !self.options.planted.has(Bug::SentAfterGivingUp);
+        let checks_callers = !Bug::SentAfterGivingUp.is_planted();
         let SimSharedClient {
             queue,
             sequences,

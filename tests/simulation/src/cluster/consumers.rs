@@ -96,7 +96,7 @@ impl SimCluster {
                 number,
                 (
                     pod.replicator_incarnation,
-                    CheckedConsumerCore::new(*limits, self.options.planted, world),
+                    CheckedConsumerCore::new(*limits, world),
                 ),
             );
         }

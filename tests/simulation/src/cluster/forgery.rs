@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::entry::{ChainedHashes, LogEntry, Payload, SubmissionOperations, running_hash};
+use raftlog_planted::without_bug;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::simulated::MemoryDisk;
@@ -135,13 +136,15 @@ fn read(disk: &mut MemoryDisk) -> Option<(Vec<LogEntry>, Bytes)> {
     let options = WalOptions::new(identity.log_owner().get());
     let mut entries = Vec::<LogEntry>::new();
     let mut state = Bytes::new();
-    let opened = Wal::open(disk, options, &mut |visit| {
-        match visit {
-            WalReplayItem::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
-            WalReplayItem::Record(entry) => entries.push(entry),
-            WalReplayItem::State(last) => state = last,
-        }
-        Ok(())
+    let opened = without_bug(|| {
+        Wal::open(disk, options, &mut |visit| {
+            match visit {
+                WalReplayItem::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
+                WalReplayItem::Record(entry) => entries.push(entry),
+                WalReplayItem::State(last) => state = last,
+            }
+            Ok(())
+        })
     });
     let (_, recovery) = opened.ok()?;
     (!recovery.suspect_tail).then_some((entries, state))
@@ -194,7 +197,8 @@ fn write(disk: &mut MemoryDisk, entries: Vec<LogEntry>, state: Bytes) {
         }
     }
     let options = WalOptions::new(identity.log_owner().get());
-    let (mut wal, _) = Wal::open(disk, options, &mut |_| Ok(())).expect("a new log can be created");
+    let created = without_bug(|| Wal::open(disk, options, &mut |_| Ok(())));
+    let (mut wal, _) = created.expect("a new log can be created");
     wal.append(WalAppend {
         truncate_from: None,
         records: entries,

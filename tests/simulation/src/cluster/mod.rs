@@ -235,7 +235,7 @@ impl SimCluster {
             let shown = MonotonicTime(cluster.random.random_range(1..10_000_000_000));
             let clock = SimClock::new(cluster.now, shown, cluster.any_rate());
             let mut pod = SimPod::new(clock, cluster.options.volume_bytes);
-            if cluster.options.planted.has(Bug::FsyncSkipped) {
+            if Bug::FsyncSkipped.is_planted() {
                 pod.node_disk.content.skip_fsync();
             }
             if cluster.options.faults.contains_key(&SimFault::Upgrade) {

@@ -157,7 +157,6 @@ impl SimCluster {
             lease_reads: self.options.lease_reads,
             supports: self.pods[&number].supports,
             limits: self.options.bounds,
-            planted: self.options.planted,
             feature_level_delay: self.options.feature_level_delay,
             bootstrap_wait: self.options.founding_wait,
             retain_all: self.pods[&number].retaining.contains(&PodProcessKind::Node),
@@ -219,7 +218,6 @@ impl SimCluster {
 
     pub(super) fn replicator_config(&self, number: NodeNumber) -> ReplicatorCoreConfig {
         let bytes_max = self.options.replicator_bytes_max;
-        let planted = self.options.planted;
         // Little is kept for clients, so that logs are compacted.
         let (trailing_bytes, segment_bytes) = match self.options.history {
             SimRetentionMode::Short => (Some(0), Some(SHORT_SEGMENT_BYTES)),
@@ -248,7 +246,6 @@ impl SimCluster {
             log: LogConfig {
                 cache_bytes: bytes_max / 2,
                 unpersisted_bytes_max: bytes_max,
-                planted,
                 trailing_bytes,
                 segment_bytes,
                 chunk_operations,
@@ -259,7 +256,6 @@ impl SimCluster {
             },
             execution: ExecutionConfig {
                 execute_on,
-                planted,
                 executor,
                 executing_operations_max,
                 parks,

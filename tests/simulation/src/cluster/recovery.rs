@@ -7,6 +7,7 @@ use anyhow::{bail, ensure};
 use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorEvent};
 use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{ForkExecutionPolicy, HistoryForkPoint, keep_shared};
+use raftlog_planted::without_bug;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
@@ -83,7 +84,9 @@ impl SimCluster {
             // The replicator was emptied since, for a new member or for an accepted loss.
             return Ok(());
         }
-        let voter = OfflineMember::open(&mut node_disk)?.force_new_cluster(&mut node_disk, &mut random)?;
+        let voter = without_bug(|| {
+            OfflineMember::open(&mut node_disk)?.force_new_cluster(&mut node_disk, &mut random)
+        })?;
         let node_config = NodeConfig {
             supports: FeatureLevelRange::default(),
             ..self.node_config(number)
@@ -354,8 +357,9 @@ impl SimRecoveredMember {
             } else {
                 ForkExecutionPolicy::Kept
             };
-            let mut keep =
-                |new: &mut MemoryDisk| keep_shared(&mut old, new, fork, executions, &mut |_| false);
+            let mut keep = |new: &mut MemoryDisk| {
+                without_bug(|| keep_shared(&mut old, new, fork, executions, &mut |_| false))
+            };
             self.replicator_disk
                 .limit_to(1 << self.random.random_range(8..24));
             let _interrupted = keep(&mut self.replicator_disk);

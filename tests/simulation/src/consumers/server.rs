@@ -11,7 +11,6 @@ use raftlog_consumers::{
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ConsumerRejection, Request, Response,
     start_of, weight,
 };
-use raftlog_planted::Planted;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
@@ -97,9 +96,9 @@ pub(crate) struct CheckedConsumerCore {
 }
 
 impl CheckedConsumerCore {
-    pub(crate) fn new(limits: ConsumerLimits, planted: Planted, world: &mut ConsumerSimWorld) -> Self {
+    pub(crate) fn new(limits: ConsumerLimits, world: &mut ConsumerSimWorld) -> Self {
         Self {
-            core: ConsumerCore::new(limits, planted, world.clients.random.random()),
+            core: ConsumerCore::new(limits, world.clients.random.random()),
             limits,
             loaded: ReplicatedTable::default(),
             epoch: ConsumerEpochModel::default(),

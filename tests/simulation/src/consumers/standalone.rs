@@ -12,7 +12,6 @@ use raftlog_application::table::ReplicatedTableDelta;
 use raftlog_consumers::{
     ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
 };
-use raftlog_planted::Planted;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
@@ -62,31 +61,22 @@ impl ClientCallRate {
 }
 
 /// Runs the scenario of a seed. If it fails, prints its events if `prints_trace`.
-pub fn run_consumers(
-    seed: u64,
-    planted: Planted,
-    prints_story: bool,
-) -> Result<SimCoverage, InvariantViolation> {
-    run_scenario(seed, ConsumerSimScenario::Plain, planted, prints_story)
+pub fn run_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, InvariantViolation> {
+    run_scenario(seed, ConsumerSimScenario::Plain, prints_story)
 }
 
 /// Like [`run_consumers`], with delays, pauses, redeliveries and queries about subjects.
-pub fn run_managed_consumers(
-    seed: u64,
-    planted: Planted,
-    prints_story: bool,
-) -> Result<SimCoverage, InvariantViolation> {
-    run_scenario(seed, ConsumerSimScenario::Managed, planted, prints_story)
+pub fn run_managed_consumers(seed: u64, prints_story: bool) -> Result<SimCoverage, InvariantViolation> {
+    run_scenario(seed, ConsumerSimScenario::Managed, prints_story)
 }
 
 fn run_scenario(
     seed: u64,
     scenario: ConsumerSimScenario,
-    planted: Planted,
     prints_story: bool,
 ) -> Result<SimCoverage, InvariantViolation> {
     let run = |prints_story| {
-        let mut run = ConsumerSimRun::new(seed, scenario, planted);
+        let mut run = ConsumerSimRun::new(seed, scenario);
         run.world.prints_trace = prints_story;
         run.run().map_err(|InvariantViolation { invariant, what }| {
             let what = format!(
@@ -123,7 +113,6 @@ struct ConsumerSimRun {
     world: ConsumerSimWorld,
     server: CheckedConsumerCore,
     limits: ConsumerLimits,
-    planted: Planted,
     subjects: u32,
     read_milliseconds_max: u64,
     fault_milliseconds_max: u64,
@@ -148,7 +137,7 @@ struct ConsumerSimRun {
 }
 
 impl ConsumerSimRun {
-    fn new(seed: u64, scenario: ConsumerSimScenario, planted: Planted) -> Self {
+    fn new(seed: u64, scenario: ConsumerSimScenario) -> Self {
         let mut world = ConsumerSimWorld::new(ChaCha8Rng::seed_from_u64(seed), ["s0", "s2", "s1"]);
         world.clients.scenario = scenario;
         let limits = ConsumerLimits {
@@ -158,9 +147,8 @@ impl ConsumerSimRun {
         let has_service = !world.clients.goes_wrong(4);
         world.service = has_service.then(|| SimWorkerService::new(&mut world.clients));
         let mut run = Self {
-            server: CheckedConsumerCore::new(limits, planted, &mut world),
+            server: CheckedConsumerCore::new(limits, &mut world),
             limits,
-            planted,
             subjects: world.clients.one_of(&[1, 4, 20, 20]),
             read_milliseconds_max: world.clients.one_of(&[0, 20, 20, 1_500]),
             // A queue becomes a suspect only if a leader stays for several timeouts of leases.
@@ -522,7 +510,7 @@ impl ConsumerSimRun {
         if self.is_stopping || self.world.clients.goes_wrong(2) {
             self.is_stopping = false;
             self.process += 1;
-            self.server = CheckedConsumerCore::new(self.limits, self.planted, &mut self.world);
+            self.server = CheckedConsumerCore::new(self.limits, &mut self.world);
         }
         self.control(ConsumersControl::End)
     }

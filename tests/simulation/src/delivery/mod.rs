@@ -16,7 +16,6 @@ use raftlog_executors::scheduler::{
     DeliveryScheduler, ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection, SchedulerEffect,
     SchedulerEvent, SchedulerTakeover,
 };
-use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
@@ -35,11 +34,11 @@ const REPAIR: MonotonicTime = MonotonicTime(240_000_000);
 const END: MonotonicTime = MonotonicTime(300_000_000);
 
 /// Runs the scenarios of a seed, and prints the events of one that fails if `prints_trace`.
-pub fn run_delivery(seed: u64, planted: Planted, prints_story: bool) -> InvariantResult {
+pub fn run_delivery(seed: u64, prints_story: bool) -> InvariantResult {
     let run = |stream, prints_story| {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         random.set_stream(stream);
-        let scenario = DeliverySimScenario::draw(&mut random, planted);
+        let scenario = DeliverySimScenario::draw(&mut random);
         let mut run = DeliverySimRun::new(&scenario, random, prints_story);
         run.run().map_err(|InvariantViolation { invariant, what }| {
             let what = format!(

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
 use raftlog_executors::scheduler::{BatchLimit, ExecutorRetryPolicy, OnFailure, SchedulerConfig};
-use raftlog_planted::Planted;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
@@ -48,7 +47,7 @@ fn one_of<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
 }
 
 impl DeliverySimScenario {
-    pub(super) fn draw(random: &mut ChaCha8Rng, planted: Planted) -> Self {
+    pub(super) fn draw(random: &mut ChaCha8Rng) -> Self {
         use OnFailure::{Park, Skip, Stop};
         let defaults = SchedulerConfig::new(ExecutorRetryPolicy {
             wait_first: Duration::from_millis(50),
@@ -64,7 +63,6 @@ impl DeliverySimScenario {
             parked_bytes_max: one_of(random, &[3_000, 1 << 20, 1 << 20, 1 << 20, 1 << 20]),
             window: one_of(random, &[4, 16, 1_000]),
             window_bytes: one_of(random, &[3_000, 1 << 20]),
-            planted,
             ..defaults
         };
         let has_poison = random.random_bool(0.7);

@@ -187,17 +187,11 @@ impl Consumer {
                 queue.state = ready;
                 record_blocking_error(queue, &ack.error);
             }
-            let needs_reading_again = has_operations || has_failed;
-            if needs_reading_again {
+            if has_operations || has_failed {
                 queue.rewind();
+            } else {
+                plant!(QueueClosedEarly if queue.cached.is_empty(), queue.read_through = queue.last);
             }
-            plant!(
-                context.planted,
-                QueueClosedEarly,
-                if !needs_reading_again && queue.cached.is_empty() {
-                    queue.read_through = queue.last;
-                }
-            );
             queue.lease = None;
         });
     }
@@ -222,7 +216,7 @@ impl Consumer {
             let has_failed = queue.is_leased() && queue.has_leased_operations();
             queue.state = ready;
             if has_failed {
-                count_expiry(queue, context);
+                count_expiry(queue);
                 LEASE_EXPIRED_ERROR.clone_into(&mut queue.error);
                 await_retry(now, queue, None, settings, context);
             }
@@ -261,11 +255,11 @@ fn fail_as_reported(
 }
 
 /// Counts an expired lease as a failed attempt. Another operation may have killed a named worker, so only a suspect is blamed for that.
-fn count_expiry(queue: &mut OpenQueue, context: &ConsumerContext) {
+fn count_expiry(queue: &mut OpenQueue) {
     let is_named = |lease: &QueueLease| lease.grant.worker.is_named();
     let has_named_worker = queue.lease.as_ref().is_some_and(is_named);
     let is_at_fault = !has_named_worker || queue.is_suspect();
-    plant!(context.planted, EveryExpiryBlamed, let is_at_fault = true);
+    plant!(EveryExpiryBlamed, let is_at_fault = true);
     if !queue.fail() {
         return;
     }

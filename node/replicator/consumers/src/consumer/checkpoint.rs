@@ -110,11 +110,6 @@ impl Consumer {
         context: &ConsumerContext,
     ) -> Option<TableGroupChange> {
         let current = self.to_stored(context);
-        plant!(context.planted, ClosedQueueStaysStored, let current = {
-            let mut rows = self.stored.as_ref().map(|stored| stored.rows.clone()).unwrap_or_default();
-            rows.extend(current.rows);
-            StoredConsumer { rows, ..current }
-        });
         let differs = |stored: &StoredConsumer| {
             stored.rows != current.rows
                 || stored.settings != current.settings
@@ -158,13 +153,7 @@ impl Consumer {
             if queue.next > queue.last {
                 continue;
             }
-            plant!(
-                context.planted,
-                CheckpointPassesLeased,
-                if let OpenQueueState::Leased { .. } = queue.state {
-                    continue;
-                }
-            );
+            plant!(CheckpointPassesLeased if queue.is_leased(), continue);
             // `next` and `time` are lower bounds: they need not be the index and the time of an operation of this queue.
             let mut row = StoredQueueRow {
                 next: queue.next,

@@ -74,7 +74,7 @@ impl Consumer {
         self.read_ahead = ReadAheadBuffer::after(self.read_ahead.position());
         let mut given_up = 0;
         match self.settings.order {
-            DeliveryOrder::Subject => given_up = self.discard_queues_outside_filter(context),
+            DeliveryOrder::Subject => given_up = self.discard_queues_outside_filter(),
             DeliveryOrder::Log => self.reread_single_queue(now),
         }
         if !filter::covers(&self.settings.filter, &before.filter) {
@@ -86,7 +86,7 @@ impl Consumer {
     }
 
     /// Returns the number of discarded queues.
-    fn discard_queues_outside_filter(&mut self, context: &ConsumerContext) -> usize {
+    fn discard_queues_outside_filter(&mut self) -> usize {
         let mut given_up = 0;
         let position = self.read_ahead.position();
         for subject in self.queues.select(|_, _| true) {
@@ -104,7 +104,7 @@ impl Consumer {
                     return false;
                 }
                 given_up += usize::from(queue.next <= queue.last);
-                plant!(context.planted, UpdateEndsLease, return true);
+                plant!(UpdateEndsLease, return true);
                 queue.empty_lease();
                 queue.skip_through(queue.last);
                 !queue.is_leased()
@@ -192,7 +192,7 @@ impl Consumer {
         let selected = self.queues.select(waits);
         self.account_retries(now, context);
         for subject in &selected {
-            self.hold_queue(command, subject, context);
+            self.hold_queue(command, subject);
             self.queues.edit(subject, OpenQueue::clear_failures);
         }
         Ok(self.record_queue_command(now, &selected))
@@ -239,12 +239,12 @@ impl Consumer {
                 }
             }));
             let keeps_lease = queue.is_some_and(OpenQueue::is_leased) && !request.force;
-            plant!(context.planted, DropEndsLease, let keeps_lease = false);
+            plant!(DropEndsLease, let keeps_lease = false);
             if keeps_lease {
                 // The lease may end before the command is committed, and its queue cannot be both leased and held.
                 self.hold(command);
             } else {
-                self.hold_queue(command, subject, context);
+                self.hold_queue(command, subject);
             }
             if drops {
                 self.drop_next_operation(subject);
@@ -275,11 +275,11 @@ impl Consumer {
     }
 
     /// Holds a queue until the command is committed. A running lease ends, and its worker is [excluded](super::exclusions) from the queue.
-    fn hold_queue(&mut self, command: u64, subject: &Arc<str>, context: &ConsumerContext) {
+    fn hold_queue(&mut self, command: u64, subject: &Arc<str>) {
         self.queues.edit(subject, |queue| {
             let is_leased = queue.is_leased();
             let ended = queue.lease.take_if(|_| is_leased);
-            plant!(context.planted, HungWorkerNotBarred, let ended = None);
+            plant!(HungWorkerNotBarred, let ended = None);
             if let Some(lease) = ended {
                 self.exclusions.add(subject, &lease.grant);
             }

@@ -20,7 +20,7 @@ use crate::api::ConsumerRejection;
 use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use crate::stored::{PendingDelayReduction, PendingFilterUpdate};
 use crate::worker_name::WorkerName;
-use crate::{AT_ONCE, ConsumerContext, POSITION_INTERVAL, filter};
+use crate::{AT_ONCE, POSITION_INTERVAL, filter};
 
 /// A worker is **present** for this long after it was last seen. Workers that hold a pull or a lease are seen at each review, so this has
 /// to be longer than the time between two reviews.
@@ -46,11 +46,10 @@ impl Consumer {
         &self,
         worker: &WorkerName,
         declared: &Arc<ConsumerFilter>,
-        context: &ConsumerContext,
     ) -> Arc<ConsumerFilter> {
         // With the order `log`, an operation that no worker takes would block all later ones.
         let only_adds = worker.is_named() && self.settings.order == DeliveryOrder::Subject;
-        plant!(context.planted, UpdateReplacesFilter, let only_adds = false);
+        plant!(UpdateReplacesFilter, let only_adds = false);
         if !only_adds {
             return Arc::clone(declared);
         }
@@ -214,11 +213,10 @@ impl Consumer {
     pub(crate) fn settings_without_old_workers(
         &self,
         now: MonotonicTime,
-        context: &ConsumerContext,
     ) -> Option<ValidatedConsumerSettings> {
         // A new leader does not know which workers the leader before it has seen.
         let knows_workers = now >= self.served_since + ENTRY_GRACE_PERIOD;
-        plant!(context.planted, NewLeaderRemovesEntries, let knows_workers = true);
+        plant!(NewLeaderRemovesEntries, let knows_workers = true);
         if !knows_workers {
             return None;
         }

@@ -59,7 +59,7 @@ impl Consumer {
         let mut bytes = 0;
         let mut skipped = ReadyListCursors::default();
         let due_through = self.due_through(context);
-        plant!(context.planted, OpenQueueIgnoresDelay, let due_through = raftlog_time::UnixMicros(u64::MAX));
+        plant!(OpenQueueIgnoresDelay, let due_through = raftlog_time::UnixMicros(u64::MAX));
         let first_attempt = self.first_for(
             pull,
             QueueListKind::FirstAttempt,

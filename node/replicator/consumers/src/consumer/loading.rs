@@ -32,7 +32,7 @@ impl Consumer {
             consumer.load_queue(now, subject, row, context);
         }
         for (subject, lease) in &stored.leases {
-            plant!(context.planted, LeasesNotInherited, continue);
+            plant!(LeasesNotInherited, continue);
             consumer.inherit_lease(now, subject, lease);
             // The previous leader may have leased its operations before an erasure.
             if lease
@@ -82,7 +82,7 @@ impl Consumer {
             queue.expiries = wait.expiries;
             queue.long_wait_until = Some(wait.until);
             let left = context.log_clock.map(|clock| wait.until - clock.time_at(now));
-            plant!(context.planted, StoredWaitIgnored, let left = None);
+            plant!(StoredWaitIgnored, let left = None);
             queue.state = OpenQueueState::Waiting {
                 until: now + left.unwrap_or_default().min(WAIT_MAX),
             };

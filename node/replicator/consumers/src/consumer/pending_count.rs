@@ -226,7 +226,7 @@ impl Consumer {
         let in_queues = queues.map(|queue| queue.depth.count).sum();
         let after_position = all.match_count.saturating_sub(due.match_count);
         let scheduled = after_position.saturating_add_signed(in_queues).min(not_done);
-        plant!(context.planted, ScheduledCountsAsPending, let scheduled = 0);
+        plant!(ScheduledCountsAsPending, let scheduled = 0);
         Some(BacklogCounts {
             pending: not_done - scheduled,
             scheduled,

@@ -125,7 +125,7 @@ impl Consumer {
             self.end_abandoned_pulls(now, &worker, request, context);
         }
         let filter = filter.filter(|own| !filter::covers(own, &self.settings.filter));
-        plant!(context.planted, FilterOfWorkerIgnored, let filter = None);
+        plant!(FilterOfWorkerIgnored, let filter = None);
         self.pulls.push_back(WaitingPull {
             id,
             worker,
@@ -156,7 +156,7 @@ impl Consumer {
         context: &mut ConsumerContext,
     ) {
         let first = request.last_answered + 1;
-        plant!(context.planted, AnsweredPullAbandoned, let first = 1);
+        plant!(AnsweredPullAbandoned, let first = 1);
         let abandoned = first..request.number;
         if abandoned.is_empty() {
             return;

@@ -447,13 +447,7 @@ impl Consumer {
                     .extend(operations, through, due_through, &self.settings);
             }
             ConsumerReadResult::Gone { first } => {
-                plant!(
-                    context.planted,
-                    GoneSkipped,
-                    return self
-                        .read_ahead
-                        .extend(Vec::new(), first - 1, due_through, &self.settings)
-                );
+                plant!(GoneSkipped, return self.read_ahead.scanned = first - 1);
                 self.reads.gap = Some(RetentionGap {
                     first_retained: first,
                     retry_at: now + IDLE_INTERVAL,

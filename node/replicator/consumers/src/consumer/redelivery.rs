@@ -27,14 +27,9 @@ impl Consumer {
         let subject: Arc<str> = request.subject.as_str().into();
         let from = OperationIndex(request.from_index);
         let held = OpenQueueState::Held { command };
-        plant!(
-            context.planted,
-            RedeliveryIgnoresLease,
-            if self.queues.all().get(&subject).is_some_and(|it| from >= it.next) {
-                return Ok(0);
-            }
-        );
-        match self.queues.all().get(&subject) {
+        let open = self.queues.all().get(&subject);
+        plant!(RedeliveryIgnoresLease if open.is_some_and(|it| from >= it.next), return Ok(0));
+        match open {
             None if self.queues.has_room_for(&subject, context.limits.queues_max) => {
                 let mut queue = OpenQueue::new(held, from, UnixMicros::default(), self.read_ahead.position());
                 queue.is_unserved = self.is_unserved(&subject);

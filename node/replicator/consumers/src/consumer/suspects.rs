@@ -45,7 +45,7 @@ impl Consumer {
     ) -> PullAdmission {
         let load = self.queues.load_of(&pull.worker);
         let holds_suspect = load.suspects > 0;
-        plant!(context.planted, SuspectsShareAWorker, let holds_suspect = false);
+        plant!(SuspectsShareAWorker, let holds_suspect = false);
         if pull.worker.is_named() && holds_suspect {
             let worker = self.workers.get(&pull.worker);
             if worker.is_some_and(|worker| now < worker.alone_until) {

@@ -298,14 +298,14 @@ impl ConsumerEpoch {
             existing => existing?,
         };
         let mut settings = access::authorize_declaration(caller, &consumer.settings, &given)?;
-        plant!(context.planted, DeclarationResumes, settings.is_paused = false);
+        plant!(DeclarationResumes, settings.is_paused = false);
         check_level(&settings, context)?;
         if settings.order != consumer.settings.order {
             return Err(ConsumerRejection::OrderMismatch(name.clone()));
         }
         let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         settings.filter = match &declared_filter {
-            Some(declared) if request.update => consumer.filter_after_update(&worker, declared, context),
+            Some(declared) if request.update => consumer.filter_after_update(&worker, declared),
             Some(declared) if !consumer.accepts_filter(declared) => {
                 return Err(ConsumerRejection::FilterMismatch(name.clone()));
             }

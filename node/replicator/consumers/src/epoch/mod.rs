@@ -275,7 +275,7 @@ impl ConsumerEpoch {
             self.checkpoint(now, context);
         }
         let response_through = self.committed_command;
-        plant!(context.planted, CommandAnsweredEarly, let response_through = u64::MAX);
+        plant!(CommandAnsweredEarly, let response_through = u64::MAX);
         while let Some(held) = self
             .deferred_responses
             .pop_front_if(|held| held.command <= response_through)
@@ -299,7 +299,7 @@ impl ConsumerEpoch {
     /// Removes the entries and delays that no worker has had for long. That is a command, like the update that has asked for it.
     fn complete_updates(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         for (name, consumer) in &mut self.consumers {
-            if let Some(settings) = consumer.settings_without_old_workers(now, context) {
+            if let Some(settings) = consumer.settings_without_old_workers(now) {
                 self.last_command += 1;
                 self.uncommitted_commands
                     .insert(name.to_string(), self.last_command);

@@ -30,6 +30,7 @@ use raftlog_application::codec::LogDecodeError;
 use raftlog_application::table::{
     CHANGES_BYTES_MAX, GROUPS_MAX, ReplicatedTable, TableGroup, TableGroupChange,
 };
+use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
@@ -182,6 +183,7 @@ impl StoredConsumer {
             );
         }
         for (subject, earlier) in before.iter().flat_map(|before| &before.rows) {
+            plant!(ClosedQueueStaysStored if !self.rows.contains_key(subject), continue);
             let keeps_key = |row: &StoredQueueRow| row.wait.is_some() == earlier.wait.is_some();
             if !self.rows.get(subject).is_some_and(keeps_key) {
                 values.insert(row_key(subject, earlier), None);

@@ -11,7 +11,6 @@ use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
     ConsumerReadRequest, ConsumerReadResult, ConsumerRejection, Request, Response, SubjectSelection, weight,
 };
-use raftlog_planted::Planted;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerSettings, LeaseAction, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
@@ -142,7 +141,7 @@ pub(crate) fn outcome<T>(result: Result<T, ConsumerRejection>) -> &'static str {
 impl ConsumerFixture {
     pub(crate) fn new(limits: ConsumerLimits) -> Self {
         let mut fixture = Self {
-            core: ConsumerCore::new(limits, Planted::default(), 1),
+            core: ConsumerCore::new(limits, 1),
             now: MonotonicTime(1_000_000),
             caller: ConsumerCaller {
                 name: "root".into(),

@@ -189,7 +189,7 @@ impl ExecutorAttachment {
             }));
         }
         self.state = ExecutorAttachmentState::InSync;
-        plant!(config.planted, AppliedIndexIgnored, return);
+        plant!(AppliedIndexIgnored, return);
         outstanding.continue_after(position);
     }
 }

@@ -1,7 +1,6 @@
 //! Copies of the executor's state for snapshots. The executor reports when a copy begins, before it gets more
 //! operations. The copy then takes some time, and waits at the driver until it can be sent to the node.
 
-use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 
@@ -43,12 +42,9 @@ impl SnapshotCopyPhase {
     }
 
     /// The copy is complete, or has failed.
-    pub(super) fn ended(&mut self, bytes: Option<u64>, executed: OperationPosition, planted: Planted) {
+    pub(super) fn ended(&mut self, bytes: Option<u64>) {
         *self = match (*self, bytes) {
-            (Self::Begun(position), Some(bytes)) => {
-                plant!(planted, CopyPlacedLate, let position = executed);
-                Self::Copied(position, bytes)
-            }
+            (Self::Begun(position), Some(bytes)) => Self::Copied(position, bytes),
             _ => Self::Idle,
         };
     }

@@ -131,7 +131,6 @@ impl ExecutionLeadership {
     pub(super) fn reported(
         &mut self,
         leading: LeadershipUpdate,
-        config: &ExecutionConfig,
         outstanding: &mut OutstandingOperations,
         effects: &mut dyn ExecutionEffectSink,
     ) {
@@ -143,7 +142,7 @@ impl ExecutionLeadership {
                 self.role = ExecutionRole::Begins(term);
             }
             None => {
-                plant!(config.planted, ExecutedWithoutLeading, return);
+                plant!(ExecutedWithoutLeading, return);
                 self.stop_leading(outstanding, effects);
             }
         }
@@ -206,7 +205,7 @@ impl ExecutionLeadership {
             ExecutionRole::Begins(term) if mark >= self.announced.min(log.commit()) => {
                 // Only this replicator can have executed anything in its node's own term.
                 let goes_on = self.last_led_term == Some(term) && executed >= mark;
-                plant!(config.planted, MarkIgnored, let goes_on = true);
+                plant!(MarkIgnored, let goes_on = true);
                 if !goes_on {
                     self.continue_after_mark(outstanding);
                 }

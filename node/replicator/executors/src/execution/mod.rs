@@ -98,11 +98,7 @@ impl ExecutionCore {
 
     /// The executed position for the next write. It stays behind `executed` while changes of the parked set are not on disk.
     pub fn executed_to_record(&self) -> OperationPosition {
-        plant!(
-            self.config.planted,
-            ExecutedRecordedEarly,
-            return self.outstanding.given()
-        );
+        plant!(ExecutedRecordedEarly, return self.outstanding.given());
         self.executed_unless_held()
     }
 
@@ -213,7 +209,7 @@ impl ExecutionCore {
             return self.count_as_executed(log);
         }
         let last = log.commit();
-        plant!(self.config.planted, ExecutedUncommitted, let last = log.last());
+        plant!(ExecutedUncommitted, let last = log.last());
         let (count, bytes) = self.config.run_max();
         while self.may_execute(log.commit()) {
             let first = self.outstanding.given().index + 1;
@@ -380,8 +376,7 @@ impl ExecutionCore {
         if leading.leads.is_some() {
             self.leadership.announce(self.covered);
         }
-        self.leadership
-            .reported(leading, &self.config, &mut self.outstanding, effects);
+        self.leadership.reported(leading, &mut self.outstanding, effects);
     }
 
     /// Without its node, a replicator does not execute on behalf of the cluster.
@@ -455,8 +450,8 @@ impl ExecutionCore {
 
     /// The copy of the executor's state is complete and has this size; `None` if it has failed.
     pub fn copied(&mut self, bytes: Option<u64>) {
-        self.copying
-            .ended(bytes, self.outstanding.executed(), self.config.planted);
+        plant!(CopyPlacedLate if let SnapshotCopyPhase::Begun(at) = &mut self.copying, *at = self.outstanding.executed());
+        self.copying.ended(bytes);
     }
 
     /// Returns a snapshot for the node, as soon as there are durably executed operations. `on_disk` is the
@@ -509,7 +504,7 @@ impl ExecutionCore {
         let given = self.outstanding.given();
         match self.outstanding.given_ends_submission() {
             Some(ends) => {
-                plant!(self.config.planted, HalfSubmissionInSnapshot, return true);
+                plant!(HalfSubmissionInSnapshot, return true);
                 ends
             }
             None => self.submission_end(given, log) == Some(given),
@@ -522,11 +517,7 @@ impl ExecutionCore {
         position: OperationPosition,
         log: &mut LogReadView<'_>,
     ) -> Option<OperationPosition> {
-        plant!(
-            self.config.planted,
-            HalfSubmissionInSnapshot,
-            return Some(position)
-        );
+        plant!(HalfSubmissionInSnapshot, return Some(position));
         self.submission_end.at_or_before(position, log)
     }
 }

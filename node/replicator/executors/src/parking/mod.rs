@@ -517,7 +517,7 @@ impl ParkingCore {
         if has_changed {
             self.store.limit_load_to(&epoch.set);
             let needs_hold = execution.held().is_none();
-            plant!(self.config.planted, ParkedNotSynced, let needs_hold = false);
+            plant!(ParkedNotSynced, let needs_hold = false);
             if needs_hold {
                 execution.hold_at(Some(execution.executed()));
             }
@@ -714,11 +714,7 @@ impl ParkingCore {
             .filter(|epoch| epoch.set.unknown_through() < position)
         {
             let set = Arc::make_mut(&mut epoch.set);
-            plant!(
-                self.config.planted,
-                ParkedReplaced,
-                set.truncate(OperationIndex(0))
-            );
+            plant!(ParkedReplaced, set.truncate(OperationIndex(0)));
             set.forget_through(position);
         } else {
             return false;

@@ -190,10 +190,7 @@ impl ParkingStore {
             .copied()
             .filter(|&index| !self.files.has(index))
             .collect();
-        plant!(self.config.planted, ParkedNotCopied, let missing = {
-            let follows = self.config.is_on_leader() && uncommitted.is_none();
-            if follows { VecDeque::new() } else { missing }
-        });
+        plant!(ParkedNotCopied, let missing = if self.config.is_on_leader() && uncommitted.is_none() { VecDeque::new() } else { missing });
         let failures = needed
             .iter()
             .filter_map(|index| Some((*index, &self.details.get(index)?.failures)));
@@ -417,7 +414,7 @@ impl ParkingStore {
         format::encode_set(&self.set, &mut head);
         let head = head.into();
         let (file, bytes) = self.files.current();
-        plant!(self.config.planted, ParkedNotInSnapshot, let bytes = 0);
+        plant!(ParkedNotInSnapshot, let bytes = 0);
         Some(if bytes == 0 {
             ExecutorSnapshotState::Whole(head)
         } else {

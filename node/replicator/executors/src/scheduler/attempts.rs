@@ -63,7 +63,7 @@ impl DeliveryScheduler {
         let is_busy = self.deliveries.running() >= parallel;
         let is_due = |(due, _): &(MonotonicTime, _)| *due <= now;
         let may_retry = !is_busy;
-        plant!(self.config.planted, TooManyAttempts, let may_retry = true);
+        plant!(TooManyAttempts, let may_retry = true);
         if may_retry && let Some((_, id)) = self.deliveries.first_due().filter(is_due) {
             let delivery = self.deliveries.remove(id);
             self.attempt(now, delivery);

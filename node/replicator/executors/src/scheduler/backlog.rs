@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use raftlog_planted::{Planted, plant};
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
@@ -87,9 +87,9 @@ struct QueueWaitLists {
 }
 
 impl QueueWaitLists {
-    fn relist(&mut self, queue: &mut BacklogQueue, planted: Planted) {
+    fn relist(&mut self, queue: &mut BacklogQueue) {
         let is_free = queue.is_free();
-        plant!(planted, SubjectTwiceAtATime, let is_free = is_free || (queue.hold.is_none() && queue.pauses == 0));
+        plant!(SubjectTwiceAtATime, let is_free = is_free || (queue.hold.is_none() && queue.pauses == 0));
         let first = queue.indexes.front().filter(|_| is_free);
         let listing = first.and_then(|&first| match &queue.hold {
             None => Some(QueueWaitListEntry::Ready(first)),
@@ -119,7 +119,6 @@ impl QueueWaitLists {
 
 #[derive(Debug, Default)]
 pub(super) struct SchedulerBacklog {
-    planted: Planted,
     entries: BTreeMap<OperationIndex, BacklogEntry>,
     /// Never iterated, so that runs are reproducible.
     queues: HashMap<BacklogQueueKey, BacklogQueue>,
@@ -136,17 +135,14 @@ pub(super) struct SchedulerBacklog {
 
 impl SchedulerBacklog {
     /// Begins with these parked operations, in ascending order.
-    pub(super) fn new(parked: Vec<ParkedEntry>, planted: Planted) -> Self {
-        let mut backlog = Self {
-            planted,
-            ..Self::default()
-        };
+    pub(super) fn new(parked: Vec<ParkedEntry>) -> Self {
+        let mut backlog = Self::default();
         for entry in parked {
             let key = match entry.subject.as_str() {
                 "" => BacklogQueueKey::Alone(entry.index),
                 subject => {
                     let key = backlog.key(subject);
-                    plant!(planted, ParkedOvertaken, let key = backlog.key(&format!("{subject}?")));
+                    plant!(ParkedOvertaken, let key = backlog.key(&format!("{subject}?")));
                     key
                 }
             };
@@ -161,7 +157,7 @@ impl SchedulerBacklog {
                     due: MonotonicTime::default(),
                 })
             });
-            backlog.lists.relist(queue, planted);
+            backlog.lists.relist(queue);
             let parked = BacklogEntry {
                 key,
                 weight: entry.weight,
@@ -193,7 +189,7 @@ impl SchedulerBacklog {
         if queue.hold.is_some() {
             self.to_park.insert(index);
         }
-        self.lists.relist(queue, self.planted);
+        self.lists.relist(queue);
         let entry = BacklogEntry {
             key,
             weight: operation.weight(),
@@ -245,7 +241,7 @@ impl SchedulerBacklog {
             .get_mut(key)
             .expect("operations, claims and pauses keep their queue");
         change(queue);
-        self.lists.relist(queue, self.planted);
+        self.lists.relist(queue);
         if queue.is_free() && queue.indexes.is_empty() {
             self.queues.remove(key);
             self.ended_queues += 1;
@@ -305,7 +301,7 @@ impl SchedulerBacklog {
                 .get_mut(&entry.key)
                 .expect("an operation has its queue");
             queue.claims += 1;
-            self.lists.relist(queue, self.planted);
+            self.lists.relist(queue);
             if !capacity.is_full() {
                 later.extend(queue.indexes.get(queue.claims).copied().map(Reverse));
             }
@@ -407,7 +403,7 @@ impl SchedulerBacklog {
         if queue.hold.replace(Box::new(hold)).is_none() {
             self.to_park.extend(&queue.indexes);
         }
-        self.lists.relist(queue, self.planted);
+        self.lists.relist(queue);
     }
 
     /// Parks the operations of held queues up to and including `end`, in log order, while there is room.
@@ -424,7 +420,7 @@ impl SchedulerBacklog {
                 .expect("the operation is in the backlog");
             let fits = self.parked < config.parked_max
                 && self.parked_bytes + entry.weight <= config.parked_bytes_max;
-            plant!(self.planted, ParkedMaxIgnored, let fits = true);
+            plant!(ParkedMaxIgnored, let fits = true);
             if !fits {
                 return;
             }

@@ -1,6 +1,5 @@
 //! Settings of the scheduler.
 
-use raftlog_planted::Planted;
 use raftlog_replicate_log::LogOperation;
 
 use super::parking::PARKED_MAX;
@@ -25,8 +24,6 @@ pub struct SchedulerConfig {
     pub window: usize,
     /// Execution runs at most this [weight](LogOperation::weight) ahead of the executed index, but at least one operation.
     pub window_bytes: usize,
-    /// Bugs that tests of the simulator plant.
-    pub planted: Planted,
 }
 
 impl SchedulerConfig {
@@ -41,7 +38,6 @@ impl SchedulerConfig {
             parked_bytes_max: 256 << 20,
             window: 1 << 16,
             window_bytes: 64 << 20,
-            planted: Planted::default(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_planted::{Planted, plant};
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
@@ -18,10 +18,10 @@ pub(super) struct InheritedOperations {
 }
 
 impl InheritedOperations {
-    pub(super) fn new(takeover: &SchedulerTakeover, planted: Planted) -> Self {
+    pub(super) fn new(takeover: &SchedulerTakeover) -> Self {
         let mut inherited = Self::default();
         inherited.indexes.extend(&takeover.settled);
-        plant!(planted, DroppedDelivered, inherited.indexes.clear());
+        plant!(DroppedDelivered, inherited.indexes.clear());
         for entry in &takeover.parked {
             inherited.indexes.insert(entry.index);
             if !entry.subject.is_empty() {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftlog_planted::{Planted, plant};
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
@@ -37,20 +37,15 @@ impl SchedulerLookahead {
     }
 
     /// Returns the first operation to be read.
-    pub(super) fn begin(
-        &mut self,
-        end: OperationIndex,
-        backlog: &SchedulerBacklog,
-        planted: Planted,
-    ) -> OperationIndex {
+    pub(super) fn begin(&mut self, end: OperationIndex, backlog: &SchedulerBacklog) -> OperationIndex {
         self.is_reading = true;
-        self.next(end, backlog, planted)
+        self.next(end, backlog)
     }
 
-    fn next(&mut self, end: OperationIndex, backlog: &SchedulerBacklog, planted: Planted) -> OperationIndex {
+    fn next(&mut self, end: OperationIndex, backlog: &SchedulerBacklog) -> OperationIndex {
         let has_queue_ended = self.ended_queues != backlog.ended_queues();
         self.ended_queues = backlog.ended_queues();
-        plant!(planted, LookaheadOutOfOrder, let has_queue_ended = false);
+        plant!(LookaheadOutOfOrder, let has_queue_ended = false);
         if has_queue_ended {
             self.searched = end;
         }
@@ -66,14 +61,13 @@ impl SchedulerLookahead {
         operations: Vec<LogOperation>,
         backlog: &SchedulerBacklog,
         inherited: &InheritedOperations,
-        planted: Planted,
     ) -> Option<LogOperation> {
         self.is_reading = false;
         let Some(first) = operations.first() else {
             self.not_before = now + PAUSE;
             return None;
         };
-        if first.index != self.next(end, backlog, planted) {
+        if first.index != self.next(end, backlog) {
             return None;
         }
         let found = operations.into_iter().find(|operation| {

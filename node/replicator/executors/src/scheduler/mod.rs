@@ -98,8 +98,8 @@ impl DeliveryScheduler {
             config,
             batch_limit,
             window: ExecutionWindow::default(),
-            inherited: InheritedOperations::new(&takeover, config.planted),
-            backlog: SchedulerBacklog::new(takeover.parked, config.planted),
+            inherited: InheritedOperations::new(&takeover),
+            backlog: SchedulerBacklog::new(takeover.parked),
             deliveries: DeliveryTable::default(),
             history: AttemptHistory::default(),
             lookahead: SchedulerLookahead::default(),
@@ -122,10 +122,9 @@ impl DeliveryScheduler {
             SchedulerEvent::Loaded(operations) => self.loaded(now, &operations),
             SchedulerEvent::LookedAhead(operations) => {
                 let end = self.window.end();
-                let planted = self.config.planted;
-                let found =
-                    self.lookahead
-                        .search(now, end, operations, &self.backlog, &self.inherited, planted);
+                let found = self
+                    .lookahead
+                    .search(now, end, operations, &self.backlog, &self.inherited);
                 if let Some(operation) = found {
                     self.backlog.push(operation);
                 }
@@ -143,9 +142,7 @@ impl DeliveryScheduler {
         self.move_window();
         while self.may_begin() && self.begin_next(now) {}
         if self.lookahead_due().is_some_and(|due| due <= now) {
-            let from = self
-                .lookahead
-                .begin(self.window.end(), &self.backlog, self.config.planted);
+            let from = self.lookahead.begin(self.window.end(), &self.backlog);
             self.effects.push(SchedulerEffect::LookAhead(from));
         }
         std::mem::take(&mut self.effects)
@@ -210,7 +207,7 @@ impl DeliveryScheduler {
 
     fn may_begin(&self) -> bool {
         let is_stopped = self.deliveries.first_stopped().is_some();
-        plant!(self.config.planted, AttemptAfterStop, let is_stopped = false);
+        plant!(AttemptAfterStop, let is_stopped = false);
         let is_skipping =
             !self.dead_letters.is_empty() || self.unconfirmed.values().any(UnconfirmedCommand::skips);
         !self.is_stopping && !is_stopped && !is_skipping
@@ -233,13 +230,7 @@ impl DeliveryScheduler {
                     .park_more(self.window.end(), &self.config, &mut self.report.changes);
             }
             let is_done = |index| {
-                plant!(
-                    self.config.planted,
-                    ExecutedPassesUnfinished,
-                    if self.deliveries.failing().next().is_some() {
-                        return true;
-                    }
-                );
+                plant!(ExecutedPassesUnfinished if self.deliveries.failing().next().is_some(), return true);
                 !self.backlog.is_open(index) && !self.dead_letters.contains_key(&index)
             };
             match self.window.advance(is_done) {
@@ -256,7 +247,7 @@ impl DeliveryScheduler {
             && self.backlog.first_ready().is_none()
             && self.deliveries.slots() == self.deliveries.parked_retries()
             && self.may_begin();
-        plant!(self.config.planted, NoLookahead, let is_needed = false);
+        plant!(NoLookahead, let is_needed = false);
         self.lookahead.due().filter(|_| is_needed)
     }
 }

@@ -80,7 +80,7 @@ impl DeliveryScheduler {
             let index = claim.operation.index;
             let outcome = outcomes.next();
             let follows_failure = failed_subjects.contains(&claim.key);
-            plant!(self.config.planted, LineAfterFailureCounts, let follows_failure = follows_failure && !matches!(outcome, Some(Ok(_))));
+            plant!(LineAfterFailureCounts, let follows_failure = follows_failure && !matches!(outcome, Some(Ok(_))));
             match outcome.filter(|_| !follows_failure && self.backlog.contains(index)) {
                 None => self.backlog.release(&claim.key),
                 Some(Ok(executed)) => {
@@ -126,7 +126,7 @@ impl DeliveryScheduler {
             suspect.awaits_success = false;
             if let (DeliveryPhase::Due(due), Some(failing)) = (suspect.phase, &suspect.failing) {
                 let earliest = failing.not_before.max(now);
-                plant!(self.config.planted, RetryAfterIgnored, let earliest = now);
+                plant!(RetryAfterIgnored, let earliest = now);
                 suspect.phase = DeliveryPhase::Due(due.min(earliest));
             }
             self.deliveries.insert(suspect);
@@ -179,23 +179,6 @@ impl DeliveryScheduler {
         self.config.parks() && failing.last.failed.kind.is_counted() && (is_often || holds_back)
     }
 
-    /// Whether the last attempt has failed although the endpoint works. Only a success between the last two attempts shows that: an
-    /// outage may have begun after an earlier success, or ended before a later one.
-    fn fails_alone(&self, delivery: &ScheduledDelivery) -> bool {
-        let planted = self.config.planted;
-        let succeeded = delivery.last.succeeded;
-        plant!(planted, ParkedAfterOutage, let succeeded = self.history.succeeded);
-        plant!(
-            planted,
-            ParkedInOutage,
-            if delivery.first_sequence() < succeeded {
-                return true;
-            }
-        );
-        let before = delivery.failing.as_ref();
-        before.is_some_and(|before| before.next_sequence <= succeeded)
-    }
-
     /// Reacts to the failure of a whole batch: it is retried, or halved to find the operation at fault.
     fn batch_failed(
         &mut self,
@@ -212,7 +195,6 @@ impl DeliveryScheduler {
             delivery.is_halving && kind.is_counted() || self.is_suspicious(now, &delivery, &failing);
         let next = self.next_after(&failing, random);
         plant!(
-            self.config.planted,
             WholeBatchGivenUp,
             if let DeliveryRetryDecision::FailPermanently(_) = next {
                 let outcomes = AttemptOutcomes::Each(vec![Err(failing.last.failed)]);
@@ -231,11 +213,7 @@ impl DeliveryScheduler {
             _ => {
                 let mut second = delivery.claims.split_off(delivery.claims.len().div_ceil(2));
                 let mut first = std::mem::take(&mut delivery.claims);
-                plant!(
-                    self.config.planted,
-                    HalvesSwapped,
-                    std::mem::swap(&mut first, &mut second)
-                );
+                plant!(HalvesSwapped, std::mem::swap(&mut first, &mut second));
                 delivery.is_halving |= kind != DeliveryFailureKind::Permanent;
                 delivery.halves.push(second);
                 self.deliveries.insert(ScheduledDelivery {
@@ -282,8 +260,15 @@ impl DeliveryScheduler {
         let failing = self.count_failure(now, &delivery, failed);
         let next = self.next_after(&failing, random);
         let is_suspicious = self.is_suspicious(now, &delivery, &failing);
+        // Only a success between the last two attempts shows that this delivery fails although the endpoint works: an outage may have
+        // begun after an earlier success, or ended before a later one.
+        let succeeded = delivery.last.succeeded;
+        plant!(ParkedAfterOutage, let succeeded = self.history.succeeded);
+        let before = delivery.failing.as_ref();
+        let fails_alone = before.is_some_and(|before| before.next_sequence <= succeeded);
+        plant!(ParkedInOutage, let fails_alone = fails_alone || delivery.first_sequence() < succeeded);
         match next {
-            DeliveryRetryDecision::RetryIn(wait) if !(is_suspicious && self.fails_alone(&delivery)) => {
+            DeliveryRetryDecision::RetryIn(wait) if !(is_suspicious && fails_alone) => {
                 let is_suspect = is_suspicious || delivery.role == DeliveryRole::Suspect;
                 delivery.role = if is_suspect {
                     DeliveryRole::Suspect

@@ -30,7 +30,7 @@ impl ExecutionWindow {
     pub(super) fn admit(&mut self, config: &SchedulerConfig) -> Option<LogOperation> {
         let weight = self.outside.front()?.weight();
         let fits = self.admitted.len() < config.window && self.bytes + weight <= config.window_bytes;
-        plant!(config.planted, WindowIgnored, let fits = true);
+        plant!(WindowIgnored, let fits = true);
         if !fits && !self.admitted.is_empty() {
             return None;
         }

@@ -59,7 +59,6 @@ pub fn open(
             0
         },
         skip_through: config.retain_all.then_some(u64::MAX),
-        planted: config.planted,
         ..WalOptions::new(owner.get())
     };
     let volume_bytes = match disk.execute(&DiskIoOp::Volume)? {

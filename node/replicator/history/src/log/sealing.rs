@@ -88,11 +88,7 @@ impl ReplicatorLog {
 
     /// Whether no operation is dropped, because of the settings or the promise.
     pub fn retains_all(&self) -> bool {
-        plant!(
-            self.config.planted,
-            PromiseForgotten,
-            return self.config.retain_all
-        );
+        plant!(PromiseForgotten, return self.config.retain_all);
         self.config.retain_all || self.has_promised()
     }
 
@@ -110,7 +106,7 @@ impl ReplicatorLog {
         } else {
             sealed_through
         };
-        plant!(self.config.planted, KeptBeforeFsync, let kept_through = self.commit.index);
+        plant!(KeptBeforeFsync, let kept_through = self.commit.index);
         Some(RetainedHistory {
             kept_through,
             sealed_through,
@@ -166,7 +162,7 @@ impl ReplicatorLog {
         let first = builder.last().index + 1;
         // An erasure stays in the segments, where a restart finds it, until its pass has replaced the chunks that it concerns.
         let barrier = self.erasures.barrier();
-        plant!(self.config.planted, ErasureSealedEarly, let barrier = None);
+        plant!(ErasureSealedEarly, let barrier = None);
         let last = self
             .writing
             .durable_commit()
@@ -257,7 +253,7 @@ impl ReplicatorLog {
         let ChunkSealingState::Storing(chunk) = std::mem::take(&mut self.sealing) else {
             unreachable!("sealing waits for its write");
         };
-        plant!(self.config.planted, SealedBeforeStored, let result = Ok(DiskOpOutcome::Done));
+        plant!(SealedBeforeStored, let result = Ok(DiskOpOutcome::Done));
         self.lacks_space_for_chunk = result.is_err();
         match result {
             Ok(_) => {

@@ -6,7 +6,6 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, NodeNumber};
 use raftlog_replicate_log::{NodeHandshake, OperationPosition};
 
-use crate::core::config::ReplicatorCoreConfig;
 use crate::core::effect::{NodeStreamRejection, ReplicatorCoreEffect};
 
 /// The facts that a node's first message is checked against.
@@ -58,11 +57,7 @@ impl NodeAdmissionCheck {
     /// The data directory is quarantined if the replicator's own node now belongs to a cluster that was recovered from this cluster with
     /// fewer operations than are committed here. The replicator then starts empty, or with the shared part of a sealed history. While a
     /// node of the old cluster is connected, that cluster still exists, and the other node is rejected.
-    pub(in crate::core) fn quarantine(
-        &self,
-        hello: &NodeHandshake,
-        config: &ReplicatorCoreConfig,
-    ) -> Option<ReplicatorCoreEffect> {
+    pub(in crate::core) fn quarantine(&self, hello: &NodeHandshake) -> Option<ReplicatorCoreEffect> {
         let theirs = hello.cluster_id;
         let node = hello.node;
         let parent = hello.parent;
@@ -88,7 +83,7 @@ impl NodeAdmissionCheck {
             return None;
         }
         let keeps_shared = self.seals_history;
-        plant!(config.log.planted, SharedHistoryDiscarded, let keeps_shared = false);
+        plant!(SharedHistoryDiscarded, let keeps_shared = false);
         let fork = keeps_shared.then_some(HistoryForkPoint {
             cluster: theirs,
             index: parent.operation_index,

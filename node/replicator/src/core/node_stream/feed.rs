@@ -47,7 +47,7 @@ pub(super) fn reconcile(
     let commit = log.commit().index;
     // Committed operations are never cut off.
     let cut_min = commit;
-    plant!(config.log.planted, CutBelowCommit, let cut_min = OperationIndex(0));
+    plant!(CutBelowCommit, let cut_min = OperationIndex(0));
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.

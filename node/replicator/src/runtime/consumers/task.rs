@@ -10,7 +10,6 @@ use raftlog_consumers::{
     CallAdmission, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerGeneration, ConsumerLimits,
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, Request, Response,
 };
-use raftlog_planted::Planted;
 use raftlog_process::clock;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ConsumersControl, ReplicatorProgress};
@@ -55,7 +54,7 @@ impl ConsumerTask {
     pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>) -> Self {
         Self {
             node,
-            core: ConsumerCore::new(ConsumerLimits::default(), Planted::default(), rand::random()),
+            core: ConsumerCore::new(ConsumerLimits::default(), rand::random()),
             shared,
             stream: None,
             responders: HashMap::new(),

@@ -219,11 +219,7 @@ impl RaftReplica {
         if state.feature_level < FeatureLevel::MORE_HEADERS && operations.has_many_headers() {
             return Err(self.level_rejection(now, FeatureLevel::MORE_HEADERS));
         }
-        plant!(self.config().planted, ConditionBeforeDuplicate, {
-            if let Some(rejected) = self.check_conditions(&proposal.conditions, searched)? {
-                return Ok(AdmissionDecision::RejectPermanently(rejected));
-            }
-        });
+        plant!(ConditionBeforeDuplicate if let Some(rejected) = self.check_conditions(&proposal.conditions, searched)?, return Ok(AdmissionDecision::RejectPermanently(rejected)));
         if let Some(stamp) = &mut proposal.session
             && let Some(admission) = self.find_sequence(now, stamp, operations)?
         {
@@ -241,7 +237,7 @@ impl RaftReplica {
             return Ok(AdmissionDecision::RejectPermanently(rejected));
         }
         let lacks_space_for_key = proposal.key.is_some() && !state.keys.has_space(time, state.keys_max());
-        plant!(self.config().planted, YoungKeyEvicted, let lacks_space_for_key = false);
+        plant!(YoungKeyEvicted, let lacks_space_for_key = false);
         if lacks_space_for_key {
             return Err(ProposalRejection::KeysFull);
         }
@@ -284,7 +280,7 @@ impl RaftReplica {
         match self.check_session(stamp)? {
             SequenceStatus::New => Ok(None),
             SequenceStatus::Duplicate(first) => {
-                plant!(self.config().planted, DedupeAtApply, return Ok(None));
+                plant!(DedupeAtApply, return Ok(None));
                 let copy = self.compare_with_first(first, stamp, operations)?;
                 Ok(Some(AdmissionDecision::DuplicateSequence(first, copy)))
             }

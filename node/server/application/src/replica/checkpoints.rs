@@ -17,7 +17,7 @@ impl RaftReplica {
     pub fn checkpoints_in(&self) -> Option<Term> {
         let term = self.executes_in()?;
         let is_settled = !self.log().state().has_uncommitted_checkpoint();
-        plant!(self.config().planted, EpochBeginsEarly, let is_settled = true);
+        plant!(EpochBeginsEarly, let is_settled = true);
         (self.committed_feature_level() >= FeatureLevel::CONSUMERS && is_settled).then_some(term)
     }
 

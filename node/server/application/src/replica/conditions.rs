@@ -248,11 +248,7 @@ impl RaftReplica {
             .unchanged_since
             .max(self.state().attributes_from.saturating_sub(1));
         if let Some(last) = table.last(&condition.subject) {
-            plant!(self.config().planted, ConditionOnCommitted, {
-                if last > self.log().committed_operations() {
-                    return LastSubjectChange::None;
-                }
-            });
+            plant!(ConditionOnCommitted if last > self.log().committed_operations(), return LastSubjectChange::None);
             return if last > since {
                 LastSubjectChange::At(last)
             } else {
@@ -263,12 +259,12 @@ impl RaftReplica {
             return LastSubjectChange::None;
         }
         let current = searched.filter(|searched| searched.found.searched_through >= table.floor());
-        plant!(self.config().planted, StaleLookup, let current = searched);
+        plant!(StaleLookup, let current = searched);
         let Some(CompletedSubjectLookup { subjects, found }) = current else {
             return LastSubjectChange::Unknown;
         };
         let reaches_back = found.first_index <= since + 1;
-        plant!(self.config().planted, ConditionGuessed, let reaches_back = true);
+        plant!(ConditionGuessed, let reaches_back = true);
         match subjects
             .binary_search(&condition.subject)
             .ok()

@@ -57,7 +57,7 @@ impl RaftReplica {
         }
         let executed_through = through.max(self.execution_mark());
         let changes = state.parked.changes_to(set);
-        plant!(self.config().planted, ParkedLostInFailover, let changes = changes.filter(|_| through > self.execution_mark()));
+        plant!(ParkedLostInFailover, let changes = changes.filter(|_| through > self.execution_mark()));
         match changes {
             Some(changes) => {
                 let changes = Arc::new(changes);

@@ -89,9 +89,9 @@ impl RaftApplication for ConsensusCallbacks {
         self.waiting.respond_confirmed(log, round, effects);
     }
 
-    fn stepped_down(&mut self, why: &'static str, log: &ReplicaLog, effects: &mut Vec<ReplicaEffect>) {
+    fn stepped_down(&mut self, effects: &mut Vec<ReplicaEffect>) {
         let undecided = std::mem::take(&mut self.conditions).into_waiting();
-        std::mem::take(&mut self.waiting).abandon(undecided, why, log, effects);
+        std::mem::take(&mut self.waiting).abandon(undecided, effects);
     }
 
     fn received(
@@ -106,11 +106,7 @@ impl RaftApplication for ConsensusCallbacks {
         if state.configuration().member(message.from).is_some() {
             self.clocks.observe_message(now, message, term, leader);
         }
-        plant!(
-            state.planted,
-            LevelAtOnce,
-            state.force_feature_level(message.level)
-        );
+        plant!(LevelAtOnce, state.force_feature_level(message.level));
     }
 
     fn attachment(&mut self, now: MonotonicTime, state: &ReplicaLogState) -> Option<WallClock> {

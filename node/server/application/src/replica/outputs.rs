@@ -12,7 +12,7 @@ impl RaftReplica {
     /// The number of outputs in the log, uncommitted ones included, if this member leads at their feature level.
     pub fn appends_outputs_after(&self) -> Option<u64> {
         let appended = self.state().outputs;
-        plant!(self.config().planted, OutputsCountedAtCommit, let appended = self.log().state().committed_outputs());
+        plant!(OutputsCountedAtCommit, let appended = self.log().state().committed_outputs());
         (self.is_leader() && self.state().feature_level >= FeatureLevel::OUTPUTS).then_some(appended)
     }
 

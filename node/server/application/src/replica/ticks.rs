@@ -51,8 +51,8 @@ impl RaftReplica {
         let state = self.state();
         // The log has reached the deadline, and the state machine will learn that from an operation that it has yet to apply.
         let is_on_its_way = state.time >= wake_at && applied < state.operation_index;
-        plant!(self.config().planted, TickWhileBehind, let is_on_its_way = false);
-        plant!(self.config().planted, OverdueDeadlineIgnored, let is_on_its_way = state.time >= wake_at);
+        plant!(TickWhileBehind, let is_on_its_way = false);
+        plant!(OverdueDeadlineIgnored, let is_on_its_way = state.time >= wake_at);
         // Ticks get no more space than operations of clients, or they could fill a log without bound.
         let may_append =
             self.assigns_log_time() && self.pause_reason().is_none() && self.check_space(now).is_ok();
@@ -67,11 +67,7 @@ impl RaftReplica {
         let at = self.raft.append(Payload::Submission(tick(time)));
         self.record_subjects(at);
         self.ticks.appended += 1;
-        plant!(
-            self.config().planted,
-            TicksUnlimited,
-            return TimerWakeOutcome::Appended
-        );
+        plant!(TicksUnlimited, return TimerWakeOutcome::Appended);
         self.ticks.not_before = now + TICK_INTERVAL;
         TimerWakeOutcome::Appended
     }

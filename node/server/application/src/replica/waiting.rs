@@ -85,12 +85,10 @@ impl PendingProposalResponses {
     pub(super) fn abandon(
         self,
         undecided: impl Iterator<Item = RequestId>,
-        why: &'static str,
-        log: &ReplicaLog,
         effects: &mut Vec<ReplicaEffect>,
     ) {
         let lost = ProposalRejection::LeadershipLost;
-        plant!(log.state().planted, LostLeadershipDenied, let lost = ProposalRejection::NotAppended(why));
+        plant!(LostLeadershipDenied, let lost = ProposalRejection::NotAppended("the leader has stepped down"));
         effects.extend(
             self.proposals
                 .iter()
@@ -111,7 +109,7 @@ impl RaftReplica {
 
     pub(super) fn respond_after_commit(&mut self, id: RequestId, at: LogIndex) {
         let is_committed = at <= self.commit();
-        plant!(self.config().planted, AnsweredAtAppend, let is_committed = true);
+        plant!(AnsweredAtAppend, let is_committed = true);
         if is_committed {
             return self.respond(id, Ok(committed_at(self.log(), at)));
         }
@@ -159,7 +157,7 @@ impl RaftReplica {
     ) {
         let has_lease = self.has_lease(now);
         let is_certain = has_lease && rejected.depends_on <= self.log().committed_operations();
-        plant!(self.config().planted, RefusalUnconfirmed, let is_certain = true);
+        plant!(RefusalUnconfirmed, let is_certain = true);
         if is_certain {
             return self.respond(id, Err(rejected.rejection));
         }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_application::session::SESSIONS_MAX;
-use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::NodeNumber;
 
@@ -41,8 +40,6 @@ pub struct NodeConfig {
     pub retain_all: bool,
     /// Limits on the data that the node keeps in memory and sends.
     pub limits: NodeLimits,
-    /// A bug that is planted on purpose, in tests of the simulator.
-    pub planted: Planted,
     /// When the node takes snapshots.
     pub snapshots: SnapshotPolicy,
 }

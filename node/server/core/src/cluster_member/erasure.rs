@@ -60,7 +60,7 @@ impl ClusterMember {
             return;
         };
         let is_removed = store.wal.has_removed_retired() && store.snapshots.remove_before(entry);
-        plant!(self.raft.config().planted, NodeKeepsSegments, let is_removed = true);
+        plant!(NodeKeepsSegments, let is_removed = true);
         if is_removed {
             self.erasing = None;
             store.erased.set(Some(ErasureWatermark(through)));

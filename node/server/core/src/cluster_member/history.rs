@@ -61,7 +61,7 @@ impl ClusterMember {
         free_bytes: u64,
         store: &NodeStorage,
     ) -> Option<ReplicatorDiskHeadroom> {
-        plant!(self.raft.config().planted, NoSpaceLeftForSealing, return None);
+        plant!(NoSpaceLeftForSealing, return None);
         let snapshot_bytes = store.snapshots.newest().map_or(0, |newest| newest.checksum.bytes);
         self.moves_history(store).then(|| {
             ReplicatorDiskHeadroom::measure(volume_bytes, free_bytes, store.wal.disk_bytes(), snapshot_bytes)

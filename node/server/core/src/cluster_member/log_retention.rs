@@ -183,7 +183,7 @@ impl ClusterMember {
 
         self.raft.compact_to(base);
         if !self.raft.config().retain_all {
-            plant!(self.raft.config().planted, CompactedBeyondSnapshot, let index = held);
+            plant!(CompactedBeyondSnapshot, let index = held);
             store.wal.compact(index);
         }
         self.log_retention.size.compact(index);

@@ -461,9 +461,8 @@ impl ClusterMember {
 
 /// The part of the log that the feed may see. The context has no snapshots and no history, and allows no delay: `poll_feed` fills them in.
 fn feed_context(raft: &RaftReplica) -> ReplicatorFeedContext<'_> {
-    let planted = raft.config().planted;
     let persisted = raft.persisted_index();
-    plant!(planted, ExecutedBeyondPersisted, let persisted = raft.log().last().index);
+    plant!(ExecutedBeyondPersisted, let persisted = raft.log().last().index);
     ReplicatorFeedContext {
         log: raft.log(),
         commit: raft.commit(),
@@ -472,7 +471,6 @@ fn feed_context(raft: &RaftReplica) -> ReplicatorFeedContext<'_> {
         first_snapshot: None,
         start: *raft.history_start(),
         may_delay: false,
-        planted,
         executes_in: raft.executes_in(),
         mark: raft.execution_mark(),
         history: &FeedHistoryContext::NONE,

@@ -99,7 +99,7 @@ impl ClusterMember {
         if store.history.stored().is_none() {
             return !self.raft.config().retain_all;
         }
-        plant!(self.raft.config().planted, CompactedBeforeKept, return true);
+        plant!(CompactedBeforeKept, return true);
         let damaged = self
             .replicator
             .feed
@@ -156,7 +156,7 @@ impl ClusterMember {
     pub(super) fn copy_sources(&self) -> Vec<RaftMember> {
         let own = self.raft.configuration();
         let configuration = self.offer().map_or(own, |offer| &offer.configuration);
-        plant!(self.raft.config().planted, CopiesFromOwnConfiguration, let configuration = own);
+        plant!(CopiesFromOwnConfiguration, let configuration = own);
         let mut sources = configuration.members().to_vec();
         sources.retain(|member| member.id != self.raft.id());
         sources.sort_by_key(|member| Some(member.id) == self.raft.leader());
@@ -166,7 +166,7 @@ impl ClusterMember {
     pub(crate) fn history_copied(&mut self, id: u64, operations: CopiedOperations, store: &NodeStorage) {
         // A member that lags would bring back data that this member has reported as erased.
         let obeys = operations.source_commit >= self.erasing.unwrap_or(store.erased_through());
-        plant!(self.raft.config().planted, ErasedDataCopiedBack, let obeys = true);
+        plant!(ErasedDataCopiedBack, let obeys = true);
         let operations = if obeys {
             operations
         } else {

@@ -37,9 +37,9 @@ pub(super) struct MachineOutputFetcher {
 
 impl MachineOutputFetcher {
     /// Forgets the last request, because a new stream to the replicator does not know it.
-    pub(super) fn stream_opened(&mut self, raft: &RaftReplica) {
+    pub(super) fn stream_opened(&mut self) {
         self.inherited = None;
-        plant!(raft.config().planted, OutputsAskedOnce, return);
+        plant!(OutputsAskedOnce, return);
         self.requested = None;
     }
 

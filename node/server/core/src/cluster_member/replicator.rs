@@ -148,7 +148,7 @@ impl ClusterMember {
             ReplicatorEvent::Opened => {
                 self.replicator.feed.opened();
                 self.replicator.epochs.stream_ended();
-                self.replicator.output_fetcher.stream_opened(&self.raft);
+                self.replicator.output_fetcher.stream_opened();
             }
             ReplicatorEvent::Received(message) => self.replicator_message(now, message, store, outputs),
             ReplicatorEvent::RestoreTaken => self.replicator.feed.restore_taken(),

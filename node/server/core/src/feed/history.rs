@@ -53,7 +53,7 @@ impl ReplicatorFeedContext<'_> {
     fn copy_target(&self, reached: OperationIndex) -> Option<OperationIndex> {
         self.history.moved_after?;
         if reached < self.start.operation_index {
-            plant!(self.planted, EmptiedReplicatorRestored, return None);
+            plant!(EmptiedReplicatorRestored, return None);
             return Some(self.start.operation_index);
         }
         self.history
@@ -147,13 +147,7 @@ impl ReplicatorFeed {
         let (Some(after), Some(target)) = (view.history.moved_after, view.copy_target(commit)) else {
             return false;
         };
-        plant!(
-            view.planted,
-            WaitsInsteadOfCopying,
-            if commit > view.last_persisted() {
-                return false;
-            }
-        );
+        plant!(WaitsInsteadOfCopying if commit > view.last_persisted(), return false);
         if view.history.is_changing || !self.retain_all && !view.history.retain_all {
             return true;
         }
@@ -245,7 +239,7 @@ impl ReplicatorFeed {
         copying.feed(now, confirmed, steps);
         if let Some(target) = view.copy_target(copying.sent) {
             copying.target = target;
-            plant!(view.planted, SilentSourceGivenUp, let sources = if copying.is_stalled { &[] } else { sources });
+            plant!(SilentSourceGivenUp, let sources = if copying.is_stalled { &[] } else { sources });
             copying.request(now, sources, &mut self.last_copy_id, steps);
         } else if confirmed >= copying.sent {
             self.restart_stream("its copy of the history has ended", steps);

@@ -55,7 +55,7 @@ impl ReplicatorFeed {
             return None;
         }
         let executed = self.progress.durable_executed_index;
-        plant!(view.planted, MarkedBeforeExecuted, let executed = self.progress.commit_index);
+        plant!(MarkedBeforeExecuted, let executed = self.progress.commit_index);
         Some(executed.min(view.committed()))
     }
 

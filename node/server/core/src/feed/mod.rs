@@ -30,7 +30,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
-use raftlog_planted::Planted;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
@@ -141,7 +140,6 @@ pub(super) struct ReplicatorFeedContext<'a> {
     pub(super) first_snapshot: Option<(LogIndex, SnapshotContentsInfo)>,
     /// Operations may wait for later operations and share a message with them.
     pub(super) may_delay: bool,
-    pub(super) planted: Planted,
     /// The term that this node leads, once its replicator may execute on behalf of all.
     pub(super) executes_in: Option<Term>,
     /// The committed execution mark.

@@ -211,7 +211,6 @@ fn find_start(
     }
     if commit.index > view.last_persisted() {
         plant!(
-            view.planted,
             CutBelowCommit,
             return Ok(ReplicatorStartAction::TruncateTo(view.last_persisted()))
         );

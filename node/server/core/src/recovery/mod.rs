@@ -9,7 +9,7 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::session::SessionTable;
-use raftlog_planted::{Planted, plant};
+use raftlog_planted::plant;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::LogIndex;
@@ -87,8 +87,6 @@ pub(super) struct NodeRecoveryConfig {
     pub(super) supports: FeatureLevelRange,
     /// Whether the node keeps its whole log. `None` for tools, which do not know, and read and keep everything that is there.
     pub(super) retain_all: Option<bool>,
-    /// A planted bug, in tests of the simulator.
-    pub(super) planted: Planted,
 }
 
 /// Reads snapshots and log of that identity, and prepares the log for appends.
@@ -123,7 +121,6 @@ pub(super) fn read(
         limits: bounds,
         supports,
         retain_all,
-        planted,
     } = settings;
     let directory = disk.directory();
     let owner = identity.log_owner().get();
@@ -144,7 +141,6 @@ pub(super) fn read(
     let options = WalOptions {
         reserved_bytes_max: bounds.uncommitted_bytes_max as u64,
         skip_through: retain_all.then_some(base.index.0),
-        planted,
         ..WalOptions::new(owner)
     };
     let opened = Wal::open(disk, options, &mut |visit| Ok(replay.visit(visit)?));
@@ -156,7 +152,7 @@ pub(super) fn read(
         .map_err(|why| unsupported(&directory, why))?;
     let (wal, recovery) = opened?;
     let log_checked = DataDirectoryIdentity::check_log(Some(identity), &recovery, &directory);
-    plant!(planted, LogDeletedIdentityKept, let log_checked = Ok(()));
+    plant!(LogDeletedIdentityKept, let log_checked = Ok(()));
     log_checked?;
     if let Some(problem) = replay.mismatch {
         let file = snapshots.file(base.index);

@@ -50,7 +50,7 @@ impl SnapshotInstallGate {
         };
         let is_kept = SnapshotContentsInfo::of(manifest)
             .is_ok_and(|contents| Some(contents.position.index) <= kept_through);
-        plant!(raft.config().planted, SnapshotBeforeCopy, let is_kept = true);
+        plant!(SnapshotBeforeCopy, let is_kept = true);
         let reached = raft
             .log()
             .committed_operations()

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::entry::PlainOperation;
-use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::RaftMember;
@@ -61,7 +60,6 @@ pub(super) fn config(node: NodeNumber) -> NodeConfig {
         lease_reads: true,
         supports: FeatureLevelRange::default(),
         limits: NodeLimits::default(),
-        planted: Planted::default(),
         feature_level_delay: Duration::ZERO,
         bootstrap_wait: Duration::ZERO,
         retain_all: false,

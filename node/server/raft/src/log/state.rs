@@ -2,8 +2,6 @@
 
 use std::fmt::{Debug, Display};
 
-use raftlog_planted::Planted;
-
 use super::LogBase;
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, Term};
@@ -58,7 +56,7 @@ pub trait RaftLogState: Debug {
     #[must_use]
     fn successor(&self, replicated: Self::Replicated) -> Self;
     /// The log has been read from disk, and its member starts.
-    fn start(&mut self, planted: Planted);
+    fn start(&mut self);
 
     /// Creates the next entry.
     fn next_entry(

@@ -1,7 +1,6 @@
 //! The log, with a state that only counts operations.
 
 use proptest::prelude::*;
-use raftlog_planted::Planted;
 
 use super::*;
 use crate::feature::FeatureLevel;
@@ -67,7 +66,7 @@ impl RaftLogState for CountingLogState {
         Self::new(replicated)
     }
 
-    fn start(&mut self, _: Planted) {}
+    fn start(&mut self) {}
 
     fn next_entry(
         &self,

@@ -123,7 +123,7 @@ impl<A: RaftApplication> Raft<A> {
             return self.reject_vote(from, request);
         }
         let up_to_date = self.log.is_up_to_date(request.last);
-        plant!(self.config.planted, NotUpToDate, let up_to_date = true);
+        plant!(NotUpToDate, let up_to_date = true);
         let granted = if self.integrity.is_suspect {
             VoteResponse::GrantedIfAll
         } else {
@@ -153,7 +153,7 @@ impl<A: RaftApplication> Raft<A> {
         }
         self.observe_term(now, term);
         let has_vote_left = self.voted_for.is_none_or(|voted| voted == from) && self.leader.is_none();
-        plant!(self.config.planted, TwoVotesInATerm, let has_vote_left = true);
+        plant!(TwoVotesInATerm, let has_vote_left = true);
         if !up_to_date || !has_vote_left {
             return self.reject_vote(from, request);
         }
@@ -164,7 +164,7 @@ impl<A: RaftApplication> Raft<A> {
             pre_vote: false,
             response: granted,
         };
-        plant!(self.config.planted, VoteNotPersisted, {
+        plant!(VoteNotPersisted, {
             self.unwritten.hard_state_changed = false;
             return self.send(from, self.term, vote);
         });
@@ -201,7 +201,7 @@ impl<A: RaftApplication> Raft<A> {
             return;
         }
         let is_for_this_election = !pre_vote && term == self.term;
-        plant!(self.config.planted, StaleResponseCounted, let is_for_this_election = true);
+        plant!(StaleResponseCounted, let is_for_this_election = true);
         match &mut self.role {
             RoleState::PreCandidate(votes) if pre_vote && (term == self.term + 1 || !is_granted) => {
                 votes.responses.insert(from, response);

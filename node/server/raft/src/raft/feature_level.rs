@@ -184,7 +184,7 @@ impl<A: RaftApplication> Raft<A> {
         let is_confirmed = self
             .progress()
             .all(|(_, progress)| progress.acknowledged.round >= round);
-        plant!(self.config.planted, LevelRaisedEarly, let is_confirmed = true);
+        plant!(LevelRaisedEarly, let is_confirmed = true);
         // The next leader raises the level itself.
         if !is_confirmed || !self.term_has_commit() || self.is_transferring() {
             return;
@@ -226,7 +226,7 @@ impl<S: RaftLogState> LeaderView<'_, S> {
     /// to follow the log. An old version is reported before a member that may only be restarting.
     fn common_level(&self, now: MonotonicTime) -> Result<FeatureLevel, FeatureLevelBlocker> {
         let mut common = Ok(self.config.supported_levels.max());
-        plant!(self.config.planted, LevelRaisedEarly, return common);
+        plant!(LevelRaisedEarly, return common);
         for member in self.log.configuration().members() {
             match self.level_of(now, member) {
                 Ok(level) => common = common.map(|common| common.min(level)),
@@ -259,7 +259,7 @@ impl<S: RaftLogState> LeaderView<'_, S> {
         if current >= FeatureLevel::LATEST {
             return Ok(highest);
         }
-        plant!(self.config.planted, LevelWithoutReplicator, return Ok(highest));
+        plant!(LevelWithoutReplicator, return Ok(highest));
         match progress.map_or(self.health.replicator_level, |progress| {
             progress.reported.replicator_level
         }) {

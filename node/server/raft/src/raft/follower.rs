@@ -116,13 +116,9 @@ impl<A: RaftApplication> Raft<A> {
         if has_entries {
             self.levels.unsupported = None;
         }
-        plant!(self.config.planted, TailCutWithoutConflict, {
-            if (self.log.committed()..self.log.last().index).contains(&verified) {
-                self.truncate(verified + 1);
-            }
-        });
+        plant!(TailCutWithoutConflict if (self.log.committed()..self.log.last().index).contains(&verified), self.truncate(verified + 1));
         let own_commit = commit.min(verified);
-        plant!(self.config.planted, CommitBeyondVerified, let own_commit = commit.min(self.log.last().index));
+        plant!(CommitBeyondVerified, let own_commit = commit.min(self.log.last().index));
         self.commit_to(own_commit);
         let is_persisted = verified <= self.durability.persisted();
         let may_acknowledge_round = self.may_acknowledge_round();
@@ -206,7 +202,7 @@ impl<A: RaftApplication> Raft<A> {
 
     /// Compares running hashes at an entry that this member and the leader both hold.
     fn check_hash(&self, position: LogPosition, theirs: Option<u64>) -> EntryCheckResult<A> {
-        plant!(self.config.planted, HashNotCompared, return Ok(()));
+        plant!(HashNotCompared, return Ok(()));
         let LogPosition { index, term } = position;
         let holds_entry = self.log.term_at(index) == Some(term);
         let own = self.log.running_hash_at(index).filter(|_| holds_entry);
@@ -254,7 +250,7 @@ impl<A: RaftApplication> Raft<A> {
         if held.is_some() {
             self.truncate(index);
         }
-        plant!(self.config.planted, HashNotCompared, {
+        plant!(HashNotCompared, {
             self.log.push(entry.clone());
             self.unwritten.entries.push(entry);
             return Ok(());
@@ -310,7 +306,7 @@ impl<A: RaftApplication> Raft<A> {
             _ => LogIndex(0),
         };
         let on_disk = self.durability.persisted();
-        plant!(self.config.planted, AcknowledgedBeforeSync, let on_disk = verified);
+        plant!(AcknowledgedBeforeSync, let on_disk = verified);
         AppendEntriesResponse {
             round,
             match_index: verified.min(on_disk),

@@ -69,7 +69,7 @@ impl<A: RaftApplication> Raft<A> {
 
     /// Reports after which entry the history begins that has moved to the application; `None` while the log has all history.
     pub fn set_history_moved(&mut self, after: Option<LogIndex>) {
-        plant!(self.config.planted, LogReportedAsHistory, return);
+        plant!(LogReportedAsHistory, return);
         self.history.moved_after = after;
     }
 
@@ -82,7 +82,7 @@ impl<A: RaftApplication> Raft<A> {
 
     /// The entry after which this member's history begins, for its leader; `None` unless it keeps its whole log.
     pub(super) fn history_after(&self) -> Option<LogIndex> {
-        plant!(self.config.planted, HistoryGapAccepted, return None);
+        plant!(HistoryGapAccepted, return None);
         self.config.retain_all.then_some(self.own_history_after())
     }
 

@@ -208,11 +208,7 @@ impl<A: RaftApplication> Raft<A> {
 
     /// When a leader has heard no quorum for the maximum election timeout (check-quorum).
     pub(super) fn quorum_deadline(&self) -> MonotonicTime {
-        plant!(
-            self.config.planted,
-            LeaderWithoutQuorum,
-            return MonotonicTime::NEVER
-        );
+        plant!(LeaderWithoutQuorum, return MonotonicTime::NEVER);
         let Some(leader_state) = self.leader_state() else {
             return MonotonicTime::NEVER;
         };
@@ -234,7 +230,7 @@ impl<A: RaftApplication> Raft<A> {
             term: self.term,
             why,
         });
-        self.application.stepped_down(why, &self.log, &mut self.effects);
+        self.application.stepped_down(&mut self.effects);
         for id in leader_state.pending_changes {
             self.effects.push(RaftEffect::MembershipChanged(
                 id,
@@ -263,12 +259,12 @@ impl<A: RaftApplication> Raft<A> {
             return;
         };
         let own = self.durability.persisted();
-        plant!(self.config.planted, OwnDiskNotAwaited, let own = self.log.last().index);
+        plant!(OwnDiskNotAwaited, let own = self.log.last().index);
         let reached = leader_state.quorum_value(&self.deciding_configuration(), own, |progress| {
             progress.match_index
         });
         let of_this_term = self.log.term_at(reached) == Some(self.term);
-        plant!(self.config.planted, OlderTermByCount, let of_this_term = true);
+        plant!(OlderTermByCount, let of_this_term = true);
         if reached <= self.log.committed() || !of_this_term {
             return;
         }

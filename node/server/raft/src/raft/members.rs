@@ -71,7 +71,7 @@ impl<A: RaftApplication> Raft<A> {
                 MembershipChangePlan::Done
             });
         }
-        plant!(self.config.planted, ChangeDuringChange, let open = false);
+        plant!(ChangeDuringChange, let open = false);
         if open {
             return Err(MembershipChangeRejection::TemporarilyUnavailable(
                 "another change is in progress",

@@ -137,12 +137,12 @@ impl<A: RaftApplication> Raft<A> {
     ) -> Self {
         // Everything that a snapshot covers is committed, even if the hard state has an older commit index.
         log.commit_to(hard_state.commit.min(log.last().index).max(log.committed()));
-        log.state_mut().start(config.planted);
+        log.state_mut().start();
         // Entries may be on disk while the hard state of their term is not. A vote counts only for the hard state's own
         // term.
         let term = hard_state.term.max(log.last().term);
         let leader_heard_at = (term > Term(0)).then_some(now);
-        plant!(config.planted, VoteAfterRestart, let leader_heard_at = None);
+        plant!(VoteAfterRestart, let leader_heard_at = None);
         let mut timer = ElectionTimer::new(random, leader_heard_at, hard_state.leader_timeout_min);
         timer.reset(now, &config);
         // A member that is alone has no leader to wait for. One that has followed a leader still waits, as a lease may rely on that.
@@ -399,7 +399,7 @@ impl<A: RaftApplication> Raft<A> {
             RaftMessageBody::AppendEntriesResponse(response) => {
                 self.observe_term(now, term);
                 let of_this_term = term == self.term;
-                plant!(self.config.planted, StaleResponseCounted, let of_this_term = true);
+                plant!(StaleResponseCounted, let of_this_term = true);
                 if of_this_term {
                     self.handle_append_entries_response(now, from, response);
                 }
@@ -624,7 +624,6 @@ impl<A: RaftApplication> Raft<A> {
     fn deciding_configuration(&self) -> Cow<'_, MembershipConfig> {
         let configuration = self.configuration();
         plant!(
-            self.config.planted,
             OldMajorityIgnored,
             return Cow::Owned(configuration.leave_joint(configuration.version))
         );

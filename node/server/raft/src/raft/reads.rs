@@ -108,7 +108,7 @@ impl<A: RaftApplication> Raft<A> {
     /// committed anything by then; it may expire before the response arrives.
     fn start_read(&mut self, now: MonotonicTime, reader: ReadIndexOrigin) {
         let ready = self.term_has_commit();
-        plant!(self.config.planted, ReadBeforeCommit, let ready = true);
+        plant!(ReadBeforeCommit, let ready = true);
         let index = self.log.committed_operations();
         let reads_max = self.config.reads_max;
         // A leader has no lease before the term's first commit, so a lease implies `ready`.
@@ -164,7 +164,7 @@ impl<A: RaftApplication> Raft<A> {
 
     /// A follower has acknowledged `round`, which may complete the quorum of reads that began before it was sent.
     pub(super) fn confirm_reads_after(&mut self, round: u64) {
-        plant!(self.config.planted, ReadByEarlierRound, {
+        plant!(ReadByEarlierRound, {
             if let RoleState::Leader(leader_state) = &mut self.role
                 && round != NO_ROUND
             {
@@ -181,7 +181,7 @@ impl<A: RaftApplication> Raft<A> {
             return;
         };
         let acknowledged = leader_state.round_of_quorum(self.configuration());
-        plant!(self.config.planted, ReadWithoutQuorum, let acknowledged = u64::MAX);
+        plant!(ReadWithoutQuorum, let acknowledged = u64::MAX);
         while let RoleState::Leader(leader_state) = &mut self.role
             && let Some(read) = leader_state
                 .reads

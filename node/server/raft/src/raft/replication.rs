@@ -309,7 +309,7 @@ impl<A: RaftApplication> Raft<A> {
         }
         // A round's number is its send time.
         let sent_at = round;
-        plant!(self.config.planted, LeaseFromReceipt, let sent_at = if round == NO_ROUND { round } else { now.0 });
+        plant!(LeaseFromReceipt, let sent_at = if round == NO_ROUND { round } else { now.0 });
         progress.acknowledge_round(sent_at, now);
         let has_other_reserve = progress.reported.reserved_bytes != reserved_bytes;
         progress.reported = FollowerReport {

@@ -73,7 +73,7 @@ impl ElectionTimer {
     /// How long this member ignores other candidates after hearing a leader: the minimum election timeout, its own or
     /// the longest that a leader has stated. Leases rely on it.
     fn vote_timeout(&self, config: &RaftConfig) -> Duration {
-        plant!(config.planted, ShorterMinimum, return config.election_timeout_min);
+        plant!(ShorterMinimum, return config.election_timeout_min);
         config.election_timeout_min.max(self.leader_timeout_min)
     }
 }

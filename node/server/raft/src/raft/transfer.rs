@@ -208,11 +208,7 @@ impl<A: RaftApplication> Raft<A> {
             let target = transfer.target;
             // This ends the lease for the rest of the term.
             leader_state.sent_timeout_now = true;
-            plant!(
-                self.config.planted,
-                LeaseAfterTimeoutNow,
-                leader_state.sent_timeout_now = false
-            );
+            plant!(LeaseAfterTimeoutNow, leader_state.sent_timeout_now = false);
             self.send(target, self.term, RaftMessageBody::TimeoutNow);
         }
     }

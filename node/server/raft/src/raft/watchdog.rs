@@ -47,11 +47,7 @@ impl<A: RaftApplication> Raft<A> {
 
     /// When a leader with a lagging disk acts next: transfers leadership, tries again, or steps down.
     pub(super) fn disk_behind_deadline(&self) -> MonotonicTime {
-        plant!(
-            self.config.planted,
-            StalledLeaderStays,
-            return MonotonicTime::NEVER
-        );
+        plant!(StalledLeaderStays, return MonotonicTime::NEVER);
         let timeout = if self.is_transferring() {
             self.config.election_timeout_max
         } else {
@@ -74,7 +70,7 @@ impl<A: RaftApplication> Raft<A> {
             return;
         }
         let lagging_since = self.disk_behind_since();
-        plant!(self.config.planted, StalledLeaderStays, let lagging_since = None);
+        plant!(StalledLeaderStays, let lagging_since = None);
         if lagging_since.is_some_and(|since| now >= since + self.config.election_timeout_max) {
             self.step_down(now, DISK_BEHIND);
         } else if now >= self.disk_behind_deadline() {

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 
-use raftlog_planted::Planted;
 use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
@@ -189,7 +188,7 @@ impl log::RaftLogState for ToyLogState {
         Self::new(replicated)
     }
 
-    fn start(&mut self, _: Planted) {}
+    fn start(&mut self) {}
 
     fn next_entry(&self, index: LogIndex, term: Term, payload: ToyPayload) -> LogEntry {
         self.latest.next_entry(index, term, payload)
@@ -309,7 +308,7 @@ impl RaftApplication for ToyApplication {
 
     fn confirmed(&mut self, _: &ToyLog, _: impl FnOnce() -> Option<u64>, _: &mut Vec<ToyEffect>) {}
 
-    fn stepped_down(&mut self, _: &'static str, _: &ToyLog, effects: &mut Vec<ToyEffect>) {
+    fn stepped_down(&mut self, effects: &mut Vec<ToyEffect>) {
         for (_, id) in self.waiting.drain(..) {
             effects.push(ToyEffect::Application(ToyResponse(
                 id,

@@ -1,7 +1,5 @@
 //! The options of a log, and the sizes that follow from them.
 
-use raftlog_planted::Planted;
-
 use super::format::payload_capacity;
 use crate::disk::SECTOR_BYTES;
 
@@ -60,8 +58,6 @@ pub struct WalOptions {
     pub skip_through: Option<u64>,
     /// If more than this is skipped, the verification continues where it was before the log was closed.
     pub short_log_bytes: u64,
-    /// A deliberate bug, for tests of the simulator.
-    pub planted: Planted,
 }
 
 impl WalOptions {
@@ -75,7 +71,6 @@ impl WalOptions {
             index_stride_bytes: 64 << 10,
             skip_through: None,
             short_log_bytes: SHORT_LOG_BYTES,
-            planted: Planted::default(),
         }
     }
 }

@@ -90,7 +90,7 @@ impl LogErasureState {
 impl ReplicatorLog {
     /// Takes the erasures that a start has found in the segments. They have waited for an unknown time, so their pass is due.
     pub(super) fn recover_erasures(&mut self, pending: PendingErasures) {
-        plant!(self.config.planted, ErasureForgottenAtStart, let pending = PendingErasures::default());
+        plant!(ErasureForgottenAtStart, let pending = PendingErasures::default());
         self.erasures.pending = pending;
         if let Some(sealed) = self.sealed {
             self.erasures.last = sealed.last_erasure;
@@ -110,19 +110,13 @@ impl ReplicatorLog {
     /// Records that the erasures up to this index are already applied to the next operations. It is 0 for operations from the node's own
     /// log.
     pub fn note_source(&mut self, obeys_through: OperationIndex) {
-        plant!(
-            self.config.planted,
-            CopyCountsAsErased,
-            if obeys_through > OperationIndex(0) {
-                return self.erasures.applied_on_arrival = OperationIndex::MAX;
-            }
-        );
+        plant!(CopyCountsAsErased if obeys_through > OperationIndex(0), return self.erasures.applied_on_arrival = OperationIndex::MAX);
         self.erasures.applied_on_arrival = self.erasures.applied_on_arrival.min(obeys_through);
     }
 
     pub(super) fn commit_erasures(&mut self) {
         let commit = self.commit.index;
-        plant!(self.config.planted, ErasureBeforeCommit, let commit = self.last().index);
+        plant!(ErasureBeforeCommit, let commit = self.last().index);
         let erasures = &mut self.erasures;
         while let Some(index) = erasures.pending.commit_next(commit) {
             erasures.last = erasures.last.max(index);
@@ -174,7 +168,7 @@ impl ReplicatorLog {
         }
         if let Some(through) = self.erasures.awaited() {
             let is_removed = self.wal.has_removed_retired();
-            plant!(self.config.planted, ReplicatorKeepsSegments, let is_removed = true);
+            plant!(ReplicatorKeepsSegments, let is_removed = true);
             if is_removed {
                 let through = through.min(self.erasures.last).max(self.erasures.erased_through);
                 self.erasures.erased_through = through;
@@ -238,7 +232,7 @@ impl ReplicatorLog {
             erasures: self.erasures.pending.through(through).cloned().collect(),
             chunks: self.chunks.catalog().iter().map(|chunk| chunk.range).collect(),
         }));
-        plant!(self.config.planted, OpenChunkNotErased, return);
+        plant!(OpenChunkNotErased, return);
         // The open chunk may have operations that were read before an erasure.
         self.sealing = ChunkSealingState::NotBegun;
     }

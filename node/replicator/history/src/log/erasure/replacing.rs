@@ -188,7 +188,7 @@ impl ReplicatorLog {
                 if result.is_ok() {
                     self.chunks.manifest.insert(ChunkFingerprint::of_intact(&bytes));
                 }
-                plant!(self.config.planted, FullDiskSkipsChunk, return Ok(()));
+                plant!(FullDiskSkipsChunk, return Ok(()));
                 self.lacks_space_for_chunk = result.is_err();
                 match result {
                     Ok(_) => {}

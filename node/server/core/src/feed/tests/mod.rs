@@ -8,7 +8,6 @@ mod start;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::{Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
@@ -53,7 +52,6 @@ fn view(log: &ReplicaLog, committed: OperationIndex) -> ReplicatorFeedContext<'_
         start: *log.base(),
         first_snapshot: None,
         may_delay: false,
-        planted: Planted::default(),
         executes_in: None,
         mark: OperationIndex(0),
     }

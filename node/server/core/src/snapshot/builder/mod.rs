@@ -20,7 +20,7 @@ use raftlog_application::entry::LogEntry;
 use raftlog_application::keys::IdempotencyKeyTable;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::table::ReplicatedTable;
-use raftlog_planted::{Planted, plant};
+use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{
@@ -69,7 +69,6 @@ pub(crate) struct SnapshotBuilder {
     last_state_request: u64,
     /// After a failed attempt, the next attempt starts at this time at the earliest.
     not_before: Option<MonotonicTime>,
-    planted: Planted,
     requests: SnapshotRequestQueue,
     failures: SnapshotFailureTracker,
     recent: RecentSnapshotCache,
@@ -105,7 +104,6 @@ impl SnapshotBuilder {
         origin: SnapshotOrigin,
         replicated_state: ReplicatedState,
         applied_through: LogIndex,
-        planted: Planted,
     ) -> Self {
         let mut recent = RecentSnapshotCache::default();
         recent.record(applied_through, &replicated_state);
@@ -119,7 +117,6 @@ impl SnapshotBuilder {
             state: SnapshotBuilderState::Idle,
             last_state_request: 0,
             not_before: None,
-            planted,
             requests: SnapshotRequestQueue::default(),
             failures: SnapshotFailureTracker::default(),
             recent,
@@ -468,22 +465,10 @@ impl SnapshotBuilder {
             return Err(why);
         }
         let state = &mut self.replicated_state;
-        plant!(
-            self.planted,
-            KeysNotInSnapshot,
-            state.keys = IdempotencyKeyTable::default()
-        );
-        plant!(
-            self.planted,
-            TableNotInSnapshot,
-            state.table = ReplicatedTable::default()
-        );
-        plant!(self.planted, OutputsNotInSnapshot, state.outputs = 0);
-        plant!(
-            self.planted,
-            SessionsNotInSnapshot,
-            state.sessions = state.sessions.cleared()
-        );
+        plant!(KeysNotInSnapshot, state.keys = IdempotencyKeyTable::default());
+        plant!(TableNotInSnapshot, state.table = ReplicatedTable::default());
+        plant!(OutputsNotInSnapshot, state.outputs = 0);
+        plant!(SessionsNotInSnapshot, state.sessions = state.sessions.cleared());
         if writer.write_replicated_state(state, snapshots).is_err() {
             self.retry_later(snapshots, now, DISPLACED);
         }

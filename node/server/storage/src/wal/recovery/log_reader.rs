@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftlog_planted::plant;
 
 use super::segment_files::{SegmentFiles, WalFileListing};
 use crate::disk::SECTOR_BYTES;
@@ -146,6 +147,12 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
         Err(files.corrupt(segment, offset, problem))
     }
 
+    /// Whether this batch continues the chain.
+    fn is_next_batch(&self, head: &BatchHeader) -> bool {
+        plant!(RecycledPastTrusted, return true);
+        head.follows(self.link)
+    }
+
     /// Whether the log continues at this offset of the segment.
     pub(super) fn continues_in(
         &self,
@@ -155,7 +162,7 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
         offset: u64,
     ) -> Result<bool, StorageOpenError> {
         match files.batch_header(segment, offset)? {
-            DecodedHeader::Good(head) if files.follows(&head, self.link) => {
+            DecodedHeader::Good(head) if self.is_next_batch(&head) => {
                 files.check_fsynced_lengths(found, segment, &head)?;
                 // An incomplete batch is the end of the log. It belongs to the tail after the previous segment.
                 Ok(matches!(
@@ -186,7 +193,7 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
             self.current_map = CurrentSegmentMap::at(sequence, offset, self.link);
         }
         while let DecodedHeader::Good(head) = files.batch_header(sequence, at.offset)? {
-            if !files.follows(&head, self.link) {
+            if !self.is_next_batch(&head) {
                 break;
             }
             files.check_fsynced_lengths(found, sequence, &head)?;

@@ -63,7 +63,6 @@ pub(crate) fn recover<R: WalRecord>(
         disk,
         directory,
         owner: options.owner,
-        planted: options.planted,
         buffer: Bytes::new(),
         at: None,
     };
@@ -98,7 +97,7 @@ pub(crate) fn recover<R: WalRecord>(
     }
     let tail = end.check(&mut files, offset, &found)?;
     recovery.suspect_tail = found.suspect || tail.suspect.is_some();
-    plant!(options.planted, SuspectTailVotes, recovery.suspect_tail = false);
+    plant!(SuspectTailVotes, recovery.suspect_tail = false);
     recovery.dropped_tail = tail.suspect.is_none() && !tail.stale.is_empty();
     if let Some(what) = &tail.suspect {
         files.mark_suspect(what)?;
@@ -132,7 +131,7 @@ pub(crate) fn recover<R: WalRecord>(
     let spares = files.spares(&found)?;
     // This comes after the removal of other files, which may free the space that it needs.
     files.overwrite_in_place(end.current..=end.current.max(fsynced.last_segment))?;
-    plant!(options.planted, NoSyncAfterRecovery, let last = None);
+    plant!(NoSyncAfterRecovery, let last = None);
     if let Some((at, bytes)) = last {
         files.rewrite(at, bytes)?;
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use raftlog_planted::{Planted, plant};
+use raftlog_planted::plant;
 
 use super::SUSPECT_TAIL_FILE;
 use crate::disk::{
@@ -12,8 +12,8 @@ use crate::disk::{
 };
 use crate::error::StorageOpenError;
 use crate::wal::format::{
-    self, BatchChainLink, BatchHeader, DecodedBatch, DecodedHeader, DecodedSegmentHeader, FORMAT_VERSION,
-    FsyncedLengths, SegmentHeader, SegmentId,
+    self, BatchHeader, DecodedBatch, DecodedHeader, DecodedSegmentHeader, FORMAT_VERSION, FsyncedLengths,
+    SegmentHeader, SegmentId,
 };
 use crate::wal::segment_allocator::{SPARES_MAX, WalSegment};
 use crate::wal::sparse_index::WalBatchPosition;
@@ -42,7 +42,6 @@ pub(super) struct SegmentFiles<'a> {
     pub(super) disk: &'a mut dyn DiskBackend,
     pub(super) directory: String,
     pub(super) owner: u64,
-    pub(super) planted: Planted,
     pub(super) buffer: Bytes,
     /// The segment and offset of the buffer.
     pub(super) at: Option<(u64, u64)>,
@@ -215,7 +214,8 @@ impl SegmentFiles<'_> {
         offset: u64,
     ) -> Result<DecodedHeader, StorageOpenError> {
         let sector = self.window(segment, offset, SECTOR)?;
-        Ok(format::decode_header(self.segment_id(segment, &sector), &sector))
+        plant!(RecycledPastTrusted, let segment = format::segment_of(&sector).unwrap_or(segment));
+        Ok(format::decode_header(self.segment_id(segment), &sector))
     }
 
     pub(super) fn batch(
@@ -225,31 +225,19 @@ impl SegmentFiles<'_> {
         head: &BatchHeader,
     ) -> Result<DecodedBatch, StorageOpenError> {
         let encoded = self.window(segment, offset, head.encoded_bytes())?;
-        let read = format::decode_batch(self.segment_id(segment, &encoded), head, &encoded);
-        plant!(
-            self.planted,
-            BadFinalBatchTrusted,
-            if read == DecodedBatch::Bad {
-                return Ok(format::payload(head, &encoded).map_or(read, DecodedBatch::Good));
-            }
-        );
+        plant!(RecycledPastTrusted, let segment = format::segment_of(&encoded).unwrap_or(segment));
+        let read = format::decode_batch(self.segment_id(segment), head, &encoded);
+        plant!(BadFinalBatchTrusted if read == DecodedBatch::Bad, return Ok(format::payload(head, &encoded).map_or(read, DecodedBatch::Good)));
         Ok(read)
     }
 
     /// The segment to which a valid batch in this file belongs. A batch of another segment is left over from before the
     /// file was reused.
-    pub(super) fn segment_id(&self, segment: u64, batch: &[u8]) -> SegmentId {
-        plant!(self.planted, RecycledPastTrusted, let segment = format::segment_of(batch).unwrap_or(segment));
+    pub(super) fn segment_id(&self, segment: u64) -> SegmentId {
         SegmentId {
             owner: self.owner,
             sequence: segment,
         }
-    }
-
-    /// Whether this batch continues the chain.
-    pub(super) fn follows(&self, head: &BatchHeader, link: BatchChainLink) -> bool {
-        plant!(self.planted, RecycledPastTrusted, return true);
-        head.follows(link)
     }
 
     /// Makes an empty segment durable, which may have been preallocated without an fsync. Its size grows to the current

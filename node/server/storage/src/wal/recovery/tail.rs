@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use raftlog_planted::plant;
+
 use super::segment_files::{SegmentFiles, WalFileListing};
 use crate::disk::{DataFileName, SECTOR, SECTOR_BYTES};
 use crate::error::StorageOpenError;
@@ -89,7 +91,8 @@ impl WalEndPosition {
         let next = self.link.sequence + 1;
         let first = self.first_of(segment);
         let sector = files.window(segment, offset, SECTOR)?;
-        let segment_id = files.segment_id(segment, &sector);
+        let segment_id = files.segment_id(segment);
+        plant!(RecycledPastTrusted, let segment_id = files.segment_id(format::segment_of(&sector).unwrap_or(segment)));
         let (problem, bytes) = match files.batch_header(segment, offset)? {
             DecodedHeader::Good(head) if head.link.sequence >= next => {
                 let problem = match files.batch(segment, offset, &head)? {
