@@ -35,9 +35,10 @@ readme_command() { # WORDS
 }
 
 step_lint() {
-  provide python_linters cargo_deny actionlint staticcheck
+  provide python_linters cargo_deny actionlint staticcheck ast_grep
   typescript_tools
   cargo fmt --all --check
+  ast-grep scan --rule .ci/payload-matches.yaml
   if git grep -nE '^(<{7}|>{7}) '; then fail 'these lines are left from a merge: resolve the conflict'; fi
   tests/fuzz/run check
   cargo deny --locked check --hide-inclusion-graph --deny warnings licenses bans sources

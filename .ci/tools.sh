@@ -139,6 +139,7 @@ from_debian() { # PACKAGE
 }
 
 install_actionlint() { from_conda actionlint actionlint || from_go actionlint github.com/rhysd/actionlint/cmd/actionlint@v1.7.7; }
+install_ast_grep() { from_pip ast-grep-cli==0.51.1 && link_binaries python/bin/ast-grep; }
 install_cargo_deny() { from_conda cargo-deny cargo-deny || from_cargo cargo-deny 0.19.0; }
 install_cosign() { from_conda cosign cosign=3 || from_go cosign github.com/sigstore/cosign/v3/cmd/cosign@v3.1.1; }
 install_grpcurl() { from_conda grpcurl grpcurl || from_go grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4; }

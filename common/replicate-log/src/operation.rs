@@ -113,7 +113,14 @@ impl LogOperation {
                     });
                 }
             }
-            _ => {}
+            Payload::Noop
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => {}
         }
     }
 

@@ -76,7 +76,14 @@ fn without_stamps(entry: &LogEntry) -> LogEntry {
             data: operation.data.clone(),
             session: None,
         }),
-        other => other.clone(),
+        Payload::Noop
+        | Payload::Configuration(_)
+        | Payload::SessionOpened
+        | Payload::ExecutionProgress { .. }
+        | Payload::Parking { .. }
+        | Payload::ConsumerCheckpoint(_)
+        | Payload::Recovered { .. }
+        | Payload::FeatureLevel(_) => entry.payload.clone(),
     };
     LogEntry { payload, ..*entry }
 }

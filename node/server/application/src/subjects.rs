@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::attributes::OperationEnvelope;
 use crate::consensus::ReplicaLog;
-use crate::entry::{LogEntry, Payload};
+use crate::entry::LogEntry;
 
 /// Subjects are kept as hashes, so that their length does not matter. A collision would make a condition fail, never hold.
 type SubjectTableGeneration = HashMap<[u8; 16], OperationIndex>;
@@ -59,7 +59,7 @@ impl SubjectTable {
 
     /// Takes the next entry of the log.
     pub(crate) fn record(&mut self, entry: &LogEntry) {
-        let Payload::Submission(submission) = &entry.payload else {
+        let Some(submission) = entry.payload.submission() else {
             return;
         };
         let before = entry.operation_index - entry.operation_count();

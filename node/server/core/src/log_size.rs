@@ -49,8 +49,17 @@ impl LogSizeEstimator {
         let index = entry.log_index;
         let bytes = entry.weight() as u64;
         self.total += bytes;
-        if matches!(entry.payload, Payload::ConsumerCheckpoint(_)) {
-            self.last_checkpoint = LastConsumerCheckpoint { index, bytes };
+        match entry.payload {
+            Payload::ConsumerCheckpoint(_) => self.last_checkpoint = LastConsumerCheckpoint { index, bytes },
+            Payload::Noop
+            | Payload::Operation(_)
+            | Payload::Submission(_)
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => {}
         }
         let marked = self.marks.back().map_or(0, |(_, total)| *total);
         if self.total >= marked + self.stride {

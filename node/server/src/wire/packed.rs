@@ -51,10 +51,16 @@ impl CachingEntryEncoder {
 }
 
 fn is_always_packed(entry: &LogEntry) -> bool {
-    matches!(
-        entry.payload,
-        Payload::Submission(_) | Payload::Parking { .. } | Payload::ConsumerCheckpoint(_)
-    )
+    match entry.payload {
+        Payload::Submission(_) | Payload::Parking { .. } | Payload::ConsumerCheckpoint(_) => true,
+        Payload::Noop
+        | Payload::Operation(_)
+        | Payload::Configuration(_)
+        | Payload::SessionOpened
+        | Payload::ExecutionProgress { .. }
+        | Payload::Recovered { .. }
+        | Payload::FeatureLevel(_) => false,
+    }
 }
 
 fn encode_entries(entries: &[LogEntry]) -> Bytes {
@@ -87,8 +93,17 @@ pub(super) fn decode_entries(
 fn encode(entries: &[LogEntry]) -> Option<Bytes> {
     let mut out = Vec::with_capacity(entries.iter().map(LogEntry::weight).sum());
     for entry in entries {
-        let Payload::Operation(PlainOperation { data, session }) = &entry.payload else {
-            return None;
+        let PlainOperation { data, session } = match &entry.payload {
+            Payload::Operation(operation) => operation,
+            Payload::Noop
+            | Payload::Submission(_)
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => return None,
         };
         let (client_id, sequence, acknowledged_through) = session.as_ref().map_or(("", 0, 0), |stamp| {
             (&stamp.client_id, stamp.sequence, stamp.acknowledged_through)

@@ -180,7 +180,14 @@ fn change(entries: &mut [LogEntry], changed: OperationIndex) {
                     .last()
                     .unwrap_or(hashes);
             }
-            _ => {}
+            Payload::Noop
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => {}
         }
         entry.running_hash = hashes.running;
     }

@@ -296,7 +296,16 @@ fn observe_changes(
                 seen.marks(member, raft.term(), *executed_through)?;
             }
             Some(Payload::Submission(submission)) => seen.submissions.appended(submission, times)?,
-            _ => {}
+            None
+            | Some(
+                Payload::Noop
+                | Payload::Operation(_)
+                | Payload::Configuration(_)
+                | Payload::SessionOpened
+                | Payload::Parking { .. }
+                | Payload::ConsumerCheckpoint(_)
+                | Payload::Recovered { .. },
+            ) => {}
         }
     }
     let last = log.last();
@@ -305,7 +314,18 @@ fn observe_changes(
         observed_replicated_state(log.replicated_state())
     })?;
     let version = raft.configuration().version;
-    let is_configuration = |entry: &LogEntry| matches!(entry.payload, Payload::Configuration(_));
+    let is_configuration = |entry: &LogEntry| match entry.payload {
+        Payload::Configuration(_) => true,
+        Payload::Noop
+        | Payload::Operation(_)
+        | Payload::Submission(_)
+        | Payload::SessionOpened
+        | Payload::ExecutionProgress { .. }
+        | Payload::Parking { .. }
+        | Payload::ConsumerCheckpoint(_)
+        | Payload::Recovered { .. }
+        | Payload::FeatureLevel(_) => false,
+    };
     seen.configuration_of_log(member, version, log.entry(version).map(is_configuration))?;
     let persisted = raft.persisted_index().min(log.last().index);
     seen.persisted(member, number, persisted, log.operation_index_at(persisted));
@@ -363,14 +383,24 @@ fn observed_entry(log: &ReplicaLog, index: LogIndex) -> ObservedLogEntry {
         data,
         session: session.take(),
     };
-    let (operations, submission) = match &entry.payload {
-        Payload::Operation(operation) => (vec![seen(operation.data.clone())], None),
-        Payload::Submission(submission) => (
-            submission.operations.iter().map(|(_, data)| seen(data)).collect(),
-            Some(submission.clone()),
-        ),
-        _ => (Vec::new(), None),
-    };
+    let mut operations = Vec::new();
+    let mut checkpoint = None;
+    let mut execution_mark = None;
+    match &entry.payload {
+        Payload::Operation(operation) => operations.push(seen(operation.data.clone())),
+        Payload::Submission(submission) => {
+            operations.extend(submission.operations.iter().map(|(_, data)| seen(data)));
+        }
+        Payload::ConsumerCheckpoint(changes) => checkpoint = Some(Arc::clone(changes)),
+        Payload::ExecutionProgress { executed_through } | Payload::Parking { executed_through, .. } => {
+            execution_mark = Some(*executed_through);
+        }
+        Payload::Noop
+        | Payload::Configuration(_)
+        | Payload::SessionOpened
+        | Payload::Recovered { .. }
+        | Payload::FeatureLevel(_) => {}
+    }
     ObservedLogEntry {
         index,
         term: entry.term,
@@ -378,17 +408,9 @@ fn observed_entry(log: &ReplicaLog, index: LogIndex) -> ObservedLogEntry {
         operation_index: entry.operation_index,
         running_hash: entry.running_hash,
         operations,
-        submission,
-        checkpoint: match &entry.payload {
-            Payload::ConsumerCheckpoint(changes) => Some(Arc::clone(changes)),
-            _ => None,
-        },
-        executed_through: match entry.payload {
-            Payload::ExecutionProgress { executed_through } | Payload::Parking { executed_through, .. } => {
-                Some(executed_through)
-            }
-            _ => None,
-        },
+        submission: entry.payload.submission().cloned(),
+        checkpoint,
+        executed_through: execution_mark,
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::Payload;
 use raftlog_executors::ExecutorEvent;
 use raftlog_raft::ids::{LogIndex, NodeNumber};
 use raftlog_replicator::core::ReplicatorCoreEvent;
@@ -45,12 +44,9 @@ impl SimCluster {
             .through(log.last().index)
             .filter_map(|index| log.entry(index));
         let submissions: Vec<(UnixMicros, bool)> = entries
-            .filter_map(|entry| match &entry.payload {
-                Payload::Submission(submission) if entry.term == term => {
-                    Some((submission.time, is_tick(submission)))
-                }
-                _ => None,
-            })
+            .filter(|entry| entry.term == term)
+            .filter_map(|entry| entry.payload.submission())
+            .map(|submission| (submission.time, is_tick(submission)))
             .collect();
         for (time, is_tick) in submissions {
             let timed = self.wall_clocks.timestamp(term, now, time);

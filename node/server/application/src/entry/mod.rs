@@ -46,7 +46,7 @@ pub struct LogEntry {
     pub payload: Payload,
 }
 
-/// The kinds of entries.
+/// The kinds of entries. Every match names all of them, so the compiler lists the decisions that a new kind needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
     /// Begins a leader's term (Raft 8).
@@ -109,6 +109,23 @@ pub struct SessionStamp {
 }
 
 impl Payload {
+    /// The submission, if this kind of entry has one.
+    #[inline]
+    pub fn submission(&self) -> Option<&Submission> {
+        match self {
+            Self::Submission(submission) => Some(submission),
+            Self::Noop
+            | Self::Operation(_)
+            | Self::Configuration(_)
+            | Self::SessionOpened
+            | Self::ExecutionProgress { .. }
+            | Self::Parking { .. }
+            | Self::ConsumerCheckpoint(_)
+            | Self::Recovered { .. }
+            | Self::FeatureLevel(_) => None,
+        }
+    }
+
     /// Returns the last operation index and the hashes after an entry of `term` with this payload. `after` is the last operation before
     /// that entry, and `before` has the hashes there. A payload without operations returns both unchanged.
     pub(crate) fn index_and_hashes_after(
@@ -126,7 +143,14 @@ impl Payload {
                 let hashes = submission.hashes(after, term, before).last();
                 (after + submission.operations.count(), hashes.unwrap_or(before))
             }
-            _ => (after, before),
+            Self::Noop
+            | Self::Configuration(_)
+            | Self::SessionOpened
+            | Self::ExecutionProgress { .. }
+            | Self::Parking { .. }
+            | Self::ConsumerCheckpoint(_)
+            | Self::Recovered { .. }
+            | Self::FeatureLevel(_) => (after, before),
         }
     }
 }
@@ -167,7 +191,10 @@ impl LogEntry {
                 Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } => {
                     c.members().len() * MEMBER_WEIGHT
                 }
-                _ => 0,
+                Payload::Noop
+                | Payload::SessionOpened
+                | Payload::ExecutionProgress { .. }
+                | Payload::FeatureLevel(_) => 0,
             }
     }
 
@@ -176,7 +203,14 @@ impl LogEntry {
         match &self.payload {
             Payload::Operation(_) => 1,
             Payload::Submission(submission) => submission.operations.count(),
-            _ => 0,
+            Payload::Noop
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => 0,
         }
     }
 
@@ -185,7 +219,14 @@ impl LogEntry {
         match &self.payload {
             Payload::Operation(PlainOperation { session, .. })
             | Payload::Submission(Submission { session, .. }) => session.as_ref(),
-            _ => None,
+            Payload::Noop
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => None,
         }
     }
 
@@ -196,7 +237,14 @@ impl LogEntry {
                 operations.is_duplicate_of(&SubmissionOperations::plain(operation.data.clone()))
             }
             Payload::Submission(submission) => operations.is_duplicate_of(&submission.operations),
-            _ => false,
+            Payload::Noop
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => false,
         }
     }
 }
@@ -237,16 +285,22 @@ impl log::RaftEntry for LogEntry {
     fn raised_level(&self) -> Option<FeatureLevel> {
         match self.payload {
             Payload::FeatureLevel(level) => Some(level),
-            _ => None,
+            Payload::Noop
+            | Payload::Operation(_)
+            | Payload::Submission(_)
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. } => None,
         }
     }
 
     fn is_intact(&self, before: &LogBase, previous: Option<&Self>) -> bool {
         // The attributes hash before the entry is known only from a submission.
-        let attributes = previous.and_then(|previous| match &previous.payload {
-            Payload::Submission(previous) => Some(previous.attributes_hash),
-            _ => None,
-        });
+        let previous = previous.and_then(|previous| previous.payload.submission());
+        let attributes = previous.map(|previous| previous.attributes_hash);
         let hashes = ChainedHashes {
             running: before.running_hash,
             attributes: attributes.unwrap_or(0),
@@ -254,10 +308,8 @@ impl log::RaftEntry for LogEntry {
         let (index, hashes) = self
             .payload
             .index_and_hashes_after(self.term, before.operation_index, hashes);
+        let own = self.payload.submission();
         (self.operation_index, self.running_hash) == (index, hashes.running)
-            && match &self.payload {
-                Payload::Submission(own) => attributes.is_none() || own.attributes_hash == hashes.attributes,
-                _ => true,
-            }
+            && own.is_none_or(|own| attributes.is_none() || own.attributes_hash == hashes.attributes)
     }
 }

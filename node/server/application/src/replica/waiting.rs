@@ -16,7 +16,6 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::RaftReplica;
 use crate::consensus::{ReplicaEffect, ReplicaLog};
-use crate::entry::{LogEntry, Payload};
 use crate::proposal::{CommittedProposal, ProposalEffect, ProposalRejection};
 
 /// Maximum number of rejections that wait. Clients retry further submissions.
@@ -181,13 +180,13 @@ fn response_effect(id: RequestId, result: Result<CommittedProposal, ProposalReje
 /// The response for the committed entry at `at`. It names the first operation of the entry, whereas `LogEntry::operation_index` is the
 /// last.
 fn committed_at(log: &ReplicaLog, at: LogIndex) -> CommittedProposal {
-    let (operation_index, time) = if let Some(LogEntry {
-        operation_index: last,
-        payload: Payload::Submission(submission),
-        ..
-    }) = log.entry(at)
+    let (operation_index, time) = if let Some(entry) = log.entry(at)
+        && let Some(submission) = entry.payload.submission()
     {
-        (*last + 1 - submission.operations.count(), submission.time)
+        (
+            entry.operation_index + 1 - submission.operations.count(),
+            submission.time,
+        )
     } else {
         // A new session has no operation, and gets the index of the last operation before it.
         let before = log.operation_index_at(at - 1);

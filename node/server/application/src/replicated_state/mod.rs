@@ -219,11 +219,22 @@ impl ReplicatedState {
     pub fn next_entry(&self, log_index: LogIndex, term: Term, mut payload: Payload) -> LogEntry {
         let (operation_index, hashes) =
             payload.index_and_hashes_after(term, self.operation_index, self.hashes());
-        if let Payload::Submission(submission) = &mut payload {
-            submission.attributes_hash = hashes.attributes;
-            if submission.operations.count() > 1 {
-                submission.before = self.hashes();
+        match &mut payload {
+            Payload::Submission(submission) => {
+                submission.attributes_hash = hashes.attributes;
+                if submission.operations.count() > 1 {
+                    submission.before = self.hashes();
+                }
             }
+            Payload::Noop
+            | Payload::Operation(_)
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => {}
         }
         LogEntry {
             log_index,
@@ -287,7 +298,15 @@ impl ReplicatedState {
                 let last = operation_index;
                 Err(EntryValidationError::ExecutionProgress { at, found, last })
             }
-            _ => Ok(()),
+            Payload::Noop
+            | Payload::Operation(_)
+            | Payload::Configuration(_)
+            | Payload::SessionOpened
+            | Payload::ExecutionProgress { .. }
+            | Payload::Parking { .. }
+            | Payload::ConsumerCheckpoint(_)
+            | Payload::Recovered { .. }
+            | Payload::FeatureLevel(_) => Ok(()),
         }
     }
 
