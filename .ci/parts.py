@@ -44,14 +44,17 @@ class Part:
     inputs: list[str]
     # The distance of each crate that the part's packages are built from, by its directory.
     crates: dict[str, int]
+    # The directories of all crates of the workspace. One may lie inside another.
+    crate_directories: list[str]
 
     def distance_of_file(self, file: str) -> float:
         if matches(self.near, file):
             return NEAR
         if not NOT_COMPILED.match(file):
-            for directory, distance in self.crates.items():
-                if file.startswith(directory):
-                    return distance
+            enclosing = filter(file.startswith, self.crate_directories)
+            innermost = max(enclosing, key=len, default="")
+            if innermost in self.crates:
+                return self.crates[innermost]
         return OTHER_INPUT if matches(self.inputs, file) else UNRELATED
 
     def distance(self, change: Iterable[str]) -> float:
@@ -111,6 +114,7 @@ def parse_part(
         near=near,
         inputs=inputs,
         crates=crate_distances(packages, crates),
+        crate_directories=[crate.directory for crate in crates.values()],
     )
 
 

@@ -4,7 +4,7 @@ import unittest
 from pathlib import Path
 
 import plan
-from parts import UNRELATED, PassRecord, in_order, matches, parse_parts
+from parts import PACKAGE, UNRELATED, Crate, PassRecord, in_order, matches, parse_parts
 
 PARTS = plan.read_parts()
 BY_NAME = {part.name: part for part in PARTS}
@@ -34,6 +34,17 @@ class Selection(unittest.TestCase):
                 self.assertTrue(Path(file).exists())
                 self.assertNotEqual(BY_NAME[affected].distance([file]), UNRELATED)
                 self.assertEqual(BY_NAME[unaffected].distance([file]), UNRELATED)
+
+    def test_a_file_belongs_to_its_innermost_crate(self) -> None:
+        crates = {
+            "server": Crate("server/", ["raft"]),
+            "raft": Crate("server/raft/", []),
+            "unused": Crate("server/unused/", []),
+        }
+        [part] = parse_parts({"a": {"minutes": 1, "packages": ["server"]}}, crates)
+        self.assertEqual(part.distance(["server/src/lib.rs"]), PACKAGE)
+        self.assertEqual(part.distance(["server/raft/src/lib.rs"]), PACKAGE + 1)
+        self.assertEqual(part.distance(["server/unused/src/lib.rs"]), UNRELATED)
 
     def test_the_nearest_parts_follow_the_long_tests(self):
         for file, nearest in [
