@@ -5,6 +5,7 @@ pub mod embedded;
 pub mod exit;
 pub mod heap;
 pub mod hostname;
+pub mod memory;
 pub mod quantity;
 pub mod signals;
 pub mod systemd;

@@ -17,6 +17,11 @@ use super::flags::ReplicatorFlags;
 use super::listen::ListenAddress;
 use super::security_flags::ReplicatorSecurityFlags;
 
+/// The default size of the read cache: about 120,000 events of 300 bytes.
+const READ_CACHE_BYTES: u64 = 64 << 20;
+/// By default, the read cache takes at most one of this many parts of a memory limit, which may leave little room.
+const READ_CACHE_PARTS: u64 = 16;
+
 /// The settings of this replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ReplicatorConfig {
@@ -33,6 +38,7 @@ pub(super) struct ReplicatorConfig {
     pub(super) retain_all: Option<bool>,
     pub(super) replay: bool,
     pub(super) scrub_interval: Duration,
+    read_cache_bytes: Option<u64>,
     pub(super) watchers_max: u32,
     pub(super) http_listen: SocketAddr,
     pub(super) log_format: LogFormat,
@@ -91,12 +97,20 @@ impl ReplicatorConfig {
             retain_all: flags.retain_all.or(limit.map(|_| false)),
             replay: flags.replay,
             scrub_interval: flags.scrub_interval,
+            read_cache_bytes: flags.read_cache_bytes,
             watchers_max: flags.watchers_max,
             http_listen: flags.http_listen,
             log_format: flags.log_format,
             otlp_endpoint: flags.otlp_endpoint,
             security: flags.security,
         })
+    }
+
+    /// The size of the read cache in a process with this memory limit, in bytes.
+    pub(super) fn read_cache_size(&self, memory_limit: Option<u64>) -> usize {
+        let affordable = memory_limit.map_or(u64::MAX, |limit| limit / READ_CACHE_PARTS);
+        let bytes = self.read_cache_bytes.unwrap_or(READ_CACHE_BYTES.min(affordable));
+        usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 }
 
@@ -113,6 +127,18 @@ mod tests {
             "demo-2",
         )
         .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn only_the_default_read_cache_shrinks_with_the_memory_limit() {
+        let default = config(&["--id", "1"]).unwrap();
+        assert_eq!(default.read_cache_size(None), 64 << 20);
+        assert_eq!(default.read_cache_size(Some(8 << 30)), 64 << 20);
+        assert_eq!(default.read_cache_size(Some(128 << 20)), 8 << 20);
+        for (flag, bytes) in [("0", 0), ("100MiB", 100 << 20)] {
+            let given = config(&["--id", "1", "--read-cache-bytes", flag]).unwrap();
+            assert_eq!(given.read_cache_size(Some(128 << 20)), bytes);
+        }
     }
 
     #[test]

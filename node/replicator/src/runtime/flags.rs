@@ -100,6 +100,11 @@ pub(super) struct ReplicatorFlags {
     #[arg(long, env = "REPLICATOR_RETAIN_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
     pub(super) retain_bytes: Option<u64>,
 
+    /// Memory for the operations that reads of subjects have returned recently; 0: no cache [default: 64 MiB, but at most a 16th of the
+    /// container's memory limit]
+    #[arg(long, env = "REPLICATOR_READ_CACHE_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
+    pub(super) read_cache_bytes: Option<u64>,
+
     /// Maximum number of watches at a time. Archivers and reads that end by themselves have further places
     #[arg(long, env = "REPLICATOR_WATCHERS_MAX", value_name = "N", default_value = "4096",
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]

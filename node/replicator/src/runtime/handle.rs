@@ -11,7 +11,7 @@ use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelectio
 use raftlog_executors::{AwaitedResults, ExecutorCommandError, ExecutorLogSource, ParkedPage};
 use raftlog_history::committed::{CommittedLog, LogOrigin, LogReadError};
 use raftlog_history::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
-use raftlog_history::{FetchError, ScrubSchedule};
+use raftlog_history::{ErasureAuditStatus, FetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{
@@ -425,6 +425,14 @@ impl CommittedLog for ReplicatorCoreHandle {
 
     fn last_erasure(&self) -> watch::Receiver<OperationIndex> {
         self.last_erasure.clone()
+    }
+
+    fn is_auditing_erasures(&self) -> bool {
+        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        match status.audit {
+            ErasureAuditStatus::Running | ErasureAuditStatus::Blocked => true,
+            ErasureAuditStatus::Passed | ErasureAuditStatus::StrayFile(_) => false,
+        }
     }
 
     fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {

@@ -104,7 +104,8 @@ pub(super) async fn run(
     let (handle, inbox, ready) = handle::channels(core.status(), stopping.clone());
     let (subjects, upkeep) = handle.open_index(&config.data_dir, MemtableLimits::default());
     subjects.register(&mut registry);
-    let reader = OperationReader::new(handle.clone(), subjects.clone());
+    let cache_bytes = config.read_cache_size(raftlog_process::memory::limit());
+    let reader = OperationReader::new(handle.clone(), subjects.clone(), cache_bytes);
     reader.register(&mut registry);
     let upkeep = tokio::spawn(upkeep);
     let (consumers, link, consuming) = ConsumerRuntime::new(config.node, handle.clone(), Arc::clone(&reader));

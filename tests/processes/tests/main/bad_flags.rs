@@ -105,6 +105,11 @@ async fn wrong_usage_exits_with_2() {
             &["--id", "1", "--scrub-interval", "daily"],
             "--scrub-interval",
         ),
+        (
+            "raft-replicator",
+            &["--id", "1", "--read-cache-bytes", "much"],
+            "--read-cache-bytes",
+        ),
         ("raftctl", &["watch", "--from", "5", "--to", "3"], "--to 3"),
         ("raftctl", &["watch", "--resume", ""], "--resume"),
         ("raftctl", &["watch", "--resume", "1.0", "--from", "2"], "--from"),

@@ -32,6 +32,10 @@ pub trait CommittedLog: Debug + Send + Sync {
     /// fetched before it has changed may have erased data.
     fn last_erasure(&self) -> watch::Receiver<OperationIndex>;
 
+    /// Whether a file may still be from before an erasure. An operation that is fetched meanwhile can become a tombstone although
+    /// [`CommittedLog::last_erasure`] stays the same.
+    fn is_auditing_erasures(&self) -> bool;
+
     /// The last operation that was dropped, and its changes.
     fn dropped(&self) -> watch::Receiver<OperationPosition>;
 

@@ -29,7 +29,7 @@ const SHRINK_PARTS: usize = 8;
 /// No further read begins once a batch is half full, because much of that read might not fit.
 const FULL_ENOUGH_DIVISOR: usize = 2;
 /// The number of the field `operations`, in both responses.
-const OPERATIONS_FIELD: u32 = 1;
+pub(super) const OPERATIONS_FIELD: u32 = 1;
 
 /// The optional fields that are encoded with each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

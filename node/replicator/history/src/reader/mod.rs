@@ -10,12 +10,17 @@
 //! again](ReadCursor::read_again).
 //!
 //! A caller that bounds its own memory, and wants the operations themselves, [collects](ReadCursor::collect) them without batches.
+//!
+//! Short reads of subjects need no cursor: [`OperationReader::load`] serves many at once, and caches their operations.
 
 mod batch;
+mod cache;
 mod count;
 mod cursor;
 mod erasure;
 mod list;
+mod load;
+mod preencoded;
 mod search;
 mod since;
 mod token;
@@ -29,13 +34,16 @@ use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
 use raftlog_net::streams::{LogTailCache, TailCachePool};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
+use tokio::sync::Semaphore;
 
 use crate::committed::{CommittedLog, LogReadError};
 use crate::subjects::{SubjectFilter, SubjectIndex};
 use batch::{BATCH_BYTES, BatchEncodingOptions, ENCODED_BYTES_MAX, EncodedOperations, ReadBatchBuilder};
+use cache::OperationCache;
 
 pub use batch::{OperationCollector, ReadBatch, ReadBatchSpan, to_logged_operation};
 pub use cursor::{CursorStep, ReadCursor};
+pub use load::{LoadExtent, LoadOutcome, LoadedSubjects, SubjectLoad};
 pub use token::{HashVisibility, ParsedResumeToken};
 
 /// The budget of each lane.
@@ -72,6 +80,10 @@ raftlog_metrics::declare! {
         read_again: Counter = "raftlog_replicator_watch_messages_read_again",
         /// Pages of the list of subjects that were aborted, because their client was slow and others needed the memory
         pages_aborted: Counter = "raftlog_replicator_subject_pages_aborted",
+        /// Short reads of subjects that were served in one piece
+        loads: Counter = "raftlog_replicator_loads",
+        /// Attempts to serve a read of subjects in one piece that were left to a stream, as for a long result
+        loads_abandoned: Counter = "raftlog_replicator_loads_abandoned",
     }
 }
 
@@ -86,6 +98,8 @@ pub struct OperationReader {
     pages: Arc<MemoryBudget>,
     short_pages: Arc<MemoryBudget>,
     live: Mutex<LiveTails>,
+    cache: OperationCache,
+    load_fetches: Semaphore,
     metrics: ReaderMetrics,
 }
 
@@ -108,8 +122,8 @@ impl LiveTails {
 }
 
 impl OperationReader {
-    /// The reader of `log`, whose subjects `index` describes.
-    pub fn new(log: impl CommittedLog + 'static, index: SubjectIndex) -> Arc<Self> {
+    /// The reader of `log`, whose subjects `index` describes. Its cache for loads takes up to `cache_bytes`.
+    pub fn new(log: impl CommittedLog + 'static, index: SubjectIndex, cache_bytes: usize) -> Arc<Self> {
         let metrics = ReaderMetrics::default();
         let pages = MemoryBudget::new(PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted);
         // Batches that are evicted count when they are read again.
@@ -122,6 +136,8 @@ impl OperationReader {
             pages,
             short_pages: MemoryBudget::new(SHORT_PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted),
             live: Mutex::new(LiveTails::new(None)),
+            cache: OperationCache::new(cache_bytes),
+            load_fetches: Semaphore::new(load::FETCHES_MAX),
             metrics,
         })
     }
@@ -129,6 +145,7 @@ impl OperationReader {
     /// Adds the metrics of the reader.
     pub fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
+        self.cache.register(registry);
     }
 
     /// A cursor for the committed operations from `from` on that match the filter. Unless it is given an end, it also returns those

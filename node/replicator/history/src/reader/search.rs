@@ -16,9 +16,9 @@ use crate::subjects::{IndexSearchResult, SearchDirection, SearchRange, SubjectFi
 const SEARCHED_MAX: u64 = 512;
 /// Matches that are at most this far apart are read together, with the operations between them. A small operation that was written
 /// alone takes up to 1 KiB on disk.
-const COALESCE_DISTANCE: u64 = 80;
+pub(super) const COALESCE_DISTANCE: u64 = 80;
 /// Matches are only read together as far as that takes this many bytes of operations for each.
-const BYTES_PER_MATCH: usize = 48 << 10;
+pub(super) const BYTES_PER_MATCH: usize = 48 << 10;
 /// To go backward, the log is read forward in pieces of this many operations.
 const PIECE_OPERATIONS: u64 = 1_024;
 

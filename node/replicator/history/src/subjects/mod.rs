@@ -24,6 +24,7 @@ mod maintenance;
 mod page;
 mod parts;
 mod range;
+mod search_many;
 mod subscriptions;
 mod table;
 #[cfg(test)]
@@ -54,6 +55,7 @@ use subscriptions::SubjectSubscriptions;
 pub use filter::{InvalidFilter, SubjectFilter};
 pub(crate) use page::{LatestSubjectOperation, SubjectListPage};
 pub(crate) use range::{IndexSearchResult, SearchDirection, SearchRange};
+pub(crate) use search_many::SubjectSearch;
 pub(crate) use subscriptions::{SubjectSubscriptionHandle, SubscriptionUpdate};
 pub use table::MemtableLimits;
 

@@ -68,8 +68,9 @@ impl ChunkBackgroundTasks {
             .spawn(async move { Ok(ReplicatorCoreEvent::Searched(reader.search_chunks(&search).await)) });
     }
 
-    /// Starts the timer if an erasure is not carried out.
+    /// Clears the reader's cache after a new erasure, and starts the timer if an erasure is not carried out.
     pub(super) fn watch_erasures(&mut self, erasure: ErasureProgress) {
+        self.reader.evict_erased(erasure.last);
         if erasure.erased_through < erasure.last && !self.has_timer {
             self.has_timer = true;
             let last = self.reader.log().last_erasure();

@@ -126,7 +126,7 @@ async fn serve(
 }
 
 fn service(process: &FilteredReadFixture) -> OperationLogService {
-    let reader = OperationReader::new(process.handle.clone(), process.index.clone());
+    let reader = OperationReader::new(process.handle.clone(), process.index.clone(), 1 << 20);
     OperationLogService::new(process.handle.clone(), WatcherRegistry::new(100, 1_000), reader)
 }
 

@@ -33,6 +33,8 @@ const LONG: Duration = Duration::from_secs(30);
 pub(super) struct MockLogState {
     pub(super) operations: Vec<LogOperation>,
     pub(super) dropped: usize,
+    pub(super) last_erasure: OperationIndex,
+    pub(super) is_auditing: bool,
     /// The number of reads so far.
     pub(super) reads: usize,
     /// The time that each read takes.
@@ -63,7 +65,7 @@ impl MockLogState {
 pub(super) struct SubjectIndexFixture {
     pub(super) log: Arc<Mutex<MockLogState>>,
     published: MockLogChannels,
-    index: SubjectIndex,
+    pub(super) index: SubjectIndex,
 }
 
 /// Runs a process, and kills it when `test` returns.
@@ -132,7 +134,11 @@ struct MockCommittedLog {
 #[tonic::async_trait]
 impl CommittedLog for MockCommittedLog {
     fn last_erasure(&self) -> watch::Receiver<OperationIndex> {
-        watch::channel(OperationIndex(0)).1
+        watch::channel(self.log.lock().unwrap().last_erasure).1
+    }
+
+    fn is_auditing_erasures(&self) -> bool {
+        self.log.lock().unwrap().is_auditing
     }
 
     async fn fetch(
@@ -203,7 +209,7 @@ impl SubjectIndexFixture {
             log: Arc::clone(&self.log),
             published: self.published.clone(),
         };
-        OperationReader::new(served, self.index.clone())
+        OperationReader::new(served, self.index.clone(), 1 << 20)
     }
 
     /// Commits operations with these subjects.

@@ -3,6 +3,7 @@
 mod format;
 mod lifetimes;
 mod list;
+mod loads;
 mod reader;
 
 use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};

@@ -1,0 +1,178 @@
+//! The operations that loads have returned recently, by index.
+//!
+//! Only an erasure changes a committed operation. So all entries belong to one **generation**, which is named by the last erasure, and each
+//! was fetched after that erasure had been committed. A later erasure clears the cache, and a load that began before it adds nothing more.
+//!
+//! The cache knows no clients. A load gets only the operations that match its own filter, and the hashes only if it may see them.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use lru::LruCache;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use raftlog_raft::ids::OperationIndex;
+
+use super::preencoded::PreencodedOperation;
+
+/// The memory for an entry without the bytes of its operation: a list node, a slot of the hash table, and the allocator's headers.
+const ENTRY_BYTES: usize = 160;
+
+raftlog_metrics::declare! {
+    struct OperationCacheMetrics {
+        /// Memory for the operations that reads of subjects have returned recently
+        bytes: Gauge = "raftlog_replicator_read_cache_bytes",
+        /// Limit of that memory: `--read-cache-bytes`
+        bytes_max: Gauge = "raftlog_replicator_read_cache_limit_bytes",
+        /// Operations that reads of subjects have found in the cache
+        hits: Counter = "raftlog_replicator_read_cache_hits",
+        /// Operations that reads of subjects have not found in the cache
+        misses: Counter = "raftlog_replicator_read_cache_misses",
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum OperationCacheEntry {
+    Operation(Arc<PreencodedOperation>),
+    /// The operation is too large for a load. The entry saves the next load from fetching it in vain.
+    Oversized,
+}
+
+impl OperationCacheEntry {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Operation(operation) => ENTRY_BYTES + operation.bytes(),
+            Self::Oversized => ENTRY_BYTES,
+        }
+    }
+}
+
+/// The last erasure that was committed when a load began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct OperationCacheGeneration(OperationIndex);
+
+#[derive(Debug)]
+pub(super) struct OperationCache {
+    bytes_max: usize,
+    contents: Mutex<OperationCacheContents>,
+    metrics: OperationCacheMetrics,
+}
+
+#[derive(Debug)]
+struct OperationCacheContents {
+    generation: OperationCacheGeneration,
+    entries: LruCache<OperationIndex, OperationCacheEntry>,
+    /// The size of all entries; at most `bytes_max`.
+    bytes: usize,
+}
+
+impl OperationCacheContents {
+    fn empty(generation: OperationCacheGeneration) -> Self {
+        Self {
+            generation,
+            entries: LruCache::unbounded(),
+            bytes: 0,
+        }
+    }
+}
+
+impl OperationCache {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        let metrics = OperationCacheMetrics::default();
+        metrics.bytes_max.set(gauge_value(bytes_max));
+        let contents = OperationCacheContents::empty(OperationCacheGeneration(OperationIndex(0)));
+        Self {
+            bytes_max,
+            contents: Mutex::new(contents),
+            metrics,
+        }
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        self.metrics.register(registry);
+    }
+
+    /// Clears the cache if it is older than this erasure. Returns the generation of the operations that are fetched from now on.
+    pub(super) fn advance(&self, last_erasure: OperationIndex) -> OperationCacheGeneration {
+        let generation = OperationCacheGeneration(last_erasure);
+        let mut contents = self.contents();
+        if generation > contents.generation {
+            *contents = OperationCacheContents::empty(generation);
+            self.metrics.bytes.set(0);
+        }
+        generation
+    }
+
+    pub(super) fn get(&self, index: OperationIndex) -> Option<OperationCacheEntry> {
+        let entry = self.contents().entries.get(&index).cloned();
+        match entry {
+            Some(_) => self.metrics.hits.inc(),
+            None => self.metrics.misses.inc(),
+        };
+        entry
+    }
+
+    /// Adds an entry unless its generation is outdated, and evicts the entries that were used least recently.
+    pub(super) fn insert(
+        &self,
+        generation: OperationCacheGeneration,
+        index: OperationIndex,
+        entry: OperationCacheEntry,
+    ) {
+        let mut contents = self.contents();
+        if generation != contents.generation {
+            return;
+        }
+        contents.bytes += entry.bytes();
+        if let Some(replaced) = contents.entries.put(index, entry) {
+            contents.bytes -= replaced.bytes();
+        }
+        while contents.bytes > self.bytes_max {
+            let (_, evicted) = contents.entries.pop_lru().expect("only entries take bytes");
+            contents.bytes -= evicted.bytes();
+        }
+        self.metrics.bytes.set(gauge_value(contents.bytes));
+    }
+
+    fn contents(&self) -> MutexGuard<'_, OperationCacheContents> {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn gauge_value(bytes: usize) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cached(cache: &OperationCache) -> Vec<u64> {
+        (1..=3)
+            .filter(|index| cache.get(OperationIndex(*index)).is_some())
+            .collect()
+    }
+
+    #[test]
+    fn the_least_recently_used_entry_is_evicted_at_the_limit() {
+        let cache = OperationCache::new(2 * ENTRY_BYTES);
+        let generation = cache.advance(OperationIndex(0));
+        for index in [1, 2, 1, 3] {
+            cache.insert(generation, OperationIndex(index), OperationCacheEntry::Oversized);
+        }
+        assert_eq!(cached(&cache), [1, 3]);
+        assert_eq!(cache.metrics.bytes.get(), cache.metrics.bytes_max.get());
+    }
+
+    #[test]
+    fn an_erasure_clears_the_cache_and_keeps_out_the_fetches_before_it() {
+        let cache = OperationCache::new(usize::MAX);
+        let before = cache.advance(OperationIndex(0));
+        cache.insert(before, OperationIndex(1), OperationCacheEntry::Oversized);
+        let after = cache.advance(OperationIndex(9));
+        let delayed = cache.advance(OperationIndex(0));
+        cache.insert(delayed, OperationIndex(2), OperationCacheEntry::Oversized);
+        cache.insert(after, OperationIndex(3), OperationCacheEntry::Oversized);
+        assert_eq!(cached(&cache), [3]);
+    }
+}

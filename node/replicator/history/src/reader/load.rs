@@ -1,0 +1,310 @@
+//! A **load** is a short read of subjects that is served in one piece: one search of the index, and then the cache or the log.
+//!
+//! A load returns exactly the operations that a cursor would, or it leaves the whole read to a cursor. It does that whenever it would have
+//! to wait or to scan: for a long result, a gap in the index, a used-up budget or a failed fetch. So no load blocks the others of its call.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::LogOperation;
+
+use super::batch::BATCH_BYTES;
+use super::cache::{OperationCacheEntry, OperationCacheGeneration};
+use super::preencoded::PreencodedOperation;
+use super::search::{BYTES_PER_MATCH, COALESCE_DISTANCE};
+use super::{HashVisibility, OperationReader, ReadBudgetLane};
+use crate::committed::LogReadError;
+use crate::subjects::{SearchDirection, SearchRange, SubjectFilter, SubjectSearch};
+
+/// Maximum number of operations in a load. For more, the cost of a stream hardly matters.
+const LOAD_OPERATIONS_MAX: usize = 256;
+/// Maximum size of a load, which is that of a message of a stream.
+const LOAD_BYTES_MAX: usize = BATCH_BYTES;
+/// Maximum size of all loads of a call.
+const CALL_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of fetches of all loads at a time. Their results are not in a budget yet.
+pub(super) const FETCHES_MAX: usize = 16;
+/// A single load has at most this many of them, so that short loads do not queue behind all fetches of a longer one.
+const FETCHES_PER_LOAD_MAX: usize = 4;
+
+/// A read of the operations from `from` to `to` that match a filter.
+#[derive(Debug, Clone)]
+pub struct SubjectLoad {
+    /// The subjects.
+    pub filter: SubjectFilter,
+    /// At least 1, and at most one beyond `to`.
+    pub from: OperationIndex,
+    /// A committed operation, or 0.
+    pub to: OperationIndex,
+    /// The matches to return.
+    pub extent: LoadExtent,
+}
+
+/// The matches of its range that a load returns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoadExtent {
+    /// Every match.
+    All,
+    /// Up to this many from the start; at least 1.
+    First(u64),
+    /// Up to this many from the end; at least 1.
+    Last(u64),
+}
+
+/// The result of a load that has not failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LoadOutcome {
+    /// The whole result.
+    Loaded {
+        /// The field `operations` of a `ReadResponse`, encoded.
+        operations: Bytes,
+        /// The field `searched_through` of that response.
+        searched_through: OperationIndex,
+    },
+    /// A cursor has to serve this read.
+    NeedsStream,
+}
+
+/// The results of the loads of a call.
+#[derive(Debug)]
+pub struct LoadedSubjects {
+    /// In the order of the loads.
+    pub outcomes: Vec<Result<LoadOutcome, LogReadError>>,
+    /// Covers the operations of all outcomes.
+    pub share: MemoryBudgetShare,
+}
+
+/// The state that the loads of a call share.
+struct LoadCallContext<'a> {
+    reader: &'a OperationReader,
+    /// `None` if fetched operations must not be cached.
+    generation: Option<OperationCacheGeneration>,
+    hashes: HashVisibility,
+    share: Mutex<MemoryBudgetShare>,
+}
+
+/// The operations that a load has so far, in any order. The share of its call covers their `bytes`.
+#[derive(Default)]
+struct PartialLoad {
+    operations: Vec<(OperationIndex, Arc<PreencodedOperation>)>,
+    bytes: usize,
+}
+
+/// A load cannot go on, and becomes [`LoadOutcome::NeedsStream`].
+struct LoadAbandoned;
+
+impl OperationReader {
+    /// Serves loads concurrently.
+    pub async fn load(
+        &self,
+        loads: &[SubjectLoad],
+        hashes: HashVisibility,
+        lane: ReadBudgetLane,
+    ) -> LoadedSubjects {
+        let first_kept = self.log.dropped().borrow().index + 1;
+        let floor = first_kept.max(self.log.first_with_attributes());
+        let searches = loads.iter().map(|load| load.search_from(floor)).collect();
+        let matches = self.index.search_many(searches).await;
+
+        let generation = self.cache.advance(*self.log.last_erasure().borrow());
+        let call = LoadCallContext {
+            reader: self,
+            generation: (!self.log.is_auditing_erasures()).then_some(generation),
+            hashes,
+            share: Mutex::new(self.lanes[lane as usize].share()),
+        };
+        let outcomes = join_all(
+            loads
+                .iter()
+                .zip(matches)
+                .map(|(load, indexes)| call.load(load, indexes)),
+        )
+        .await;
+        for outcome in outcomes.iter().flatten() {
+            match outcome {
+                LoadOutcome::Loaded { .. } => self.metrics.loads.inc(),
+                LoadOutcome::NeedsStream => self.metrics.loads_abandoned.inc(),
+            };
+        }
+        let share = call.share.into_inner().unwrap_or_else(PoisonError::into_inner);
+        LoadedSubjects { outcomes, share }
+    }
+
+    /// Clears the cache after an erasure, so that erased data do not stay in it until the next load.
+    pub fn evict_erased(&self, last_erasure: OperationIndex) {
+        self.cache.advance(last_erasure);
+    }
+}
+
+impl SubjectLoad {
+    /// The search for the matches from `floor` on. It finds one more than a load may have, which shows that there are too many.
+    fn search_from(&self, floor: OperationIndex) -> SubjectSearch {
+        let (direction, count) = match self.extent {
+            LoadExtent::All => (SearchDirection::Forward, u64::MAX),
+            LoadExtent::First(count) => (SearchDirection::Forward, count),
+            LoadExtent::Last(count) => (SearchDirection::Backward, count),
+        };
+        SubjectSearch {
+            filter: self.filter.clone(),
+            range: SearchRange::new(self.from.max(floor), self.to, direction),
+            count: usize::try_from(count)
+                .unwrap_or(usize::MAX)
+                .min(LOAD_OPERATIONS_MAX + 1),
+        }
+    }
+
+    /// Whether the result is complete only if no operation from `from` on was dropped.
+    fn reaches_start(&self, matches: &[OperationIndex]) -> bool {
+        match self.extent {
+            LoadExtent::All | LoadExtent::First(_) => true,
+            LoadExtent::Last(count) => (matches.len() as u64) < count && self.from <= self.to,
+        }
+    }
+
+    fn searched_through(&self, matches: &[OperationIndex]) -> OperationIndex {
+        match matches.last() {
+            Some(last) if self.extent == LoadExtent::First(matches.len() as u64) => *last,
+            _ => self.to,
+        }
+    }
+}
+
+impl LoadCallContext<'_> {
+    async fn load(
+        &self,
+        load: &SubjectLoad,
+        matches: Option<Vec<OperationIndex>>,
+    ) -> Result<LoadOutcome, LogReadError> {
+        let Some(matches) = matches.filter(|matches| matches.len() <= LOAD_OPERATIONS_MAX) else {
+            return Ok(LoadOutcome::NeedsStream);
+        };
+        if load.reaches_start(&matches) {
+            self.reader.first_readable_from(load.from, Some(&load.filter))?;
+        }
+        let mut partial = PartialLoad::default();
+        if let Err(LoadAbandoned) = self.collect(&load.filter, &matches, &mut partial).await {
+            self.release(partial.bytes);
+            return Ok(LoadOutcome::NeedsStream);
+        }
+        assert_eq!(
+            partial.operations.len(),
+            matches.len(),
+            "a load has all its matches"
+        );
+        partial.operations.sort_unstable_by_key(|(index, _)| *index);
+        let mut encoded = Vec::with_capacity(partial.bytes);
+        for (_, operation) in &partial.operations {
+            operation.append_to(&mut encoded, self.hashes);
+        }
+        Ok(LoadOutcome::Loaded {
+            operations: encoded.into(),
+            searched_through: load.searched_through(&matches),
+        })
+    }
+
+    /// Takes the ascending matches from the cache, and fetches the others.
+    async fn collect(
+        &self,
+        filter: &SubjectFilter,
+        matches: &[OperationIndex],
+        partial: &mut PartialLoad,
+    ) -> Result<(), LoadAbandoned> {
+        let mut missing = Vec::new();
+        for &index in matches {
+            match self.reader.cache.get(index) {
+                Some(entry) => self.add(filter, index, entry, partial)?,
+                None => missing.push(index),
+            }
+        }
+        while !missing.is_empty() {
+            let runs = missing.chunk_by(|one, next| next.since(*one) <= COALESCE_DISTANCE);
+            let fetches: Vec<_> = runs.map(|run| self.fetch(run)).collect();
+            let mut fetches = stream::iter(fetches).buffer_unordered(FETCHES_PER_LOAD_MAX);
+            let mut still_missing = Vec::new();
+            while let Some(fetched) = fetches.next().await {
+                let (operations, rest) = fetched?;
+                still_missing.extend_from_slice(rest);
+                for operation in operations {
+                    self.add(filter, operation.index, self.cache(operation), partial)?;
+                }
+            }
+            drop(fetches);
+            still_missing.sort_unstable();
+            missing = still_missing;
+        }
+        Ok(())
+    }
+
+    /// Fetches at least the first of some operations that are near each other. Also returns those that the fetch has not reached.
+    async fn fetch<'a>(
+        &self,
+        run: &'a [OperationIndex],
+    ) -> Result<(Vec<LogOperation>, &'a [OperationIndex]), LoadAbandoned> {
+        let _slot = self
+            .reader
+            .load_fetches
+            .acquire()
+            .await
+            .expect("nothing closes the semaphore");
+        let bytes_max = BATCH_BYTES.min(run.len() * BYTES_PER_MATCH);
+        let fetched = self.reader.fetch(run[0], run[run.len() - 1], bytes_max).await;
+        let mut operations = fetched.map_err(|_| LoadAbandoned)?;
+        operations.retain(|operation| run.binary_search(&operation.index).is_ok());
+        let rest = &run[operations.len()..];
+        Ok((operations, rest))
+    }
+
+    fn cache(&self, operation: LogOperation) -> OperationCacheEntry {
+        let index = operation.index;
+        let entry = if operation.weight() > LOAD_BYTES_MAX {
+            OperationCacheEntry::Oversized
+        } else {
+            OperationCacheEntry::Operation(Arc::new(PreencodedOperation::new(operation)))
+        };
+        if let Some(generation) = self.generation {
+            self.reader.cache.insert(generation, index, entry.clone());
+        }
+        entry
+    }
+
+    fn add(
+        &self,
+        filter: &SubjectFilter,
+        index: OperationIndex,
+        entry: OperationCacheEntry,
+        partial: &mut PartialLoad,
+    ) -> Result<(), LoadAbandoned> {
+        let OperationCacheEntry::Operation(operation) = entry else {
+            return Err(LoadAbandoned);
+        };
+        // Not even a wrong index file may give a client the operation of another subject.
+        if !filter.matches(operation.subject()) {
+            return Err(LoadAbandoned);
+        }
+        if partial.bytes + operation.bytes() > LOAD_BYTES_MAX {
+            return Err(LoadAbandoned);
+        }
+        self.reserve(operation.bytes())?;
+        partial.bytes += operation.bytes();
+        partial.operations.push((index, operation));
+        Ok(())
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<(), LoadAbandoned> {
+        let mut share = self.share.lock().unwrap_or_else(PoisonError::into_inner);
+        if share.bytes() + bytes > CALL_BYTES_MAX {
+            return Err(LoadAbandoned);
+        }
+        share.try_grow(bytes).then_some(()).ok_or(LoadAbandoned)
+    }
+
+    fn release(&self, bytes: usize) {
+        let mut share = self.share.lock().unwrap_or_else(PoisonError::into_inner);
+        let remaining = share.bytes() - bytes;
+        share.shrink_to(remaining);
+    }
+}

@@ -1,0 +1,60 @@
+//! The searches of several loads, which share one change of thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use tokio::time::timeout;
+
+use super::{IndexShutdownError, SearchRange, SubjectFilter, SubjectIndex, SubjectIndexInner, in_slot};
+
+/// The index follows each commit within a moment. If it takes longer than this, it is catching up, and a read of the log is quicker.
+const INDEXING_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// A search for up to `count` matches at the start of a range of committed operations.
+#[derive(Debug)]
+pub(crate) struct SubjectSearch {
+    pub(crate) filter: SubjectFilter,
+    /// `None` if the range is empty.
+    pub(crate) range: Option<SearchRange>,
+    pub(crate) count: usize,
+}
+
+impl SubjectIndex {
+    /// The matches of each search in ascending order, or `None` if the index alone cannot tell them.
+    pub(crate) async fn search_many(&self, searches: Vec<SubjectSearch>) -> Vec<Option<Vec<OperationIndex>>> {
+        let count = searches.len();
+        let ends = searches.iter().filter_map(|search| Some(search.range?.last));
+        let last = ends.max().unwrap_or_default();
+        let matches = async {
+            self.0.loaded().await?;
+            let mut indexed = self.0.indexed.subscribe();
+            // After the timeout, the searches meet a gap.
+            let _ = timeout(INDEXING_WAIT_MAX, indexed.wait_for(|indexed| *indexed >= last)).await;
+            let shared = Arc::clone(&self.0);
+            let work = move || {
+                searches
+                    .iter()
+                    .map(|search| shared.search_whole(search))
+                    .collect()
+            };
+            in_slot(&self.0.searches, work).await
+        };
+        matches
+            .await
+            .unwrap_or_else(|IndexShutdownError| vec![None; count])
+    }
+}
+
+impl SubjectIndexInner {
+    fn search_whole(&self, search: &SubjectSearch) -> Option<Vec<OperationIndex>> {
+        let Some(range) = search.range else {
+            return Some(Vec::new());
+        };
+        let found = self.search(search.filter.patterns(), range, search.count);
+        let mut indexes = found.indexes?;
+        indexes.sort_unstable();
+        let is_complete = indexes.len() == search.count || range.beyond(found.reached).is_none();
+        is_complete.then_some(indexes)
+    }
+}
