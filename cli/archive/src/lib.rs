@@ -9,7 +9,7 @@
 //! | `CLUSTER/log/FIRST` | a segment: consecutive operations from `FIRST` on; or a gap |
 //! | `CLUSTER/level3/log/FIRST` | the same, from the first operation of feature level 3 on, with the attributes of operations; compressed from level 5 on |
 //! | `CLUSTER/consumers/LAST-REVISION-CRC-PART` | the table of [`consumers`] when operation `LAST` was committed, in parts of 8 MiB |
-//! | `CLUSTER/consumer-times/LAST-REVISION-CRC-...` | by its name, when the cluster got that table: see [`names::Sighting`] |
+//! | `CLUSTER/consumer-times/LAST-REVISION-CRC-...` | by its name, when the cluster got that table: see [`names::TableTimeRecord`] |
 //! | `CLUSTER/erasures/INDEX-TIME-CRC` | the data of the `$erase` operation `INDEX`: see [`erasures`] |
 //! | `CLUSTER/erasures/INDEX-applied` | shows that no object has the data of that erasure any more |
 //! | `CLUSTER/executor/EXECUTED-PARKED-KIND` | by its name, the progress of the executor `http` or `exec`: see [`delivery`] |

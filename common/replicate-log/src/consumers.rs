@@ -26,7 +26,7 @@ pub enum ConsumersControl {
     /// The node is about to transfer its leadership, and waits briefly for the last checkpoint.
     Handover,
     /// The log time. The node sends it only from feature level 5 on, so it also permits the formats of that level, until
-    /// [`CommandExit`](Self::End). It comes before [`Begin`](Self::Begin), or when the level is raised, and then every few seconds.
+    /// [`End`](Self::End). It comes before [`Begin`](Self::Begin), or when the level is raised, and then every few seconds.
     LogTime(UnixMicros),
     /// The epoch has ended, or will not begin. The end of the stream means the same.
     End,

@@ -55,7 +55,7 @@ pub(super) enum ReplicatorCoreRequest {
     ReadIndex {
         response: oneshot::Sender<Result<OperationIndex, ReadIndexError>>,
     },
-    /// See [`ConsumerTaskEvent::EraseNow`](crate::core::ReplicatorCoreEvent::EraseNow).
+    /// See [`ReplicatorCoreEvent::EraseNow`](crate::core::ReplicatorCoreEvent::EraseNow).
     EraseNow(OperationIndex),
     Scrub {
         response: oneshot::Sender<ScrubSchedule>,

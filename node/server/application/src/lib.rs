@@ -1,5 +1,5 @@
 //! The meaning of the entries of the Raft log, and the rules by which a leader appends them. This crate is as pure as `raftlog-raft`, whose
-//! [`RaftApplication`](raftlog_raft::Application) it is.
+//! [`RaftApplication`](raftlog_raft::RaftApplication) it is.
 //!
 //! - [`entry`] has the kinds of entries. The [replicated state](replicated_state) is a function of them alone: [sessions](session),
 //!   idempotency [keys], the [parked] set, the [table] of consumers, time and hashes. A rule that changes it waits for a
