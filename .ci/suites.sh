@@ -106,6 +106,7 @@ step_benchmark() {
   provide benchmark_peers
   cargo clippy --locked --target-dir target/clippy -p benchmark --features harness --all-targets -- -D warnings
   cargo clippy --locked --target-dir target/clippy -p processes --test memory -- -D warnings
+  CGO_ENABLED=0 go test -C tests/benchmark/go -vet=off ./...
   # The host may have other versions of the peers.
   PATH=$tools/bin:$PATH run_tests cargo test -p benchmark --features harness
 }

@@ -71,7 +71,7 @@ without_man_index() { # COMMAND...
   )
 }
 
-# The tests of the example shop start their own server, so the package must not create one.
+# The benchmark and the tests of the example shop start their own servers, so the package must not create one.
 postgresql_package() {
   local setting=/etc/postgresql-common/createcluster.d/raftlog-ci.conf status=0
   if compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; then return; fi

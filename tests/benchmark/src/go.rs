@@ -1,17 +1,26 @@
 //! Runs the load generator in `tests/benchmark/go`, which calls each system through its own Go client.
 
-use std::{ffi::OsString, path::PathBuf};
+use std::{
+    ffi::OsString,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
-use anyhow::{Context as _, Error, Result, ensure};
+use anyhow::{Context as _, Error, Result};
+use processes::binaries::workspace;
 use serde::Deserialize;
 use test_support::requirements::find_on_path;
-use tokio::{process::Command, sync::OnceCell};
+use tokio::sync::OnceCell;
 
 use crate::{
     results::{BenchSample, P50, P99, RATE},
     server::{BenchServers, PortPurpose, flag, flush_disks},
     statistics::ratio,
+    tool,
 };
+
+const MODULE: &str = "tests/benchmark/go";
 
 /// A run of the load generator.
 pub(crate) struct GoLoadGenerator {
@@ -32,12 +41,12 @@ pub(crate) enum GeneratorThreads {
 
 /// The result of a run.
 #[derive(Debug, Deserialize)]
-pub(crate) struct GoLoadReport {
+pub(crate) struct GeneratorReport {
     /// The number of acknowledged writes, including those of the warm-up.
     #[serde(default)]
     pub(crate) written: u64,
-    operations_per_second: Option<f64>,
-    p50_milliseconds: Option<f64>,
+    pub(crate) operations_per_second: Option<f64>,
+    pub(crate) p50_milliseconds: Option<f64>,
     p99_milliseconds: Option<f64>,
     first_milliseconds: Option<f64>,
     operations_per_second_after_first: Option<f64>,
@@ -55,32 +64,32 @@ impl GoLoadGenerator {
         &self,
         servers: &mut BenchServers,
         threads: GeneratorThreads,
-    ) -> Result<GoLoadReport> {
-        let address = |&member: &u16| servers.address(PortPurpose::Clients, member);
-        let addresses: Vec<String> = self.members.iter().map(address).collect();
+    ) -> Result<GeneratorReport> {
         let mut command = Command::new(binary().await?);
         command
-            .args([
-                flag("client", self.client),
-                flag("addresses", addresses.join(",")),
-            ])
+            .arg(flag("client", self.client))
             .args(&self.flags)
-            .envs((threads == GeneratorThreads::One).then_some(("GOMAXPROCS", "1")))
-            .kill_on_drop(true);
-        flush_disks().await;
-        let output = command
-            .output()
-            .await
-            .context("cannot run the Go load generator")?;
-        servers.check()?;
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let why = stderr.lines().last().unwrap_or_default();
-        ensure!(output.status.success(), "the Go client failed: {why}");
-        Ok(serde_json::from_slice(&output.stdout)?)
+            .envs((threads == GeneratorThreads::One).then_some(("GOMAXPROCS", "1")));
+        GeneratorReport::collect(command, servers, &self.members).await
     }
 }
 
-impl GoLoadReport {
+impl GeneratorReport {
+    /// Runs a load generator with the addresses of these members.
+    pub(crate) async fn collect(
+        mut generator: Command,
+        servers: &mut BenchServers,
+        members: &[u16],
+    ) -> Result<Self> {
+        let address = |&member: &u16| servers.address(PortPurpose::Clients, member);
+        let addresses: Vec<String> = members.iter().map(address).collect();
+        generator.arg(flag("addresses", addresses.join(",")));
+        flush_disks().await;
+        let output = tool::run(generator).await;
+        servers.check()?;
+        Ok(serde_json::from_slice(&output?)?)
+    }
+
     pub(crate) fn sample(self) -> BenchSample {
         let commits = self.delay_milliseconds.zip(self.p50_milliseconds);
         let figures = [
@@ -112,8 +121,29 @@ async fn binary() -> Result<&'static PathBuf> {
     let build = async || {
         find_on_path("go").context("go is not on PATH: install Go, or choose other --cases")?;
         let binary = std::env::current_exe()?.with_file_name("benchmark-go-load");
-        processes::go::build("tests/benchmark/go", "./load", &binary).map_err(Error::msg)?;
+        processes::go::build(MODULE, "./load", &binary).map_err(Error::msg)?;
         Ok(binary)
     };
     BUILT.get_or_try_init(build).await
+}
+
+/// Builds the load generator with the Go SDK in the directory `sdk`. Copies of `go.mod` and `go.sum` are left next to the binary.
+pub(crate) async fn build_with_sdk(sdk: &Path, binary: &Path) -> Result<()> {
+    find_on_path("go").context("go is not on PATH: install Go")?;
+    for extension in ["mod", "sum"] {
+        let original = workspace().join(MODULE).join(format!("go.{extension}"));
+        fs::copy(original, binary.with_extension(extension))?;
+    }
+    let modfile = flag("modfile", binary.with_extension("mod").display());
+    let mut edit = processes::go::command(MODULE);
+    edit.args(["mod", "edit"]).arg(&modfile);
+    edit.arg(flag(
+        "replace",
+        format_args!("raftlog.io/sdk/go={}", sdk.display()),
+    ));
+    tool::run(edit).await?;
+    let mut build = processes::go::command(MODULE);
+    build.args(["build", "-mod=mod"]).arg(&modfile);
+    build.arg("-o").arg(binary).arg("./load");
+    tool::run(build).await.map(drop)
 }

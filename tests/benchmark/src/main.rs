@@ -1,5 +1,6 @@
-//! Measures this build next to another build, etcd and NATS in one run, and prints tables in Markdown. Each subcommand is a module of
-//! `cases`, and `rounds` repeats its measurements. Exit codes: 0 success, 1 a measurement failed or is below `--min-ratio`, 2 invalid usage.
+//! Measures this build next to another build, etcd, NATS and PostgreSQL in one run, and prints tables in Markdown. Each subcommand is a
+//! module of `cases`, and `rounds` repeats its measurements.
+//! Exit codes: 0 success, 1 a measurement failed or is below `--min-ratio`, 2 invalid usage.
 //!
 //! `cargo run --profile dist -p benchmark --features harness -- speed`
 
@@ -11,10 +12,12 @@ mod generator;
 mod go;
 mod host;
 mod peers;
+mod postgres;
 mod results;
 mod rounds;
 mod server;
 mod statistics;
+mod tool;
 mod usage;
 
 use std::process::ExitCode;
@@ -26,13 +29,16 @@ use raftlog_process::signals::ShutdownSignals;
 use state_machine::InMemory;
 
 use crate::cases::{
-    consumers, delivery, events, failover, history, import, outputs, speed, storage, subjects, timeouts,
+    commands, consumers, delivery, events, failover, history, import, outputs, speed, storage, subjects,
+    timeouts,
 };
 
-/// Measure this build next to another build, etcd and NATS.
+/// Measure this build next to another build, etcd, NATS and PostgreSQL.
 #[derive(Debug, Parser)]
 #[command(name = "benchmark")]
 enum BenchCommand {
+    /// Loads of subjects and conditional appends, next to PostgreSQL and JetStream
+    Commands(commands::CommandBenchArgs),
     /// Commits per second, their latency, their disk space, and the CPU time of each role
     Speed(speed::ThroughputBenchArgs),
     /// How reads by subject, memory and restarts depend on the length of a log with --retain-all
@@ -67,6 +73,7 @@ enum BenchCommand {
 
 fn main() -> ExitCode {
     let result = match BenchCommand::parse() {
+        BenchCommand::Commands(flags) => until_interrupted(commands::run(&flags)),
         BenchCommand::Speed(flags) => until_interrupted(speed::run(&flags)),
         BenchCommand::History(flags) => until_interrupted(history::run(&flags)),
         BenchCommand::Storage(flags) => until_interrupted(storage::run(&flags)),
@@ -132,6 +139,8 @@ mod tests {
             "speed --cases none",
             "speed --executor http",
             "speed --min-ratio 0.8",
+            "commands --rows none",
+            "commands --subjects 0",
             "failover --members 2",
             "consumers --operations 999",
             "history --operations 999",

@@ -1,6 +1,10 @@
 //! Starts the members of etcd and NATS, whose binaries are on PATH. The Go load generator waits until they have a leader.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context as _, Result};
 use test_support::requirements::find_on_path;
@@ -87,10 +91,15 @@ pub(crate) fn start_nats(servers: &mut BenchServers, fsync: JetStreamFsyncPolicy
 fn find(name: &str) -> Result<PathBuf> {
     let binary = find_on_path(name);
     let binary =
-        binary.with_context(|| format!("{name} is not on PATH: install it, or choose other --cases"))?;
-    let output = Command::new(&binary).arg("--version").output();
+        binary.with_context(|| format!("{name} is not on PATH: install it, or measure without it"))?;
+    print_version(&binary)?;
+    Ok(binary)
+}
+
+pub(crate) fn print_version(binary: &Path) -> Result<()> {
+    let output = Command::new(binary).arg("--version").output();
     let output = output.with_context(|| format!("cannot run {}", binary.display()))?;
     let version = String::from_utf8_lossy(&output.stdout);
-    eprintln!("{}", version.lines().next().unwrap_or(name));
-    Ok(binary)
+    eprintln!("{}", version.lines().next().unwrap_or_default());
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Repeats the cases of a subcommand, and prints their figures.
 //!
-//! A round measures each case once, on a new cluster. With a baseline, both builds follow each other directly, and the one that goes first
-//! alternates, so that a host that gets slower or faster favours neither.
+//! A round measures each case once, on a new cluster. With a baseline, both builds follow each other directly. Every second round runs
+//! in reverse order, so that a host that gets slower or faster favours no case and no build.
 
 use std::{
     io::Write as _,
@@ -40,6 +40,11 @@ pub(crate) trait Benchmark {
 
     /// Measures a case once, with the binaries in the directory `programs`.
     async fn measure(&self, case: Self::Case, programs: &Path) -> Result<BenchSample>;
+
+    /// Like [`Benchmark::measure`], with the binaries of the baseline.
+    async fn measure_baseline(&self, case: Self::Case, programs: &Path) -> Result<BenchSample> {
+        self.measure(case, programs).await
+    }
 }
 
 /// Runs all rounds, prints the tables, and returns their figures.
@@ -59,21 +64,26 @@ pub(crate) async fn run<B: Benchmark>(
             .as_deref()
             .map(|path| (BuildUnderTest::Baseline, path)),
     );
+    let mut cases = cases.to_vec();
     let mut figures = BenchResults::default();
     for round in 1..=flags.rounds {
-        for &case in cases {
+        for &case in &cases {
             let name = benchmark.name(case);
             for &(build, programs) in &builds {
                 if build == BuildUnderTest::Baseline && benchmark.is_peer(case) {
                     continue;
                 }
                 let what = format!("round {round} of {}, {name}{}", flags.rounds, build.suffix());
-                let sample = Box::pin(benchmark.measure(case, programs)).await;
+                let sample = match build {
+                    BuildUnderTest::This => Box::pin(benchmark.measure(case, programs)).await,
+                    BuildUnderTest::Baseline => Box::pin(benchmark.measure_baseline(case, programs)).await,
+                };
                 let sample = sample.with_context(|| what.clone())?;
                 eprintln!("{what}: {sample:.2?}");
                 figures.add(&name, build, sample);
             }
         }
+        cases.reverse();
         builds.reverse();
     }
     let comparisons = benchmark.comparisons().into_iter();
@@ -89,7 +99,7 @@ pub(crate) async fn run<B: Benchmark>(
         command.join(" ")
     );
     if cfg!(debug_assertions) {
-        text.push_str("The load generator is a debug build: run with --release or --profile dist.\n");
+        text.push_str("Load generators in Rust are a debug build: run with --release or --profile dist.\n");
     }
     // A closed stdout is not an error.
     let _ = std::io::stdout().write_all(text.as_bytes());

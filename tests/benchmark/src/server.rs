@@ -58,6 +58,7 @@ struct BenchServerProcess {
     name: String,
     child: Child,
     log: PathBuf,
+    kill_signal: Signal,
     _registration: ReaperRegistration,
 }
 
@@ -78,7 +79,7 @@ impl BenchServerProcess {
 impl Drop for BenchServerProcess {
     fn drop(&mut self) {
         // A graceful stop is not necessary, as the data are deleted.
-        let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        let _ = kill_process_group(Pid::from_child(&self.child), self.kill_signal);
         let _ = self.child.wait();
     }
 }
@@ -148,9 +149,20 @@ impl BenchServers {
         binary: &Path,
         arguments: impl IntoIterator<Item = OsString>,
     ) -> Result<()> {
-        let log = self.directory().join(format!("{name}.log"));
         let mut command = Command::new(binary);
-        command.args(arguments).env_clear();
+        command.args(arguments);
+        self.start_command(name, command, Signal::KILL)
+    }
+
+    /// Like [`BenchServers::start`], for a server that `kill_signal` ends at once.
+    pub(crate) fn start_command(
+        &mut self,
+        name: String,
+        mut command: Command,
+        kill_signal: Signal,
+    ) -> Result<()> {
+        let log = self.directory().join(format!("{name}.log"));
+        command.env_clear();
         for variable in INHERITED_VARIABLES {
             command.envs(std::env::var_os(variable).map(|value| (variable, value)));
         }
@@ -158,12 +170,14 @@ impl BenchServers {
         let stderr = File::options().create(true).append(true).open(&log)?;
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
         let child = command.process_group(0).spawn();
-        let child = child.with_context(|| format!("cannot start {name}, {}", binary.display()))?;
+        let child =
+            child.with_context(|| format!("cannot start {name}, {}", command.get_program().display()))?;
         self.running.push(BenchServerProcess {
             _registration: ReaperRegistration::new(child.id()),
             name,
             child,
             log,
+            kill_signal,
         });
         Ok(())
     }

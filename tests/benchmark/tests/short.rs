@@ -5,6 +5,7 @@ use std::{fs, path::Path};
 use processes::{
     binaries,
     process::{self, FinishedProcess, TestProcess},
+    python::PythonInterpreter,
     wait::eventually,
 };
 use rustix::process::Signal;
@@ -127,6 +128,52 @@ async fn peers_are_called_through_their_go_clients() {
         ],
     )
     .await;
+}
+
+#[test_support::test]
+async fn commands_are_compared_with_postgresql_and_jetstream() {
+    for binary in ["go", "nats-server"] {
+        requirements::binary(binary);
+    }
+    if requirements::find_postgres().is_none() {
+        requirements::skip("PostgreSQL is not installed");
+    }
+    let rows = [
+        "raftlog, 100 subjects / postgres, 100 subjects | commands/s",
+        "raftlog, 100 subjects / nats, 100 subjects | µs for one load",
+        "raftlog, 100 subjects / postgres, 100 subjects | new subjects/s",
+        "raftlog, 100 subjects / nats, 100 subjects | µs to load the long subject",
+    ];
+    let chosen = "--rows commands,one-load,new-subjects,long-load";
+    expect_rows(
+        &format!("commands {chosen} --subjects 100 --long-events 1500 {SHORT}"),
+        &rows,
+    )
+    .await;
+}
+
+#[test_support::test]
+async fn commands_are_measured_with_each_client() {
+    for binary in ["go", "node"] {
+        requirements::binary(binary);
+    }
+    // Tests run in the directory of their package.
+    let sdks = "../../sdk";
+    if !Path::new(sdks).join("typescript/node_modules").exists() {
+        requirements::skip("the TypeScript SDK lacks its tools: run npm ci in sdk/typescript");
+    }
+    let python = PythonInterpreter::find().interpreter();
+    let rows = [
+        "raftlog, 100 subjects | loads/s with the baseline's SDK",
+        "raftlog, 100 subjects | loads/s over HTTP",
+        "raftlog, 100 subjects | commands/s from Python",
+        "raftlog, 100 subjects | commands/s from TypeScript",
+        "raftlog, 1000 subjects | loads/s",
+    ];
+    let chosen = "--systems raftlog --rows baseline-sdk-loads,http-loads,python-commands,typescript-commands,many-loads";
+    let command =
+        format!("commands {chosen} --subjects 100 --baseline-sdks {sdks} --python {python} {SHORT}");
+    expect_rows(&command, &rows).await;
 }
 
 #[test_support::test]

@@ -59,6 +59,15 @@ pub fn find_on_path(name: &str) -> Option<PathBuf> {
         .find(|candidate| candidate.is_file())
 }
 
+/// Returns the directory with PostgreSQL's `initdb` and `postgres`, which Debian does not put on PATH.
+pub fn find_postgres() -> Option<PathBuf> {
+    let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
+    let directories = versions.map(|version| version.path().join("bin"));
+    directories
+        .filter(|directory| directory.join("initdb").is_file())
+        .max()
+}
+
 /// Whether this process has the permissions of root, for example to mount file systems and run containers.
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()

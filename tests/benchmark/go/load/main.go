@@ -1,5 +1,7 @@
 // Load writes to a running cluster from many goroutines, each of which waits for its own answer, and prints the result as JSON.
-// It also times workers of consumers, and a pull consumer of JetStream. The benchmark starts the clusters and this.
+// It also times workers of consumers, a pull consumer of JetStream, and commands. The benchmark starts the clusters and this.
+//
+// It is also built with the SDK of the last release, so it can use only the functions of that version.
 package main
 
 import (
@@ -35,17 +37,19 @@ type result struct {
 }
 
 var (
-	client          = flag.String("client", "raftlog", "raftlog-consumer, raftlog-delay, raftlog-downloads, nats-consumer, nats-store, or a writer of clients.go")
+	client          = flag.String("client", "raftlog", "raftlog-consumer, raftlog-delay, raftlog-downloads, nats-consumer, nats-store, a writer of clients.go, or a store of store.go")
 	addresses       = flag.String("addresses", "", "HOST:PORT of each member, separated by commas; for raftlog, of the leader")
 	callers         = flag.Int("callers", 256, "number of goroutines")
 	payload         = flag.Int("payload", 256, "bytes of an operation")
 	warmUp          = flag.Duration("warm-up", time.Second, "time before the measurement")
 	duration        = flag.Duration("duration", 2*time.Second, "time of the measurement")
-	operations      = flag.Int("operations", 20_000, "number of operations that a consumer receives")
+	operations      = flag.Int("operations", 20_000, "number of operations that a consumer receives, or that the long subject has")
 	subjects        = flag.Int("subjects", 1000, "number of subjects of those operations")
 	concurrency     = flag.Int("concurrency", 16, "number of queues that raftlog-consumer handles at a time")
 	leaseOperations = flag.Int("lease-operations", 64, "maximum number of operations in a lease of raftlog-consumer")
 	prefix          = flag.String("prefix", "", "the filter of raftlog-consumer")
+	workload        = flag.String("workload", "", "for a store: fill, warm-caches, loads, commands, new-subjects, fill-long or long-load")
+	connections     = flag.Int("connections", 32, "size of the pool of postgres")
 	file            = flag.String("file", "", "the messages of nats-store: in each line a subject, a space and the data")
 )
 
@@ -66,6 +70,9 @@ func main() {
 }
 
 func run(members []string) (result, error) {
+	if *workload != "" {
+		return runWorkload(members)
+	}
 	operation := make([]byte, *payload)
 	for at := range operation {
 		operation[at] = byte('a' + rand.N(26))
@@ -127,7 +134,7 @@ func measure(write writer, payload, callers int, warmUp, duration time.Duration)
 	}
 	all := slices.Concat(latencies...)
 	if len(all) == 0 {
-		return result{}, errors.New("no write was answered: measure for a longer time")
+		return result{}, errors.New("no call got a response: measure for a longer time")
 	}
 	slices.Sort(all)
 	return result{

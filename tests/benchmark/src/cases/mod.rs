@@ -1,5 +1,6 @@
 //! The subcommands. Each has its flags, and a [`Benchmark`](crate::rounds::Benchmark) with its cases.
 
+pub(crate) mod commands;
 pub(crate) mod consumers;
 pub(crate) mod delivery;
 pub(crate) mod events;

@@ -1,6 +1,6 @@
 //! The recipes of `sdk/examples/shop`. Their tests are written in Python, and start PostgreSQL and the clusters themselves.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use processes::binaries;
@@ -16,23 +16,13 @@ const TIME_LIMIT: Duration = Duration::from_mins(15);
 /// On Debian, only root has this directory on PATH.
 const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
 
-/// Debian keeps the programs of each version of PostgreSQL in a directory that is not on PATH.
-fn postgres_directory() -> Option<PathBuf> {
-    let versions = Path::new("/usr/lib/postgresql").read_dir().ok()?;
-    versions
-        .flatten()
-        .map(|version| version.path().join("bin"))
-        .filter(|directory| directory.join("initdb").is_file())
-        .max()
-}
-
 #[test_support::test]
 async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
     let python = PythonInterpreter::find();
     if !python.succeeds("import psycopg") {
         requirements::skip("Python cannot import psycopg: install python3-psycopg");
     }
-    let Some(postgres) = postgres_directory() else {
+    let Some(postgres) = requirements::find_postgres() else {
         requirements::skip("/usr/lib/postgresql has no server: install postgresql");
     };
     if !Path::new(PGBOUNCER).is_file() {

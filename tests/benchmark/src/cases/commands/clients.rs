@@ -1,0 +1,95 @@
+//! Builds the load generators with one version of the SDKs. They take the same flags, and print the same report.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context as _, Result};
+use processes::binaries::workspace;
+use tempfile::TempDir;
+
+use crate::{go, server::flag, tool};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GeneratorClient {
+    /// The value is the generator's `--client`.
+    Go(&'static str),
+    Python,
+    Typescript,
+}
+
+pub(super) struct SdkGenerators {
+    /// The directory `sdk` of a checkout.
+    sources: PathBuf,
+    python: PathBuf,
+    built: TempDir,
+}
+
+impl SdkGenerators {
+    /// Builds the generator in Go, which fills every cluster, and those of these clients.
+    pub(super) async fn build(sources: &Path, python: &Path, clients: &[GeneratorClient]) -> Result<Self> {
+        let generators = Self {
+            sources: fs::canonicalize(sources)
+                .with_context(|| format!("cannot open {}", sources.display()))?,
+            python: python.to_owned(),
+            built: tempfile::tempdir()?,
+        };
+        go::build_with_sdk(&generators.sources.join("go"), &generators.go_binary()).await?;
+        if clients.contains(&GeneratorClient::Python) {
+            let mut check = generators.command(GeneratorClient::Python);
+            check.arg("--help");
+            tool::run(check)
+                .await
+                .context("cannot use the Python SDK; give a --python with grpcio, or choose other --rows")?;
+        }
+        if clients.contains(&GeneratorClient::Typescript) {
+            generators.compile_typescript().await.context(
+                "cannot compile the TypeScript SDK; run npm ci in sdk/typescript, or choose other --rows",
+            )?;
+        }
+        Ok(generators)
+    }
+
+    pub(super) fn command(&self, client: GeneratorClient) -> Command {
+        match client {
+            GeneratorClient::Go(name) => {
+                let mut command = Command::new(self.go_binary());
+                command.arg(flag("client", name));
+                command
+            }
+            GeneratorClient::Python => {
+                let mut command = Command::new(&self.python);
+                command
+                    .arg("-B")
+                    .env("PYTHONPATH", self.sources.join("python/src"));
+                command.arg(workspace().join("tests/benchmark/python/commands.py"));
+                command
+            }
+            GeneratorClient::Typescript => {
+                let mut command = Command::new("node");
+                command.arg(workspace().join("tests/benchmark/typescript/commands.mjs"));
+                command.arg(flag("sdk", self.built.path().join("index.js").display()));
+                command
+            }
+        }
+    }
+
+    fn go_binary(&self) -> PathBuf {
+        self.built.path().join("go-load")
+    }
+
+    /// Uses the tools of this checkout, so that the baseline needs none.
+    async fn compile_typescript(&self) -> Result<()> {
+        let tools = workspace().join("sdk/typescript/node_modules");
+        let mut command = Command::new(tools.join(".bin/tsc"));
+        command.args(["--noCheck", "--declaration", "false", "--project"]);
+        command.arg(self.sources.join("typescript/tsconfig.package.json"));
+        command.arg("--typeRoots").arg(tools.join("@types"));
+        command.arg("--outDir").arg(self.built.path());
+        tool::run(command).await?;
+        fs::write(self.built.path().join("package.json"), r#"{"type": "module"}"#)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! Starts each of the compared systems, and runs load generators against it.
+
+use std::{path::Path, process::Command};
+
+use anyhow::Result;
+use clap::ValueEnum;
+
+use super::clients::GeneratorClient;
+use crate::{
+    cluster::{BenchCluster, ExtraServerFlags},
+    files,
+    flags::CommonBenchFlags,
+    go::GeneratorReport,
+    peers::{self, JetStreamFsyncPolicy},
+    postgres,
+    server::{BenchServers, flag},
+};
+
+const MEMBERS: u16 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum ComparedSystem {
+    /// This build and the baseline, with --retain-all and the executor none
+    Raftlog,
+    /// PostgreSQL with two standbys; needs Debian's package postgresql
+    Postgres,
+    /// JetStream, with an fsync before each acknowledgement; needs nats-server 2.12 or newer on PATH
+    Nats,
+}
+
+impl ComparedSystem {
+    pub(super) fn client(self) -> GeneratorClient {
+        GeneratorClient::Go(match self {
+            Self::Raftlog => "raftlog",
+            Self::Postgres => "postgres",
+            Self::Nats => "nats",
+        })
+    }
+}
+
+pub(super) enum RunningEventStore {
+    Own(BenchCluster),
+    Peer(BenchServers),
+}
+
+impl RunningEventStore {
+    pub(super) async fn start(
+        system: ComparedSystem,
+        programs: &Path,
+        flags: &CommonBenchFlags,
+    ) -> Result<Self> {
+        let mut servers = BenchServers::new(flags, MEMBERS).await?;
+        match system {
+            ComparedSystem::Raftlog => {
+                let flags = ExtraServerFlags {
+                    node: vec!["--retain-all".into()],
+                    replicators: vec![vec!["--retain-all".into(), flag("executor", "none")]; MEMBERS.into()],
+                };
+                return BenchCluster::start(servers, programs, flags).await.map(Self::Own);
+            }
+            ComparedSystem::Postgres => postgres::start(&mut servers).await?,
+            ComparedSystem::Nats => peers::start_nats(&mut servers, JetStreamFsyncPolicy::Always)?,
+        }
+        Ok(Self::Peer(servers))
+    }
+
+    /// The generator gets the address of our leader, and finds that of a peer itself.
+    pub(super) async fn run(&mut self, mut generator: Command, workload: &str) -> Result<GeneratorReport> {
+        let members = match self {
+            Self::Own(cluster) => vec![cluster.leader().await?],
+            Self::Peer(servers) => servers.members().collect(),
+        };
+        generator.arg(flag("workload", workload));
+        GeneratorReport::collect(generator, self.servers(), &members).await
+    }
+
+    /// Runs a workload, and waits until the work that it causes in the background has ended.
+    pub(super) async fn fill(&mut self, generator: Command, workload: &str) -> Result<()> {
+        self.run(generator, workload).await?;
+        if let Self::Own(cluster) = self {
+            let committed = cluster.committed().await?;
+            cluster.wait_until_executed(committed).await?;
+        }
+        files::wait_until_quiet(self.servers()).await
+    }
+
+    fn servers(&mut self) -> &mut BenchServers {
+        match self {
+            Self::Own(cluster) => &mut cluster.servers,
+            Self::Peer(servers) => servers,
+        }
+    }
+}
