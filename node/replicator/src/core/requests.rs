@@ -89,17 +89,23 @@ impl PendingFetches {
     }
 }
 
-/// Linearizable reads that wait.
+/// Linearizable reads that wait. They share their requests to the node, of which one is in flight at a time.
+///
+/// A read never uses a request that was sent before it arrived, because that index may lack an operation that was acknowledged in between.
 #[derive(Debug)]
 pub(super) struct ReadIndexWaiters {
     /// At most `waiting_max`.
     waiting: BTreeMap<ReadIndexId, ReadIndexWait>,
     waiting_max: usize,
+    /// The request for which reads wait. It has the ID of the first of them.
+    in_flight: Option<(ReplicatorStreamId, ReadIndexId)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadIndexWait {
-    /// The node was asked for a read index on the open stream.
+    /// The read arrived after the request in flight was sent.
+    Queued,
+    /// The request in flight was sent after the read arrived.
     ForNode,
     /// The node has returned this index, which is above the commit index here.
     ForCommit(OperationIndex),
@@ -110,6 +116,7 @@ impl ReadIndexWaiters {
         Self {
             waiting: BTreeMap::new(),
             waiting_max: config.read_indexes_max,
+            in_flight: None,
         }
     }
 
@@ -121,21 +128,45 @@ impl ReadIndexWaiters {
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let count = self.waiting.len();
-        effects.push(match stream {
-            _ if count >= self.waiting_max => ReplicatorCoreEffect::ReadIndexReady(
-                id,
-                Err(ReadIndexError::Busy(TooManyPendingError(count))),
-            ),
-            None => ReplicatorCoreEffect::ReadIndexReady(id, Err(ReadIndexError::NoLeader)),
+        let error = match stream {
+            _ if count >= self.waiting_max => ReadIndexError::Busy(TooManyPendingError(count)),
+            None => ReadIndexError::NoLeader,
             Some(stream) => {
-                self.waiting.insert(id, ReadIndexWait::ForNode);
-                ReplicatorCoreEffect::RequestReadIndex(stream, id)
+                self.waiting.insert(id, ReadIndexWait::Queued);
+                if self.in_flight.is_none() {
+                    self.request_for_queued(stream, effects);
+                }
+                return;
             }
-        });
+        };
+        effects.push(ReplicatorCoreEffect::ReadIndexReady(id, Err(error)));
     }
 
-    pub(super) fn abandon(&mut self, id: ReadIndexId) {
+    /// Replaces the request in flight with a request for the queued reads, if there are any.
+    fn request_for_queued(&mut self, stream: ReplicatorStreamId, effects: &mut Vec<ReplicatorCoreEffect>) {
+        self.in_flight = None;
+        for (&id, waiting) in &mut self.waiting {
+            if *waiting == ReadIndexWait::Queued {
+                *waiting = ReadIndexWait::ForNode;
+                self.in_flight.get_or_insert((stream, id));
+            }
+        }
+        if let Some((stream, id)) = self.in_flight {
+            effects.push(ReplicatorCoreEffect::RequestReadIndex(stream, id));
+        }
+    }
+
+    /// Forgets a read. A request for which no read waits any more does not block the next.
+    pub(super) fn abandon(&mut self, id: ReadIndexId, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.waiting.remove(&id);
+        if let Some((stream, _)) = self.in_flight
+            && !self
+                .waiting
+                .values()
+                .any(|waiting| *waiting == ReadIndexWait::ForNode)
+        {
+            self.request_for_queued(stream, effects);
+        }
     }
 
     pub(super) fn response_received(
@@ -145,19 +176,20 @@ impl ReadIndexWaiters {
         commit: OperationIndex,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
-        if self.waiting.get(&id) != Some(&ReadIndexWait::ForNode) {
+        let Some((stream, _)) = self.in_flight.filter(|(_, sent)| *sent == id) else {
             return;
-        }
+        };
         if let Some(index) = index {
-            self.waiting.insert(id, ReadIndexWait::ForCommit(index));
+            for waiting in self.waiting.values_mut() {
+                if *waiting == ReadIndexWait::ForNode {
+                    *waiting = ReadIndexWait::ForCommit(index);
+                }
+            }
             self.committed(commit, effects);
         } else {
-            self.waiting.remove(&id);
-            effects.push(ReplicatorCoreEffect::ReadIndexReady(
-                id,
-                Err(ReadIndexError::NoLeader),
-            ));
+            self.reject(ReadIndexWait::ForNode, effects);
         }
+        self.request_for_queued(stream, effects);
     }
 
     /// Responds to the reads whose index is now committed here.
@@ -173,8 +205,14 @@ impl ReadIndexWaiters {
 
     /// Rejects the reads to which the node has not responded.
     pub(super) fn node_disconnected(&mut self, effects: &mut Vec<ReplicatorCoreEffect>) {
+        self.in_flight = None;
+        self.reject(ReadIndexWait::ForNode, effects);
+        self.reject(ReadIndexWait::Queued, effects);
+    }
+
+    fn reject(&mut self, rejected: ReadIndexWait, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.waiting.retain(|id, waiting| {
-            let gone = *waiting == ReadIndexWait::ForNode;
+            let gone = *waiting == rejected;
             if gone {
                 effects.push(ReplicatorCoreEffect::ReadIndexReady(
                     *id,
