@@ -2,6 +2,7 @@
 //! connections to one port leaves enough for the other ports and for files. On a port that clients share with other nodes, a part of the
 //! connections is reserved for the nodes.
 
+mod coalescing;
 mod connection;
 mod frames;
 mod handshakes;
@@ -35,6 +36,7 @@ use tokio_stream::Stream;
 use raftlog_process::clock;
 use raftlog_time::bucket::TokenBucket;
 
+pub use coalescing::CoalescingSocket;
 pub use connection::{CallerConnection, InboundConnection, mark_internal, mark_management};
 use handshakes::HandshakeFailureLog;
 pub use idle::RequestTimer;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::{Ping, PingPong};
-use raftlog_net::listener::InboundConnection;
+use raftlog_net::listener::{CoalescingSocket, InboundConnection};
 use raftlog_proto::http2::{CANCELLED_CALLS_MAX, PING_ANSWER_MAX, REMEMBERED_RESETS_MAX, STRAY_FRAMES_MAX};
 use raftlog_replicate_log::relayed::PULLS_MAX;
 use tokio::sync::mpsc;
@@ -94,7 +94,7 @@ async fn serve_connection<S>(
         .max_header_list_size(HEADER_BYTES_MAX)
         .initial_window_size(NARROW_BYTES)
         .initial_connection_window_size(windows::BASE_BYTES)
-        .handshake::<_, Bytes>(socket);
+        .handshake::<_, Bytes>(CoalescingSocket::new(socket));
     // Boxed, because the task would keep the memory of the handshake.
     let Some(Ok(mut connection)) = Box::pin(drain.run_until_cancelled(handshake)).await else {
         return;

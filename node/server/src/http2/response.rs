@@ -76,3 +76,69 @@ async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>) -> Option<()>
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use http_body::Frame;
+    use http_body_util::StreamBody;
+    use raftlog_net::listener::CoalescingSocket;
+    use tokio_stream::StreamExt as _;
+    use tokio_util::io::InspectWriter;
+    use tonic::codegen::http::{HeaderMap, Request};
+
+    use super::*;
+
+    /// Sends a response with these frames through a pipe of this capacity. Returns its body at the client, and the server's last write.
+    async fn exchange(frames: Vec<Frame<Bytes>>, capacity: usize) -> (h2::RecvStream, Arc<Mutex<Vec<u8>>>) {
+        let (near, far) = tokio::io::duplex(capacity);
+        let last_write = Arc::new(Mutex::new(Vec::new()));
+        let recorded = Arc::clone(&last_write);
+        let far = InspectWriter::new(far, move |bytes: &[u8]| {
+            *recorded.lock().unwrap() = bytes.to_vec();
+        });
+        let frames = tokio_stream::iter(frames).chain(tokio_stream::pending());
+        let response = Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Status>))));
+        tokio::spawn(async move {
+            let mut connection = h2::server::handshake(CoalescingSocket::new(far)).await.unwrap();
+            let (_, respond) = connection.accept().await.unwrap().unwrap();
+            tokio::spawn(send(std::future::ready(Ok(response)), None, respond));
+            connection.accept().await;
+        });
+        let (mut client, connection) = h2::client::handshake(near).await.unwrap();
+        tokio::spawn(connection);
+        let request = Request::get("http://node/").body(()).unwrap();
+        let ends_stream = true;
+        let (response, _) = client.send_request(request, ends_stream).unwrap();
+        (response.await.unwrap().into_body(), last_write)
+    }
+
+    #[tokio::test]
+    async fn short_response_leaves_in_one_write_with_its_trailers() {
+        let data = Bytes::from(vec![7; 2_000]);
+        let frames = vec![Frame::data(data.clone()), Frame::trailers(HeaderMap::new())];
+        let (mut body, last_write) = exchange(frames, 1 << 20).await;
+        assert_eq!(body.data().await.unwrap().unwrap(), data);
+        assert!(body.trailers().await.unwrap().is_some());
+        assert!(last_write.lock().unwrap().len() > data.len());
+    }
+
+    /// Fails if a later version of h2 no longer flushes as `CoalescingSocket` expects.
+    #[tokio::test]
+    async fn frames_of_an_open_stream_leave_in_order_also_through_a_full_socket() {
+        let pieces = [(1, 9_000), (2, 9_000), (3, 10), (4, 16 << 10), (5, 2_000)];
+        let pieces = pieces.map(|(byte, length)| Bytes::from(vec![byte; length]));
+        for capacity in [100, 1 << 20] {
+            let receiving = async {
+                let (mut body, _) = exchange(pieces.clone().map(Frame::data).into(), capacity).await;
+                for piece in &pieces {
+                    assert_eq!(body.data().await.unwrap().unwrap(), *piece);
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(30), receiving)
+                .await
+                .unwrap();
+        }
+    }
+}

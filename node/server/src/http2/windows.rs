@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use raftlog_net::listener::InboundConnection;
+use raftlog_net::listener::{CoalescingSocket, InboundConnection};
 
 use super::{FlowControlDemand, NARROW_BYTES};
 use crate::peers::connect::STREAM_WINDOW_BYTES;
@@ -117,7 +117,7 @@ impl FlowControlWindows {
     /// Gives h2 the windows that the connection should have. Returns whether it has to be polled for that.
     pub(super) fn adjust(
         &mut self,
-        connection: &mut h2::server::Connection<InboundConnection, Bytes>,
+        connection: &mut h2::server::Connection<CoalescingSocket<InboundConnection>, Bytes>,
         is_member: bool,
     ) -> bool {
         let (stream, whole) = self.wanted(is_member);

@@ -43,7 +43,7 @@ impl OutgoingReadMessage {
         }
     }
 
-    /// Sends the rest, and waits until the connection has written it. After a cancellation, another call continues.
+    /// Passes the rest to the connection. After a cancellation, another call continues.
     pub(super) async fn send(
         &mut self,
         writer: &mut PacedBodyWriter,
@@ -74,7 +74,6 @@ impl OutgoingReadMessage {
             writer.send(self.take(length), Some(share));
         }
         self.batch = None;
-        writer.ready().await;
         Ok(())
     }
 

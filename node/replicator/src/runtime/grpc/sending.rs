@@ -238,9 +238,19 @@ impl ReadStreamTask {
         let fields = self.fields().await;
         let message = self.message.insert(OutgoingReadMessage::new(batch, fields));
         self.sent_at = Instant::now();
+        let sending = async {
+            message
+                .send(&mut self.outlet, &self.cursor, self.spawner.reader.copies())
+                .await?;
+            // The last message of a read does not wait, so that it leaves together with the trailers.
+            if self.options.watch.is_some() || !self.cursor.is_done() {
+                self.outlet.ready().await;
+            }
+            Ok::<(), LogReadError>(())
+        };
         tokio::select! {
             biased;
-            sent = message.send(&mut self.outlet, &self.cursor, self.spawner.reader.copies()) => sent?,
+            sent = sending => sent?,
             dropped = self.cursor.overtaken_by_retention(), if !self.cursor.is_done() => return Err(dropped.into()),
         }
         // The progress is recorded only after the write, so that a message that the client does not take counts as lag.

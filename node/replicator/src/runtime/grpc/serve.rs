@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::AccessGuardLayer;
-use raftlog_net::listener::{CallerConnection, mark_internal};
+use raftlog_net::listener::{CallerConnection, CoalescingSocket, mark_internal};
 use raftlog_net::streams;
 use raftlog_proto::error::status;
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
@@ -14,6 +14,7 @@ use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESU
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, http2, reason};
 use raftlog_replicate_log::relayed::PULLS_MAX;
 use raftlog_tls::PortAudience;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
@@ -112,12 +113,14 @@ pub(in crate::runtime) async fn serve(
                 connections.bound(services.port(), listener)
             };
             let incoming = incoming.secured(guard.shared_security(), services.audience());
+            let incoming = incoming.map(|accepted| accepted.map(CoalescingSocket::new));
             server
                 .serve_with_incoming_shutdown(incoming, stop.cancelled())
                 .await
         }
         TcpOrUnixListener::Unix(listener, _file) => {
             let incoming = UnixListenerStream::new(listener);
+            let incoming = incoming.map(|accepted| accepted.map(CoalescingSocket::new));
             server
                 .serve_with_incoming_shutdown(incoming, stop.cancelled())
                 .await
