@@ -9,7 +9,7 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, DecodeBuf, EncodeBuf};
 use tonic_prost::{ProstCodec, ProstDecoder};
 
-use crate::{append_parts, v1};
+use crate::{READ_MANY_REQUEST_BYTES_MAX, append_parts, v1};
 
 /// Each call begins with two buffers of this size, which grow as needed. The default of 8 KiB is too large for the allocator's caches.
 const BUFFER_BYTES: usize = 512;
@@ -43,7 +43,8 @@ impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec f
     }
 }
 
-/// Checks the parts of an `AppendRequest` before it decodes them. It gets whole messages, after decompression.
+/// Checks the parts of an `AppendRequest` and the size of a `ReadManyRequest`, because both grow when they are decoded. It gets whole
+/// messages, after decompression.
 pub(crate) struct PartLimitDecoder<U>(ProstDecoder<U>);
 
 impl<U: Message + Default + 'static> tonic::codec::Decoder for PartLimitDecoder<U> {
@@ -58,6 +59,14 @@ impl<U: Message + Default + 'static> tonic::codec::Decoder for PartLimitDecoder<
                 "a message is contiguous"
             );
             append_parts::check(buffer.chunk())?;
+        }
+        if TypeId::of::<U>() == TypeId::of::<v1::ReadManyRequest>()
+            && buffer.remaining() > READ_MANY_REQUEST_BYTES_MAX
+        {
+            // This is the code of tonic's own limit, which nodes use.
+            return Err(Status::out_of_range(format!(
+                "the request has more than {READ_MANY_REQUEST_BYTES_MAX} bytes: send several requests"
+            )));
         }
         self.0.decode(buffer)
     }

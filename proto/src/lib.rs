@@ -50,6 +50,8 @@ pub const SHORT_SUBJECTS_PAGE_BYTES_MAX: usize = 320 << 10;
 pub const APPEND_HEADERS_MAX: usize = 128 << 10;
 /// Maximum number of subjects and prefixes in a read or watch, together.
 pub const FILTERS_MAX: usize = 64;
+/// Maximum size of a `ReadManyRequest`, in bytes. The most reads fit into it if each has one subject.
+pub const READ_MANY_REQUEST_BYTES_MAX: usize = 128 << 10;
 /// An erasure names at most this many subjects, prefixes and indexes in all.
 pub const ERASURE_ENTRIES_MAX: usize = 1_000;
 /// Maximum number of conditions in a `LookUpSubjectsRequest`.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use raftlog_net::budget::ClientFairnessKey;
+use raftlog_net::streams::loads::PartialReadOutcomes;
 use raftlog_proto::v1::{ListSubjectsRequest, ReadRequest};
 use tonic::{Code, Status};
 
@@ -96,6 +97,26 @@ impl ReadAuthorizer {
         request.subject_prefixes = limits.granted.prefixes(&[Permission::Read]);
         self.check(&[], &request.subject_prefixes)?;
         Ok(ReadVisibility::LimitedToOne)
+    }
+
+    /// Checks each read of a call of `ReadMany`, and returns the loads that the client may make. The call gets at most one audit line.
+    pub fn check_many(
+        &self,
+        reads: Vec<ReadRequest>,
+    ) -> Result<(PartialReadOutcomes, Vec<ReadRequest>), Status> {
+        let mut is_audited = false;
+        PartialReadOutcomes::select_loads(reads, |load| {
+            let Some(limits) = self.limits() else {
+                return Ok(());
+            };
+            limits.check_filter(&load.subjects).map_err(|rejection| {
+                if is_audited {
+                    return rejection;
+                }
+                is_audited = true;
+                limits.audited(rejection)
+            })
+        })
     }
 
     /// Like [`Self::check`], for the list of subjects.

@@ -48,6 +48,7 @@ pub static TABLE: &[MethodAccessRow] = {
         row("Operations/GetStatus", PublicStatus, &["GET /v1/status", "GET /openapi.json", "GET /"]),
         row("OperationLog/Watch", OwnSubjects, &["GET /v1/operations"]),
         row("OperationLog/Read", OwnSubjects, &["GET /v1/operations", "GET /v1/operations/{index}"]),
+        row("OperationLog/ReadMany", OwnSubjects, &[]),
         row("OperationLog/ListSubjects", OwnSubjects, &["GET /v1/subjects"]),
         row("OperationLog/GetLogStatus", OwnSubjects, &[]),
         row("Consumers/Pull", OwnConsumers, &["POST /v1/consumers/{name}/pull"]),

@@ -4,7 +4,7 @@
 //! node does, also on a unix socket, and only members may make them: the node has checked the client's permission.
 
 /// The methods.
-pub const METHODS: [&str; 4] = ["Watch", "Read", "ListSubjects", "GetLogStatus"];
+pub const METHODS: [&str; 5] = ["Watch", "Read", "ReadMany", "ListSubjects", "GetLogStatus"];
 /// Precedes the name of a method if the client may read only some prefixes. The response then has no hashes. It is not metadata, because a
 /// replicator of version 0.2.0 has to reject the call instead of ignoring that.
 pub const LIMITED: &str = "Limited";
@@ -17,6 +17,9 @@ pub const OUTSIDE_PREFIXES: &str = "raftlog-outside-prefixes-bin";
 pub const MEMBER: &str = "raftlog-relayed-by";
 /// Metadata: a number in decimal that stands for the node's client, so that clients take turns at the replicator too.
 pub const CLIENT: &str = "raftlog-client";
+/// Metadata of a read: a read index in decimal, which the node has confirmed as leader after its client's request arrived. The replicator
+/// then requests none itself.
+pub const READ_INDEX: &str = "raftlog-read-index";
 /// Metadata, present if the node has no access rules. A replicator whose own rules restrict reading then rejects the call.
 pub const UNCHECKED: &str = "raftlog-unchecked";
 /// Maximum number of pulls that a node has in progress. They wait on one connection to its replicator, which has streams for them.

@@ -126,7 +126,7 @@ impl ReplicatorReadBackend for LogReadRelay {
         visibility: ReadVisibility,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status> {
-        self.stream("Read", visibility, slot, request, None).await
+        self.read_body(visibility, slot, request, None).await
     }
 
     async fn watch(

@@ -5,6 +5,7 @@
 //! share of a [budget](crate::budget). Responses at the end of the log take their operations from one [`LogTailCache`].
 
 pub mod grpc;
+pub mod loads;
 mod paced_body;
 mod slots;
 mod tail;

@@ -7,15 +7,20 @@ use std::process::{Command, Stdio};
 
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
-use raftlog_proto::v1::{ReadRequest, ReadResponse, WatchRequest, WatchResponse};
+use raftlog_proto::v1::{
+    ReadManyRequest, ReadManyResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
+};
+use raftlog_replicate_log::relayed::{MEMBER, READ_INDEX};
 use tokio::time::timeout;
-use tonic::{Code, Status, Streaming};
+use tonic::transport::Endpoint;
+use tonic::{Code, Request, Status, Streaming};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
+use tonic_prost::ProstCodec;
 
 use crate::history::start;
-use crate::mock_node::{MockNode, MockNodeLog};
+use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
 use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command};
 
 async fn read_all(mut stream: Streaming<ReadResponse>) -> Result<Vec<(u64, Vec<u8>)>, Status> {
@@ -136,6 +141,46 @@ async fn a_watch_returns_committed_operations_as_they_arrive() {
     node.feed(&[], 4).await;
     assert_eq!(watch_until(&mut early, 4).await, [3, 4]);
     assert_eq!(watch_until(&mut later, 4).await, [3, 4]);
+}
+
+#[test_support::test]
+async fn only_the_paired_node_can_attach_a_read_index() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = TestReplicatorProcess::start(directory.path());
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.feed(&MockNodeLog::numbered(3).0, 1).await;
+    node.progress(|progress| progress.executed_index == 1).await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", program.clients));
+    let channel = endpoint.unwrap().connect().await.unwrap();
+    // Returns how far a linearizable and a stale load have searched.
+    let call = async |service: &str, member: u64, index: u64| {
+        let reads = [false, true].map(|allow_stale| ReadRequest {
+            subjects: vec!["a".to_owned()],
+            allow_stale,
+            ..ReadRequest::default()
+        });
+        let mut request = Request::new(ReadManyRequest { reads: reads.into() });
+        request.metadata_mut().insert(MEMBER, member.into());
+        request.metadata_mut().insert(READ_INDEX, index.into());
+        let mut grpc = tonic::client::Grpc::new(channel.clone());
+        grpc.ready().await.unwrap();
+        let path = format!("/raftlog.v1.{service}/ReadMany").parse().unwrap();
+        let codec = ProstCodec::<ReadManyRequest, ReadManyResponse>::default();
+        let outcomes = grpc.unary(request, path, codec).await?.into_inner().outcomes;
+        let searched = outcomes.into_iter().map(|it| it.response?.searched_through);
+        Ok::<Vec<_>, Status>(searched.collect())
+    };
+    let paired = NODE_1.member_id;
+    let rejected = call("Replicator", paired + 1, 1).await.unwrap_err();
+    assert_eq!(reason_of(&rejected).as_deref(), Some(reason::NO_REPLICATOR));
+    let (of_client, ()) = tokio::join!(call("OperationLog", paired, 1), node.serve_read_index(None));
+    assert_eq!(of_client.unwrap(), [None, Some(1)]);
+    // The node serves no further request for a read index. The call with index 3 waits while a later call ends.
+    let (waited, ()) = tokio::join!(call("Replicator", paired, 3), async {
+        assert_eq!(call("Replicator", paired, 1).await.unwrap(), [Some(1); 2]);
+        node.feed(&[], 3).await;
+    });
+    assert_eq!(waited.unwrap(), [Some(3); 2]);
 }
 
 #[test_support::test]

@@ -3,14 +3,16 @@
 //! The replicator trusts its node, so callers of [`LogReadRelay`] must have checked the request, which gives them its [`ReadVisibility`]. The
 //! replicator's slots and budgets apply to relayed calls as to its own. The node has slots too, because the replicator frees its slot when
 //! it has sent everything, and does not see the connections of the node's clients. `pump` bounds the memory of each call, `upstream` has
-//! the connections, and `service` is the gRPC side.
+//! the connections, `loads` carries short reads of subjects, and `service` is the gRPC side.
 
+mod loads;
 mod pump;
 mod service;
 mod upstream;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -18,11 +20,11 @@ use prometheus_client::registry::Registry;
 use prost::Message;
 use raftlog_access::{AccessGuard, ReadVisibility};
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudget};
-use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
+use raftlog_net::streams::grpc::prefix;
 use raftlog_net::streams::{PacedBodyWriter, StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind};
-use raftlog_proto::v1::{GetLogStatusRequest, GetLogStatusResponse};
+use raftlog_proto::v1::{GetLogStatusRequest, GetLogStatusResponse, ReadRequest};
 use raftlog_proto::{error, reason};
-use raftlog_replicate_log::relayed::{CLIENT, LIMITED, LIMITED_READ_ONE, MEMBER, UNCHECKED};
+use raftlog_replicate_log::relayed::{CLIENT, LIMITED, LIMITED_READ_ONE, MEMBER, READ_INDEX, UNCHECKED};
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
@@ -30,6 +32,7 @@ use tonic::{Code, Status};
 
 use crate::handle::NodeCoreHandle;
 use crate::lifecycle::ShutdownTokens;
+use loads::LoadRelayState;
 use pump::RelayResponsePump;
 pub(crate) use service::ReadRelayServer;
 pub(crate) use upstream::ReplicatorUpstream;
@@ -43,6 +46,10 @@ pub(crate) const CALLS_MAX: u32 = COMMON_SLOTS + StreamLimiter::RESERVED;
 const WIDE_MAX: usize = 64;
 /// The budget only measures the buffered bytes. It is larger than the flow control windows of all calls together, which are the real limit.
 const BUDGET_BYTES: usize = 256 << 20;
+/// This many calls at a time ask the core for a read index, so that reads do not fill its queue. The replicator asks for the others.
+const READ_INDEX_REQUESTS_MAX: usize = 32;
+/// A leader without a lease needs a round to a majority. After this time, the call goes on without a read index.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(100);
 
 raftlog_metrics::declare! {
     struct ReadRelayMetrics {
@@ -62,6 +69,8 @@ pub(crate) struct LogReadRelay {
     slots: Arc<StreamLimiter>,
     wide: Arc<Semaphore>,
     budget: Arc<MemoryBudget>,
+    loads: Arc<LoadRelayState>,
+    read_index_requests: Arc<Semaphore>,
     metrics: ReadRelayMetrics,
     core: NodeCoreHandle,
     guard: AccessGuard,
@@ -88,6 +97,8 @@ impl LogReadRelay {
             ),
             wide: Arc::new(Semaphore::new(WIDE_MAX)),
             budget: MemoryBudget::new(BUDGET_BYTES, &metrics.buffered, &Counter::default()),
+            loads: Arc::new(LoadRelayState::new(&metrics.buffered)),
+            read_index_requests: Arc::new(Semaphore::new(READ_INDEX_REQUESTS_MAX)),
             metrics,
             core,
             guard,
@@ -122,31 +133,56 @@ impl LogReadRelay {
         request: GetLogStatusRequest,
         timeout: Option<&HeaderValue>,
     ) -> Result<GetLogStatusResponse, Status> {
-        let mut response = self
+        let response = self
             .call(
                 "GetLogStatus",
                 visibility,
                 ClientFairnessKey::default(),
                 RelayFlowControlLane::Wide,
                 &request,
-                timeout,
+                metadata_with(timeout),
             )
             .await?;
-        // The response is far smaller than the flow control window. No bytes are released, so that window limits what is read here.
-        let mut bytes = Vec::new();
-        while let Some(data) = response.data().await? {
-            bytes.extend_from_slice(&data);
-        }
-        let trailers = response.trailers().await?;
-        if let Some(status) = Status::from_header_map(&trailers).filter(|status| status.code() != Code::Ok) {
-            return Err(status);
-        }
-        let message = bytes.get(PREFIX_BYTES..).unwrap_or_default();
-        GetLogStatusResponse::decode(message).map_err(upstream::no_replicator)
+        response.into_message(&mut self.budget.share()).await
     }
 
-    /// The body of the response to `Watch`, `Read` or `ListSubjects`, as the replicator has encoded it. `timeout` is the client's `grpc-timeout`: no other
-    /// metadata of a client reach the replicator.
+    /// The body of the response to `Read`.
+    pub(crate) async fn read_body(
+        &self,
+        visibility: ReadVisibility,
+        slot: &Arc<StreamSlot>,
+        request: &ReadRequest,
+        timeout: Option<&HeaderValue>,
+    ) -> Result<Body, Status> {
+        if let Some(body) = self.try_load(visibility, slot, request).await? {
+            return Ok(body);
+        }
+        let mut metadata = metadata_with(timeout);
+        if !request.allow_stale {
+            self.attach_read_index(&mut metadata).await;
+        }
+        self.stream_with("Read", visibility, slot, request, metadata)
+            .await
+    }
+
+    /// On a leader, spares the replicator its request for a read index. All reads of the call must have arrived by now.
+    ///
+    /// The index comes from the core, which checks the lease, and then reports that commit to the replicator without the usual delay.
+    async fn attach_read_index(&self, metadata: &mut HeaderMap) {
+        let leads = self.core.leader_commit().get().is_some();
+        // A replicator whose log the node has not accepted yet must serve no linearizable read.
+        let is_fed = self.core.published().replicator.connected;
+        if leads
+            && is_fed
+            && let Ok(_permit) = self.read_index_requests.try_acquire()
+            && let Ok(Some(index)) =
+                tokio::time::timeout(READ_INDEX_TIMEOUT, self.core.confirmed_commit_index()).await
+        {
+            metadata.insert(READ_INDEX, index.0.into());
+        }
+    }
+
+    /// The body of the response to `Watch` or `ListSubjects`, as the replicator has encoded it.
     pub(crate) async fn stream(
         &self,
         method: &str,
@@ -155,6 +191,18 @@ impl LogReadRelay {
         request: &impl Message,
         timeout: Option<&HeaderValue>,
     ) -> Result<Body, Status> {
+        self.stream_with(method, visibility, slot, request, metadata_with(timeout))
+            .await
+    }
+
+    async fn stream_with(
+        &self,
+        method: &str,
+        visibility: ReadVisibility,
+        slot: &Arc<StreamSlot>,
+        request: &impl Message,
+        metadata: HeaderMap,
+    ) -> Result<Body, Status> {
         let wide = Arc::clone(&self.wide).try_acquire_owned().ok();
         let lane = if wide.is_some() {
             RelayFlowControlLane::Wide
@@ -162,7 +210,7 @@ impl LogReadRelay {
             RelayFlowControlLane::Narrow
         };
         let response = self
-            .call(method, visibility, slot.client(), lane, request, timeout)
+            .call(method, visibility, slot.client(), lane, request, metadata)
             .await?;
         let (writer, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
         let drain = self.lifecycle.drain.clone();
@@ -182,21 +230,17 @@ impl LogReadRelay {
         client: ClientFairnessKey,
         lane: RelayFlowControlLane,
         request: &impl Message,
-        timeout: Option<&HeaderValue>,
+        mut metadata: HeaderMap,
     ) -> Result<UpstreamResponseBody, Status> {
         let method = match visibility {
             ReadVisibility::Full => method,
             ReadVisibility::Limited => &format!("{LIMITED}{method}"),
             ReadVisibility::LimitedToOne => LIMITED_READ_ONE,
         };
-        let mut metadata = HeaderMap::new();
         metadata.insert(MEMBER, self.core.published().member_id.get().into());
         metadata.insert(CLIENT, client.0.into());
         if !self.guard.has_rules() {
             metadata.insert(UNCHECKED, HeaderValue::from_static("1"));
-        }
-        if let Some(timeout) = timeout {
-            metadata.insert("grpc-timeout", timeout.clone());
         }
         let encoded = request.encode_to_vec();
         let message = [&prefix(encoded.len())[..], &encoded].concat();
@@ -205,6 +249,15 @@ impl LogReadRelay {
             () = self.lifecycle.drain.cancelled() => Err(stopping()),
         }
     }
+}
+
+/// Metadata with the client's `grpc-timeout`. No other metadata of a client reach the replicator.
+fn metadata_with(timeout: Option<&HeaderValue>) -> HeaderMap {
+    let mut metadata = HeaderMap::new();
+    if let Some(timeout) = timeout {
+        metadata.insert("grpc-timeout", timeout.clone());
+    }
+    metadata
 }
 
 fn stopping() -> Status {

@@ -10,10 +10,10 @@ use raftlog_net::streams::grpc::{PlaceholderStream, attach_body, respond};
 use raftlog_net::streams::{StreamSlot, StreamSlotKind};
 use raftlog_proto::v1::operation_log_server::{OperationLog, OperationLogServer, SERVICE_NAME};
 use raftlog_proto::v1::{
-    GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadRequest,
-    ReadResponse, WatchRequest, WatchResponse,
+    GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadManyRequest,
+    ReadManyResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
 };
-use raftlog_proto::{error, reason};
+use raftlog_proto::{READ_MANY_REQUEST_BYTES_MAX, error, reason};
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::codegen::{BoxFuture, Service, http};
@@ -23,9 +23,6 @@ use tonic::{Code, Request, Response, Status};
 use super::LogReadRelay;
 use crate::grpc::{callers, forward};
 
-/// Maximum size of a request. The longest valid request has about 17 KiB.
-const REQUEST_BYTES_MAX: usize = 64 << 10;
-
 /// The generated server, with the bodies that the replicator has encoded.
 #[derive(Clone)]
 pub(crate) struct ReadRelayServer(OperationLogServer<LogReadRelay>);
@@ -33,7 +30,8 @@ pub(crate) struct ReadRelayServer(OperationLogServer<LogReadRelay>);
 impl ReadRelayServer {
     pub(crate) fn new(relay: LogReadRelay) -> Self {
         let server = OperationLogServer::new(relay).accept_compressed(Gzip);
-        Self(server.max_decoding_message_size(REQUEST_BYTES_MAX))
+        // The longest valid request of the other methods has about 17 KiB.
+        Self(server.max_decoding_message_size(READ_MANY_REQUEST_BYTES_MAX))
     }
 }
 
@@ -109,10 +107,22 @@ impl OperationLog for LogReadRelay {
         let visibility = reader.check_read(request.get_mut())?;
         let slot = self.slot_of(StreamSlotKind::of_read(request.get_ref()), &request)?;
         let body = self
-            .stream("Read", visibility, &slot, request.get_ref(), timeout(&request))
+            .read_body(visibility, &slot, request.get_ref(), timeout(&request))
             .await
             .map_err(|failure| reader.explain(visibility, failure))?;
         Ok(respond(tokio_stream::empty(), body))
+    }
+
+    async fn read_many(
+        &self,
+        request: Request<ReadManyRequest>,
+    ) -> Result<Response<ReadManyResponse>, Status> {
+        let client = ReadAuthorizer::of(request.extensions());
+        let slot = self.slot_of(StreamSlotKind::Finite, &request)?;
+        let body = self
+            .read_many_body(&client, slot, request.into_inner().reads)
+            .await?;
+        Ok(respond(ReadManyResponse::default(), body))
     }
 
     async fn list_subjects(

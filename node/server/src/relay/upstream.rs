@@ -3,6 +3,7 @@
 //! This uses `h2` directly, because only it lets the receiver of a stream decide when flow control allows more: see [`super::pump`].
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,6 +11,10 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::client::SendRequest;
+use prost::Message;
+use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_net::streams::grpc::PREFIX_BYTES;
+use raftlog_net::streams::loads::RESPONSE_BYTES_MAX;
 use raftlog_proto::v1::replicator_server::SERVICE_NAME as REPLICATOR;
 use raftlog_proto::{error, reason};
 use raftlog_text::root_cause;
@@ -22,6 +27,7 @@ use tonic::{Code, Status};
 
 use crate::peers::connect::PeerDialer;
 
+pub(super) const READ_MANY: &str = "ReadMany";
 /// Timeout of connection attempts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest window that HTTP/2 allows. It is above the windows of all calls together, so stalled calls never block others.
@@ -61,6 +67,8 @@ struct UpstreamConnectionSet {
     narrow: tokio::sync::Mutex<Option<UpstreamConnection>>,
     /// For `CallConsumers`. It connects again by itself.
     consumers: OnceCell<Channel>,
+    /// The replicator is too old for `ReadMany`. Its upgrade replaces these connections.
+    lacks_read_many: AtomicBool,
     /// Closes the connections.
     closed: CancellationToken,
 }
@@ -90,6 +98,7 @@ impl ReplicatorUpstream {
             wide: None.into(),
             narrow: None.into(),
             consumers: OnceCell::new(),
+            lacks_read_many: AtomicBool::new(false),
             closed: CancellationToken::new(),
         }));
     }
@@ -103,6 +112,13 @@ impl ReplicatorUpstream {
 
     fn connections(&self) -> MutexGuard<'_, Option<Arc<UpstreamConnectionSet>>> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn lacks_read_many(&self) -> bool {
+        let route = self.connections();
+        route
+            .as_ref()
+            .is_some_and(|route| route.lacks_read_many.load(Ordering::Relaxed))
     }
 
     /// The connection for calls about consumers, which opens on first use.
@@ -162,6 +178,12 @@ impl ReplicatorUpstream {
                 "it answers with HTTP status {}",
                 head.status
             ))),
+            Some(status) if status.code() == Code::Unimplemented && method.ends_with(READ_MANY) => {
+                route.lacks_read_many.store(true, Ordering::Relaxed);
+                Err(Status::unimplemented(
+                    "this node's replicator is too old for ReadMany: upgrade it, or use Read",
+                ))
+            }
             Some(status) if status.code() == Code::Unimplemented => Err(Status::unimplemented(
                 "this node's replicator is too old to be read through the node: upgrade it, or read at its own port",
             )),
@@ -225,6 +247,30 @@ impl ReplicatorUpstream {
 }
 
 impl UpstreamResponseBody {
+    /// Receives the only message of a unary call. `share` measures its bytes.
+    pub(super) async fn into_message<M: Message + Default>(
+        mut self,
+        share: &mut MemoryBudgetShare,
+    ) -> Result<M, Status> {
+        let mut bytes = Vec::new();
+        while let Some(data) = self.data().await? {
+            if bytes.len() + data.len() > PREFIX_BYTES + RESPONSE_BYTES_MAX {
+                return Err(no_replicator("its response is too long"));
+            }
+            share.try_grow(data.len());
+            bytes.extend_from_slice(&data);
+            self.release(data.len());
+        }
+        let trailers = self.trailers().await?;
+        if let Some(status) = Status::from_header_map(&trailers).filter(|status| status.code() != Code::Ok) {
+            return Err(status);
+        }
+        if bytes.len() < PREFIX_BYTES {
+            return Err(no_replicator("its response has no message"));
+        }
+        M::decode(Bytes::from(bytes).slice(PREFIX_BYTES..)).map_err(no_replicator)
+    }
+
     /// The next bytes of the messages. They count against the window until they are [released](Self::release).
     pub(super) async fn data(&mut self) -> Result<Option<Bytes>, Status> {
         self.0

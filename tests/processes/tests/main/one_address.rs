@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use processes::cluster::{TestCluster, TestClusterConfig};
-use processes::wait::eventually;
-use processes::{api, http};
+use processes::wait::{WAIT_TIMEOUT, eventually};
+use processes::{api, events, http};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
-use raftlog_proto::v1::{GetLogStatusRequest, ReadRequest, WatchRequest, WatchResponse};
+use raftlog_proto::v1::{GetLogStatusRequest, ReadManyRequest, ReadRequest, WatchRequest, WatchResponse};
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
@@ -113,6 +113,111 @@ async fn a_node_answers_as_its_replicator_and_says_when_either_goes_away() {
         Code::Unavailable,
         reason::STOPPING,
     );
+}
+
+fn load(subject: &str) -> ReadRequest {
+    ReadRequest {
+        subjects: vec![subject.to_owned()],
+        ..ReadRequest::default()
+    }
+}
+
+/// The same read with prefixes, which a cursor serves.
+fn as_stream(mut read: ReadRequest) -> ReadRequest {
+    std::mem::swap(&mut read.subjects, &mut read.subject_prefixes);
+    read
+}
+
+async fn assert_loads_equal_streams(port: u16) {
+    let mut log = api::operation_log(port);
+    let mut reads = vec![load("b"), load("unused"), load("")];
+    for (from_index, to_index, limit, last) in [
+        (0, 0, 0, 0),
+        (2, 3, 0, 0),
+        (0, 0, 2, 0),
+        (0, 0, 3, 0),
+        (0, 0, 0, 2),
+        (0, 0, 1, 1),
+        (8, 0, 0, 0),
+        (9, 0, 0, 0),
+        (3, 2, 0, 0),
+    ] {
+        reads.push(ReadRequest {
+            from_index,
+            to_index,
+            limit,
+            last,
+            ..load("a")
+        });
+    }
+    let streamed = [load("long"), as_stream(load("a")), ReadRequest::default()];
+    let request = ReadManyRequest {
+        reads: [&streamed[..], &reads[..]].concat(),
+    };
+    let mut outcomes = api::call(log.read_many(request)).await.unwrap().outcomes;
+    assert!(outcomes.drain(..streamed.len()).all(|it| it.needs_stream));
+    assert_eq!(outcomes.len(), reads.len());
+    assert_eq!(events::read(&mut log, load("long")).await.unwrap().0.len(), 3);
+
+    let first_message = async |read: ReadRequest| match log.clone().read(read).await {
+        Ok(stream) => Ok(stream.into_inner().message().await.unwrap().unwrap()),
+        Err(status) => Err((
+            status.code(),
+            status.message().to_owned(),
+            status.details().to_vec(),
+        )),
+    };
+    let mut expected = Vec::new();
+    for (read, outcome) in reads.iter().zip(outcomes) {
+        let error = (
+            Code::from(outcome.code),
+            outcome.message,
+            outcome.details.to_vec(),
+        );
+        let of_stream = first_message(as_stream(read.clone())).await;
+        assert_eq!(outcome.response.ok_or(error), of_stream, "{read:?}");
+        expected.push(of_stream);
+    }
+    // This burst exceeds one call of `ReadMany`, and the replicator's queue of messages to its node.
+    let burst: Vec<_> = reads.into_iter().cycle().take(600).map(&first_message).collect();
+    let burst = tokio::time::timeout(WAIT_TIMEOUT, join_all(burst)).await;
+    for (at, found) in burst.expect("the burst ends").into_iter().enumerate() {
+        assert_eq!(found, expected[at % expected.len()]);
+    }
+
+    for (count, code) in [
+        (0, Code::InvalidArgument),
+        (257, Code::InvalidArgument),
+        (30_000, Code::OutOfRange),
+    ] {
+        let reads = vec![load("a"); count];
+        let rejected = api::call(log.clone().read_many(ReadManyRequest { reads })).await;
+        assert_eq!(rejected.unwrap_err().code(), code, "{count} reads");
+    }
+}
+
+#[test_support::test]
+async fn loads_equal_streams_in_one_call_and_in_a_burst() {
+    let cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
+    let long = "x".repeat(700 << 10);
+    let submissions = ["a", "b", "a", "a", "long", "long", "long"].map(|subject| {
+        let data = if subject == "long" { long.as_str() } else { "short" };
+        events::submission(&[(subject, data)], &[])
+    });
+    events::append(cluster.port(1), events::request(submissions))
+        .await
+        .unwrap();
+    cluster.wait_until_executed(7).await;
+    let mut log = api::operation_log(cluster.port(1));
+    for port in [cluster.port(1), cluster.replicator_port(1)] {
+        assert_loads_equal_streams(port).await;
+    }
+    // The node delays its reports of commits that follow each other closely.
+    for count in 1..=20 {
+        let request = events::request([events::submission(&[("c", "short")], &[])]);
+        events::append(cluster.port(1), request).await.unwrap();
+        assert_eq!(events::read(&mut log, load("c")).await.unwrap().0.len(), count);
+    }
 }
 
 #[test_support::test]

@@ -4,6 +4,7 @@ mod contact;
 mod erasure;
 #[cfg(test)]
 mod filter_tests;
+mod loads;
 mod lookups;
 mod message;
 pub(super) mod operation_log;

@@ -10,7 +10,7 @@
 //! * `Read` is linearizable unless `allow_stale` is set: it first requests the commit index from the leader.
 //!   If the range ends beyond the commit index, the existing part is returned. If it begins more than one
 //!   beyond the commit index, the call fails with `OUT_OF_RANGE`.
-//!
+//! * `ReadMany` serves several [loads](super::loads) with one slot and one read index. `Read` also tries a load before it opens a cursor.
 //! * With `since_micros`, both begin at the index of that time, and confirm it in every message. `ListSubjects` is linearizable as `Read` is.
 //!
 //! In all calls, compacted operations are `OUT_OF_RANGE`, and the error's metadata has the first index in
@@ -31,21 +31,23 @@ use raftlog_application::attributes::check_subject;
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::committed::LogReadError;
 use raftlog_history::reader::{
-    HashVisibility, OperationReader, ParsedResumeToken, ReadBudgetLane, ReadCursor,
+    HashVisibility, LoadExtent, OperationReader, ParsedResumeToken, ReadBudgetLane, ReadCursor, SubjectLoad,
 };
 use raftlog_history::subjects::SubjectFilter;
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::listener::CallerConnection;
 use raftlog_net::streams::grpc::{PlaceholderStream, prefix, respond};
+use raftlog_net::streams::loads::is_load;
 use raftlog_net::streams::{PacedBodyWriter, StreamSlot, StreamSlotKind};
 use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::OperationLog;
 use raftlog_proto::v1::{
-    GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadRequest,
-    ReadResponse, WatchRequest, WatchResponse,
+    GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadManyRequest,
+    ReadManyResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
 };
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::relayed::{CLIENT, READ_INDEX};
 use raftlog_time::UnixMicros;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
@@ -55,7 +57,7 @@ use crate::core::ReadIndexError;
 use crate::runtime::grpc::contact::LeaderContactMonitor;
 use crate::runtime::grpc::sending::{ReadStreamOptions, ReadStreamSpawner};
 use crate::runtime::grpc::watchers::WatcherRegistry;
-use crate::runtime::grpc::wire;
+use crate::runtime::grpc::{loads, wire};
 use crate::runtime::handle::{ReplicatorCoreHandle, ReplicatorShutdownError};
 
 /// Maximum time that a read waits for its read index.
@@ -92,6 +94,59 @@ impl OperationLogService {
         }
         let index = read_index(&self.handle).await?;
         Ok(index.max(*published.borrow()))
+    }
+
+    /// Like [`Self::readable`], for a read to which the node may have attached its read index.
+    async fn readable_with(
+        &self,
+        allow_stale: bool,
+        attached: Option<u64>,
+    ) -> Result<OperationIndex, Status> {
+        let Some(index) = attached.filter(|_| !allow_stale) else {
+            return self.readable(allow_stale).await;
+        };
+        let mut published = self.handle.commit();
+        match timeout(READ_INDEX_MAX, published.wait_for(|commit| commit.0 >= index)).await {
+            Ok(Ok(commit)) => Ok(*commit),
+            Ok(Err(_)) => Err(wire::stopping()),
+            Err(_) => Err(no_leader_status(&ReadIndexError::NoLeader)),
+        }
+    }
+
+    /// Makes the checks of a read that need no commit index, and returns its filter.
+    fn validate(
+        &self,
+        request: &ReadRequest,
+        visibility: ReadVisibility,
+    ) -> Result<Option<SubjectFilter>, Status> {
+        let filter = match visibility {
+            ReadVisibility::LimitedToOne => None,
+            ReadVisibility::Full | ReadVisibility::Limited => {
+                filter(&request.subjects, &request.subject_prefixes)?
+            }
+        };
+        if request.limit > 0 && request.last > 0 {
+            return Err(wire::invalid("give limit or last, not both"));
+        }
+        // With `last` or a time, whether dropped operations matter is known only later.
+        if request.last == 0 && request.since_micros == 0 {
+            let from = OperationIndex(request.from_index.max(1));
+            self.spawner.reader.first_readable_from(from, filter.as_ref())?;
+        }
+        Ok(filter)
+    }
+
+    /// The whole response to a `Read` of exact subjects, unless it needs a stream.
+    async fn try_load(
+        &self,
+        load: SubjectLoad,
+        visibility: ReadVisibility,
+        slot: &Arc<StreamSlot>,
+    ) -> Result<Option<Body>, Status> {
+        let reader = &self.spawner.reader;
+        let (mut outcomes, _share) = loads::load(reader, &[load], hashes(visibility), lane(slot)).await;
+        let outcome = outcomes.pop().expect("each load has an outcome");
+        outcome.into_body(Arc::clone(slot), reader.copies()).await
     }
 
     /// Keeps a lagging member from beginning a watch with erased data. Returns whether the watch has yet to wait for a leader: at the end
@@ -213,27 +268,22 @@ impl OperationLog for OperationLogService {
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let (client, visibility) = check(&mut request, ReadAuthorizer::check_read)?;
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
+        let attached = relayed_number(&request, READ_INDEX);
         let request = request.into_inner();
         let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
-        let filter = match visibility {
-            ReadVisibility::LimitedToOne => None,
-            ReadVisibility::Full | ReadVisibility::Limited => {
-                filter(&request.subjects, &request.subject_prefixes)?
+        let filter = self.validate(&request, visibility)?;
+        let slot = watchers.slot(StreamSlotKind::of_read(&request), peer)?;
+        let commit = self.readable_with(request.allow_stale, attached).await?;
+        if let Some(filter) = filter.clone().filter(|_| is_load(&request)) {
+            let load = subject_load(&request, filter, commit)?;
+            if let Some(body) = self.try_load(load, visibility, &slot).await? {
+                return Ok(respond(tokio_stream::empty(), body));
             }
-        };
+        }
         let from = OperationIndex(request.from_index.max(1));
         let limit = (request.limit > 0).then_some(request.limit);
         let last = (request.last > 0).then_some(request.last);
-        if limit.is_some() && last.is_some() {
-            return Err(wire::invalid("give limit or last, not both"));
-        }
         let since = since(request.since_micros);
-        // With `last` or a time, whether dropped operations matter is known only later.
-        if last.is_none() && since.is_none() {
-            reader.first_readable_from(from, filter.as_ref())?;
-        }
-        let slot = watchers.slot(StreamSlotKind::of_read(&request), peer)?;
-        let commit = self.readable(request.allow_stale).await?;
         let (mut from, to) = range(from, OperationIndex(request.to_index), commit)?;
         if visibility == ReadVisibility::LimitedToOne && from <= to {
             let checked = self
@@ -261,13 +311,45 @@ impl OperationLog for OperationLogService {
         Ok(self.spawner.start(&slot, cursor, call))
     }
 
+    async fn read_many(
+        &self,
+        mut request: Request<ReadManyRequest>,
+    ) -> Result<Response<ReadManyResponse>, Status> {
+        let (client, visibility) = check(&mut request, |client, _| Ok(client.visibility()))?;
+        let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
+        let attached = relayed_number(&request, READ_INDEX);
+        let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
+        let (mut outcomes, reads) = client.check_many(request.into_inner().reads)?;
+        let slot = watchers.slot(StreamSlotKind::Finite, peer)?;
+        watchers.count_read_many(reads.len());
+        let reads = outcomes.narrow(reads, |read| {
+            let filter = self.validate(&read, visibility)?;
+            Ok(filter.map(|filter| (read, filter)))
+        });
+        let all_allow_stale = reads.iter().all(|(read, _)| read.allow_stale);
+        let confirmed = self.readable_with(all_allow_stale, attached).await;
+        let published = *self.handle.commit().borrow();
+        let wanted = outcomes.narrow(reads, |(read, filter)| {
+            let commit = if read.allow_stale {
+                published
+            } else {
+                confirmed.clone()?
+            };
+            subject_load(&read, filter, commit).map(Some)
+        });
+        let (loaded, _share) = loads::load(reader, &wanted, hashes(visibility), lane(&slot)).await;
+        let body = outcomes.into_body(loaded, slot, reader.copies()).await;
+        Ok(respond(ReadManyResponse::default(), body))
+    }
+
     async fn list_subjects(
         &self,
         mut request: Request<ListSubjectsRequest>,
     ) -> Result<Response<ListSubjectsResponse>, Status> {
         let (caller, visibility) = check(&mut request, |client, it| client.check_list(it))?;
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
-        let client = relayed_client(&request).unwrap_or_else(|| caller.fairness_key(peer));
+        let client =
+            relayed_number(&request, CLIENT).map_or_else(|| caller.fairness_key(peer), ClientFairnessKey);
         let request = request.into_inner();
         let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
         for (name, text) in [("prefix", &request.prefix), ("after", &request.after)] {
@@ -329,11 +411,30 @@ fn check<M>(
     Ok((client, visibility))
 }
 
-/// The client for which the node relays a call. Other callers cannot name one.
-fn relayed_client<M>(request: &Request<M>) -> Option<ClientFairnessKey> {
+/// A number in the metadata of a call that the paired node relays. The metadata of other callers are ignored.
+fn relayed_number<M>(request: &Request<M>, key: &'static str) -> Option<u64> {
     request.extensions().get::<ReadVisibility>()?;
-    let number = request.metadata().get(raftlog_replicate_log::relayed::CLIENT)?;
-    number.to_str().ok()?.parse().ok().map(ClientFairnessKey)
+    request.metadata().get(key)?.to_str().ok()?.parse().ok()
+}
+
+fn subject_load(
+    read: &ReadRequest,
+    filter: SubjectFilter,
+    commit: OperationIndex,
+) -> Result<SubjectLoad, Status> {
+    let from = OperationIndex(read.from_index.max(1));
+    let (from, to) = range(from, OperationIndex(read.to_index), commit)?;
+    let extent = match (read.limit, read.last) {
+        (0, 0) => LoadExtent::All,
+        (0, last) => LoadExtent::Last(last),
+        (limit, _) => LoadExtent::First(limit),
+    };
+    Ok(SubjectLoad {
+        filter,
+        from,
+        to,
+        extent,
+    })
 }
 
 fn hashes(visibility: ReadVisibility) -> HashVisibility {

@@ -46,6 +46,10 @@ raftlog_metrics::declare! {
         overtaken: Counter = "raft_replicator_watchers_overtaken",
         /// Watches that ended because the replicator had lost contact with the leader, so that they continue at another replicator
         without_contact: Counter = "raftlog_replicator_watchers_without_contact",
+        /// Calls of `ReadMany`, including those in which the node has combined reads of its clients
+        read_many_calls: Counter = "raftlog_replicator_read_many_calls",
+        /// Loads of subjects in calls of `ReadMany`
+        read_many_loads: Counter = "raftlog_replicator_read_many_loads",
         /// Committed operations that are not sent to a watch yet, as quantiles over all watches; 1 is the slowest watch. Operations that wait unread in the buffers of a client count as sent
         lags: Family<QuantileLabel, Gauge> = "raft_replicator_watch_lag_operations",
     }
@@ -150,6 +154,11 @@ impl WatcherRegistry {
             next,
             watches: Arc::clone(&self.watches),
         }
+    }
+
+    pub(super) fn count_read_many(&self, loads: usize) {
+        self.metrics.read_many_calls.inc();
+        self.metrics.read_many_loads.inc_by(loads as u64);
     }
 
     /// Counts a watch or read that ended with this error.

@@ -30,6 +30,7 @@ use crate::http_api::client::{StreamingHttpResponse, TestHttpClient};
 const REVEALING: &[(&str, &[&str])] = &[
     ("OperationLog/Watch", &[DATA, HEADER]),
     ("OperationLog/Read", &[DATA, HEADER]),
+    ("OperationLog/ReadMany", &[DATA, HEADER]),
     ("OperationLog/ListSubjects", &[DATA, HEADER]),
     ("Operations/Query", &[DATA]),
     ("Consumers/Pull", &[DATA, HEADER]),
@@ -327,6 +328,7 @@ impl ErasureProbeClient {
             }
             "OperationLog/Watch" => self.follow().await,
             "OperationLog/Read" => self.read(name).await,
+            "OperationLog/ReadMany" => self.read_many(name).await,
             "OperationLog/ListSubjects" => {
                 let request = v1::ListSubjectsRequest {
                     prefix: SUBJECT.to_owned(),
@@ -404,6 +406,20 @@ impl ErasureProbeClient {
             );
         }
         texts.concat()
+    }
+
+    async fn read_many(&self, name: &str) -> String {
+        let reads = [0, 1].map(|last| v1::ReadRequest {
+            subjects: vec![SUBJECT.to_owned()],
+            last,
+            ..Default::default()
+        });
+        let request = v1::ReadManyRequest { reads: reads.into() };
+        let mut text = String::new();
+        for at in [self.node, self.replicator] {
+            text += &rpc(at, name, request.clone()).await;
+        }
+        text
     }
 
     async fn read(&self, name: &str) -> String {

@@ -349,6 +349,7 @@ impl TenantProbeClient {
                 assert_eq!(response.is_ok(), is_allowed, "{response:?}");
                 self.record_response(rpc, &response);
             }
+            "OperationLog/ReadMany" => self.read_many(rpc, log).await,
             "OperationLog/Watch" => {
                 let request = v1::WatchRequest {
                     from_index,
@@ -390,6 +391,35 @@ impl TenantProbeClient {
             }
             _ => panic!("{rpc} answers limited clients: let this test call it"),
         }
+    }
+
+    /// Each read is allowed or rejected by itself.
+    async fn read_many(&mut self, rpc: &str, mut log: OperationLogClient<Channel>) {
+        let reads = [1, 2, 1, 1, 2, 1].map(|count| v1::ReadRequest {
+            subjects: (0..count).map(|_| self.subject()).collect(),
+            ..Default::default()
+        });
+        let request = v1::ReadManyRequest {
+            reads: reads.to_vec(),
+        };
+        let outcomes = log.read_many(request).await.unwrap().into_inner().outcomes;
+        assert_eq!(outcomes.len(), reads.len());
+        for (read, outcome) in reads.iter().zip(&outcomes) {
+            let expected = if self.may_read(&read.subjects, &[]) {
+                Code::Ok
+            } else {
+                Code::PermissionDenied
+            };
+            assert_eq!(Code::from(outcome.code), expected, "{read:?}: {outcome:?}");
+            for operation in outcome.response.iter().flat_map(|it| &it.operations) {
+                assert!(
+                    read.subjects.contains(&operation.subject),
+                    "{read:?}: {outcome:?}"
+                );
+                assert_eq!(operation.running_hash == 0, self.is_limited);
+            }
+        }
+        self.record_response(rpc, &outcomes);
     }
 
     /// Reads the history, and then an operation from the end of the log if the filter has it.

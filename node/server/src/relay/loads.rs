@@ -1,0 +1,181 @@
+//! Carries [loads](raftlog_net::streams::loads) to the replicator in calls of `ReadMany`: those of a client's own `ReadMany`, and concurrent
+//! calls of `Read` by any clients that may see the same hashes.
+//!
+//! The node receives each response at once and as a whole, so a slow client holds neither a call nor the replicator's memory. No load joins
+//! a call that has its read index. Deadlines stay at the node, whose server ends a call at its deadline.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prost::Message as _;
+use raftlog_access::{ReadAuthorizer, ReadVisibility};
+use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetShare};
+use raftlog_net::streams::StreamSlot;
+use raftlog_net::streams::loads::{EncodedReadOutcome, EncodedReadOutcomes, LOADS_MAX, is_load};
+use raftlog_proto::READ_MANY_REQUEST_BYTES_MAX;
+use raftlog_proto::v1::{ReadManyRequest, ReadRequest};
+use tokio::sync::{Semaphore, oneshot};
+use tonic::body::Body;
+use tonic::codegen::http::HeaderMap;
+use tonic::{Code, Status};
+
+use super::upstream::{READ_MANY, RelayFlowControlLane, no_replicator};
+use super::{LogReadRelay, stopping};
+
+/// Maximum number of calls of `ReadMany` at the replicator. Each response has about 1 MiB at most.
+const CALLS_MAX: usize = 32;
+/// The budget for long responses that wait for their clients.
+const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
+/// The tag and the length of a read in a request.
+const READ_FRAMING_BYTES: usize = 3;
+/// A longer request of `Read` is not combined with others, so that every call stays within its limit.
+const COMBINED_READ_BYTES_MAX: usize = READ_MANY_REQUEST_BYTES_MAX / LOADS_MAX - READ_FRAMING_BYTES;
+
+/// The queues and limits of relayed loads.
+pub(super) struct LoadRelayState {
+    calls: Semaphore,
+    unwritten: Arc<MemoryBudget>,
+    with_hashes: Mutex<Vec<QueuedLoad>>,
+    without_hashes: Mutex<Vec<QueuedLoad>>,
+}
+
+/// A call of `Read` that waits for the next `ReadMany`. It keeps its slot, so the slots bound the queues.
+struct QueuedLoad {
+    request: ReadRequest,
+    slot: Arc<StreamSlot>,
+    response: oneshot::Sender<Result<Option<Body>, Status>>,
+}
+
+impl LoadRelayState {
+    pub(super) fn new(buffered: &Gauge) -> Self {
+        Self {
+            calls: Semaphore::new(CALLS_MAX),
+            unwritten: MemoryBudget::new(UNWRITTEN_BYTES_MAX, buffered, &Counter::default()),
+            with_hashes: Mutex::default(),
+            without_hashes: Mutex::default(),
+        }
+    }
+
+    fn queue(&self, visibility: ReadVisibility) -> MutexGuard<'_, Vec<QueuedLoad>> {
+        let queue = if visibility == ReadVisibility::Full {
+            &self.with_hashes
+        } else {
+            &self.without_hashes
+        };
+        queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the loads for one call, without those whose clients have gone.
+    fn take_queued(&self, visibility: ReadVisibility) -> Vec<QueuedLoad> {
+        let mut queue = self.queue(visibility);
+        let count = queue.len().min(LOADS_MAX);
+        queue
+            .drain(..count)
+            .filter(|load| !load.response.is_closed())
+            .collect()
+    }
+}
+
+impl LogReadRelay {
+    /// The body of the response to a client's `ReadMany`. Only the loads that the client may make reach the replicator.
+    pub(super) async fn read_many_body(
+        &self,
+        client: &ReadAuthorizer,
+        slot: Arc<StreamSlot>,
+        reads: Vec<ReadRequest>,
+    ) -> Result<Body, Status> {
+        let (outcomes, reads) = client.check_many(reads)?;
+        let _permit = self.loads.calls.acquire().await;
+        let mut share = self.budget.share();
+        let loaded = self
+            .call_read_many(client.visibility(), reads, &mut share)
+            .await?;
+        Ok(outcomes.into_body(loaded, slot, &self.loads.unwritten).await)
+    }
+
+    /// The whole response to a `Read`, unless that needs a call of its own.
+    pub(super) async fn try_load(
+        &self,
+        visibility: ReadVisibility,
+        slot: &Arc<StreamSlot>,
+        request: &ReadRequest,
+    ) -> Result<Option<Body>, Status> {
+        // A stale read must not wait for the read index of others.
+        let is_combinable =
+            is_load(request) && !request.allow_stale && request.encoded_len() <= COMBINED_READ_BYTES_MAX;
+        if !is_combinable || self.upstream.lacks_read_many() {
+            return Ok(None);
+        }
+        let (response, received) = oneshot::channel();
+        let load = QueuedLoad {
+            request: request.clone(),
+            slot: Arc::clone(slot),
+            response,
+        };
+        self.enqueue(visibility, load);
+        received.await.map_err(|_| stopping())?
+    }
+
+    /// Queues a load. The first load of each call starts the task that makes it.
+    fn enqueue(&self, visibility: ReadVisibility, load: QueuedLoad) {
+        let mut queue = self.loads.queue(visibility);
+        if queue.len().is_multiple_of(LOADS_MAX) {
+            tokio::spawn(self.clone().serve_queued(visibility));
+        }
+        queue.push(load);
+    }
+
+    async fn serve_queued(self, visibility: ReadVisibility) {
+        // The requests that have arrived on any connection join the queue meanwhile.
+        tokio::task::yield_now().await;
+        let _permit = self.loads.calls.acquire().await;
+        let mut queued = self.loads.take_queued(visibility);
+        let reads = queued
+            .iter_mut()
+            .map(|load| std::mem::take(&mut load.request))
+            .collect();
+        let mut share = self.budget.share();
+        let outcomes = match self.call_read_many(visibility, reads, &mut share).await {
+            Ok(outcomes) => outcomes,
+            Err(status) if status.code() == Code::Unimplemented => {
+                vec![EncodedReadOutcome::needs_stream(); queued.len()]
+            }
+            Err(status) => vec![EncodedReadOutcome::failed(&status); queued.len()],
+        };
+        for (load, outcome) in queued.into_iter().zip(outcomes) {
+            let body = outcome.into_body(load.slot, &self.loads.unwritten).await;
+            // The client may have gone.
+            let _ = load.response.send(body);
+        }
+    }
+
+    /// Returns an outcome for each read. `share` measures their bytes.
+    async fn call_read_many(
+        &self,
+        visibility: ReadVisibility,
+        reads: Vec<ReadRequest>,
+        share: &mut MemoryBudgetShare,
+    ) -> Result<Vec<EncodedReadOutcome>, Status> {
+        if reads.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut metadata = HeaderMap::new();
+        if reads.iter().any(|read| !read.allow_stale) {
+            self.attach_read_index(&mut metadata).await;
+        }
+        let request = ReadManyRequest { reads };
+        let client = ClientFairnessKey::default();
+        let lane = RelayFlowControlLane::Wide;
+        let response = self
+            .call(READ_MANY, visibility, client, lane, &request, metadata)
+            .await?;
+        let response: EncodedReadOutcomes = response.into_message(share).await?;
+        if response.outcomes.len() != request.reads.len() {
+            return Err(no_replicator(
+                "its response does not have an outcome for each read",
+            ));
+        }
+        Ok(response.outcomes)
+    }
+}
