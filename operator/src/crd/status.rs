@@ -95,6 +95,7 @@ impl RaftClusterStatus {
 
 /// The images in use: those of the spec, or else the operator's defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(expecting = "struct Images")]
 pub struct ClusterImages {
     /// Image with raft-node and raftctl.
     #[serde(default)]

@@ -42,6 +42,7 @@ impl MemberContainer {
 
 /// The highest level that an image supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(expecting = "struct ImageLevel")]
 struct ImageFeatureLevel {
     image: String,
     level: u32,
@@ -49,7 +50,7 @@ struct ImageFeatureLevel {
 
 /// The operator's knowledge of the feature levels of a cluster and of its images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, expecting = "struct FeatureLevels")]
 pub struct KnownFeatureLevels {
     /// The cluster that has the level, as 16 hex digits. A restore forms another cluster, whose level may be lower.
     pub cluster_id: String,

@@ -26,7 +26,7 @@ const TEMPLATE_BYTES_MAX: usize = 1_000_000;
 
 /// The formation of a cluster. It is recorded before the first Bootstrap call, so that a restarted operator continues with it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", expecting = "struct Formation")]
 pub struct ClusterFormationRecord {
     /// 16 hex digits.
     pub cluster_id: String,
@@ -36,7 +36,7 @@ pub struct ClusterFormationRecord {
 
 /// The state that the operator persists for a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", expecting = "struct Record")]
 pub struct OperatorClusterRecord {
     /// The default images at the cluster's creation. They stay when the operator's defaults change.
     #[serde(default)]
@@ -79,7 +79,11 @@ pub struct OperatorClusterRecord {
 
 /// The state of the restore of the archive that a cluster was to begin with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "state", rename_all = "camelCase")]
+#[serde(
+    tag = "state",
+    rename_all = "camelCase",
+    expecting = "internally tagged enum Restore"
+)]
 pub enum BootstrapRestoreState {
     /// The first pod has yet to restore it.
     Due,
@@ -91,7 +95,7 @@ pub enum BootstrapRestoreState {
 
 /// The report of `raftctl archive restore --first-start`. Older images report less, or nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, expecting = "struct Restored")]
 pub struct BootstrapRestoreReport {
     /// The last restored operation.
     pub index: Option<u64>,

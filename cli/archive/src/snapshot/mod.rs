@@ -31,6 +31,7 @@ pub(crate) const REMEDY: &str = "put back a copy of it, or, if you can lose the 
 
 /// The body of a manifest, in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(expecting = "struct Manifest")]
 pub struct ArchivedSnapshotManifest {
     /// The last entry of the node's log that the snapshot covers.
     pub last_log_index: u64,
@@ -64,6 +65,7 @@ fn is_zero(number: &u64) -> bool {
 
 /// A cluster that another was recovered from, and their last common operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(expecting = "struct ParentView")]
 pub struct ParentClusterView {
     /// Its ID, in 16 hexadecimal digits.
     pub cluster: String,

@@ -107,7 +107,7 @@ pub(crate) struct TokenSettings {
 }
 
 #[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "struct Rule")]
 struct AccessFileRule {
     who: PrincipalFields,
     may: Vec<Permission>,

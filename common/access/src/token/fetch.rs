@@ -27,6 +27,7 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Deserialize)]
+#[serde(expecting = "struct Discovery")]
 struct OidcDiscovery {
     issuer: String,
 }

@@ -32,6 +32,7 @@ pub(crate) struct PublishedIssuerKeys {
 
 /// A JSON Web Key Set.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(expecting = "struct KeySet")]
 pub(super) struct JsonWebKeySet {
     #[serde(deserialize_with = "readable")]
     pub(super) keys: Vec<Jwk>,

@@ -72,6 +72,7 @@ pub(super) fn of_command(
 
 /// The JSON line with which a process responds.
 #[derive(Debug, Deserialize)]
+#[serde(expecting = "struct Line")]
 struct ExecResponse {
     index: u64,
     #[serde(default)]

@@ -52,6 +52,7 @@ pub struct InMemory<S> {
 
 /// A snapshot. The SDKs for Go and Python write the same JSON.
 #[derive(Serialize, Deserialize)]
+#[serde(expecting = "struct Contents")]
 struct InMemorySnapshot<S, K, O> {
     state: S,
     timers: Vec<SavedTimer<K>>,

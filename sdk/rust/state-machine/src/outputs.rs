@@ -110,6 +110,7 @@ impl Output {
 
 /// The outputs that the state has not seen in the log yet. The SDKs for Go and Python write the same JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(expecting = "struct Outputs")]
 pub(crate) struct PendingOutputQueue {
     /// The number of outputs that have left the queue. Its head has the next number.
     appended: u64,

@@ -26,6 +26,7 @@ pub struct Timers {
 
 /// A timer in a snapshot.
 #[derive(Serialize, Deserialize)]
+#[serde(expecting = "struct Saved")]
 pub(crate) struct SavedTimer<K> {
     key: K,
     at_micros: u64,
