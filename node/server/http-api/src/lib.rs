@@ -37,4 +37,4 @@ pub use json::UserTimestamp;
 pub use layer::{HttpApiLayer, HttpGrpcDispatcher};
 pub use metrics::HttpApiMetrics;
 pub use settings::{HostName, HttpApiConfig, WebOrigin};
-pub use submit::cloud_event_operation;
+pub use submit::{CloudEventError, cloud_event_operation};

@@ -81,10 +81,18 @@ pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperatio
     Ok((operation, key))
 }
 
-/// The operation for a CloudEvent in JSON, or the reason why the event is invalid.
-pub fn cloud_event_operation(json: Bytes) -> Result<v1::NewOperation, String> {
+/// The reason why a CloudEvent cannot become an operation.
+#[derive(Debug, thiserror::Error)]
+pub enum CloudEventError {
+    /// The HTTP API would reject the event with this detail, which may quote the event.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// The operation for a CloudEvent in JSON.
+pub fn cloud_event_operation(json: Bytes) -> Result<v1::NewOperation, CloudEventError> {
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(STRUCTURED))]);
-    let (operation, _) = parse(&headers, json).map_err(|problem| problem.detail)?;
+    let (operation, _) = parse(&headers, json).map_err(|problem| CloudEventError::Invalid(problem.detail))?;
     Ok(operation)
 }
 

@@ -20,7 +20,7 @@ use crate::body;
 use crate::parameters::{QueryParameters, invalid_parameter};
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
-pub use cloud_event::cloud_event_operation;
+pub use cloud_event::{CloudEventError, cloud_event_operation};
 
 const RPC: &str = "/raftlog.v1.Operations/Append";
 /// The OpenAPI document mentions this parameter only in a description. Generated clients always send the same content type, and a declared

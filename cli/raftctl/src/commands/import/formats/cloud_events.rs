@@ -17,7 +17,7 @@ pub(super) fn read(
         fields.take_required(name)?;
     }
     let operation = raftlog_http_api::cloud_event_operation(on_one_line(str::from_utf8(json)?).into())
-        .map_err(|why| anyhow::Error::msg(text::printable(why.as_bytes())))?;
+        .map_err(|error| anyhow::Error::msg(text::printable(error.to_string().as_bytes())))?;
     let mut event = ImportSourceEvent {
         has_id: true,
         ..ImportSourceEvent::default()
