@@ -1,4 +1,28 @@
-//! `--id-from-hostname`: a StatefulSet's ordinal, plus 1.
+//! The number of a node: `--id`, or with `--id-from-hostname` a StatefulSet's ordinal, plus 1.
+
+/// The flags that give a node and its replicator the same number.
+#[derive(Debug, Clone, Copy, clap::Args)]
+#[group(skip)]
+pub struct NodeNumberFlags {
+    /// This node's number: 1, 2, 3, ...
+    #[arg(long, env = "RAFT_ID", value_name = "N", value_parser = clap::value_parser!(u32).range(1..),
+          conflicts_with = "id_from_hostname")]
+    id: Option<u32>,
+
+    /// Derive the number from the host name: the ordinal in a StatefulSet, plus 1
+    #[arg(long)]
+    id_from_hostname: bool,
+}
+
+impl NodeNumberFlags {
+    /// The number, or `None` if neither flag is given.
+    pub fn resolve(self, hostname: &str) -> Result<Option<u32>, HostnameOrdinalError> {
+        match self.id {
+            None if self.id_from_hostname => node_number(hostname).map(Some),
+            id => Ok(id),
+        }
+    }
+}
 
 /// A host name that does not end in an ordinal.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

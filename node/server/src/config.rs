@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use raftlog_net::address;
-use raftlog_process::hostname;
 use raftlog_raft::config::ELECTION_TIMEOUT_MAX;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::NodeNumber;
@@ -84,12 +83,8 @@ impl NodeServerConfig {
 
     /// Checks the flags; the error is one line that says how to correct them.
     pub(crate) fn from_flags(flags: NodeFlags, hostname: &str) -> anyhow::Result<Self> {
-        let node = match (flags.id, flags.id_from_hostname) {
-            (Some(node), _) => node,
-            (None, true) => hostname::node_number(hostname)?,
-            (None, false) => {
-                bail!("the node number is missing: give --id N or --id-from-hostname");
-            }
+        let Some(node) = flags.number.resolve(hostname)? else {
+            bail!("the node number is missing: give --id N or --id-from-hostname");
         };
         let peers = parse_peers(&flags.peers)?;
         let own = peers.get(&node);

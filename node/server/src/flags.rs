@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{Args, Parser, Subcommand};
 use raftlog_core::SnapshotPolicy;
+use raftlog_process::hostname::NodeNumberFlags;
 use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_tls::{TlsMode, TlsVersion};
@@ -21,14 +22,8 @@ pub(crate) const REPLICATOR_PORT: u16 = 6001;
 #[derive(Debug, Clone, Parser)]
 #[command(name = "raft-node", version = raftlog_version::WITH_COMMIT)]
 pub(crate) struct NodeFlags {
-    /// This node's number: 1, 2, 3, ...
-    #[arg(long, env = "RAFT_ID", value_name = "N", value_parser = clap::value_parser!(u32).range(1..),
-          conflicts_with = "id_from_hostname")]
-    pub(crate) id: Option<u32>,
-
-    /// Derive the number from the host name: the ordinal in a StatefulSet, plus 1
-    #[arg(long)]
-    pub(crate) id_from_hostname: bool,
+    #[command(flatten)]
+    pub(crate) number: NodeNumberFlags,
 
     /// Address to serve clients on
     #[arg(long, env = "RAFT_LISTEN", value_name = "ADDR", default_value = "[::]:5001")]

@@ -8,7 +8,6 @@ use anyhow::bail;
 use raftlog_executors::{ExecuteOn, ExecutorConfig, ExecutorKind};
 use raftlog_history::RetentionLimits;
 use raftlog_net::address;
-use raftlog_process::hostname;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
@@ -49,12 +48,8 @@ pub(super) struct ReplicatorConfig {
 impl ReplicatorConfig {
     /// Checks the flags. The error is one line that says how to correct them.
     pub(super) fn from_flags(flags: ReplicatorFlags, hostname: &str) -> anyhow::Result<Self> {
-        let node = match (flags.id, flags.id_from_hostname) {
-            (Some(node), _) => node,
-            (None, true) => hostname::node_number(hostname).map_err(anyhow::Error::msg)?,
-            (None, false) => {
-                bail!("the node number is missing: give --id N, or --id-from-hostname");
-            }
+        let Some(node) = flags.number.resolve(hostname)? else {
+            bail!("the node number is missing: give --id N, or --id-from-hostname");
         };
         if (flags.executor.executor, flags.execute_on) == (ExecutorKind::StateMachine, ExecuteOn::Leader) {
             bail!(

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Arg, Parser};
 use raftlog_executors::{ExecuteOn, ExecutorFlags};
+use raftlog_process::hostname::NodeNumberFlags;
 use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
@@ -16,16 +17,10 @@ use super::security_flags::ReplicatorSecurityFlags;
 /// The companion of a raft-node: receives operations from the node, executes committed operations in order,
 /// and serves them to clients.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "raft-replicator", version = raftlog_version::WITH_COMMIT)]
+#[command(name = "raft-replicator", version = raftlog_version::WITH_COMMIT, mut_args = with_replicator_help)]
 pub(super) struct ReplicatorFlags {
-    /// Number of its node: 1, 2, 3, ...
-    #[arg(long, env = "RAFT_ID", value_name = "N", value_parser = clap::value_parser!(u32).range(1..),
-          conflicts_with = "id_from_hostname")]
-    pub(super) id: Option<u32>,
-
-    /// Take the number from the host name: a `StatefulSet`'s ordinal, plus 1
-    #[arg(long)]
-    pub(super) id_from_hostname: bool,
+    #[command(flatten)]
+    pub(super) number: NodeNumberFlags,
 
     /// Name in log lines and status [default: q4nodeN for --id N]
     #[arg(long, env = "RAFT_REPLICATOR_NAME", value_name = "NAME")]
@@ -130,4 +125,15 @@ pub(super) struct ReplicatorFlags {
     /// Settings of TLS and access
     #[command(flatten)]
     pub(super) security: ReplicatorSecurityFlags,
+}
+
+/// Replaces the help of [`NodeNumberFlags`], which is written for a node.
+fn with_replicator_help(flag: Arg) -> Arg {
+    match flag.get_long() {
+        Some("id") => flag.help("Number of its node: 1, 2, 3, ..."),
+        Some("id-from-hostname") => {
+            flag.help("Take the number from the host name: a `StatefulSet`'s ordinal, plus 1")
+        }
+        _ => flag,
+    }
 }
