@@ -8,10 +8,11 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::duration::DurationText;
+use super::duration::{DurationText, default_range};
 use super::executor::{
     ATTEMPT_TIMEOUT, HttpExecutorSpec, IdempotencyKeyFormatSpec, RetrySpec, URL, attempt_timeout,
 };
+use super::request_fields::with_request_fields;
 use super::resources::ComputeResources;
 use super::{bounds, pod_rules};
 
@@ -244,74 +245,55 @@ pub enum ConsumerStartSpec {
     First,
 }
 
-/// The endpoint, and the requests to it. A 2xx response completes an operation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[x_kube(validation = Rule::new("has(self.url) != has(self.urlSecretName)").message(
-    "http must have exactly one of url and urlSecretName: write for example url: http://billing/hook"
-))]
-#[serde(rename_all = "camelCase")]
-pub struct ConsumerHttp {
-    /// The endpoint, such as `http://billing/hook`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 8, max = 2_048))]
-    #[x_kube(validation = Rule::new(URL).message(
-        "http.url must be http://HOST[:PORT][/PATH] or https://..., without user, password and fragment: write for example \
-         http://billing/hook"
+with_request_fields! {
+    /// The endpoint, and the requests to it. A 2xx response completes an operation.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+    #[x_kube(validation = Rule::new("has(self.url) != has(self.urlSecretName)").message(
+        "http must have exactly one of url and urlSecretName: write for example url: http://billing/hook"
     ))]
-    pub url: Option<String>,
-    /// In place of url: a Secret with the URL in its key `url`. Pods read it when they start.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub url_secret_name: Option<String>,
-    /// The format of the header Idempotency-Key; Plain by default. Quoted sends a string as the IETF draft for the header requires it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "IdempotencyKeyFormatSpec")]
-    pub idempotency_key: Option<IdempotencyKeyFormatSpec>,
-    /// The header Content-Type, such as application/json. The default is application/octet-stream.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(
-        with = "String",
-        length(max = 256),
-        regex(pattern = r"^[!-.0-~]+/[!-~][ -~]*$")
-    )]
-    pub content_type: Option<String>,
-    /// A Secret with additional headers: its key `headers` has a line NAME: VALUE for each. Changes take effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub headers_secret_name: Option<String>,
-    /// A Secret with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub token_secret_name: Option<String>,
-    /// A ConfigMap with the CAs to trust for an https:// URL, in its key `ca.crt`. By default, public CAs are trusted. Changes take
-    /// effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub ca_config_map_name: Option<String>,
-    /// A Secret with a line `whsec_...` for each signing secret, in its key `secret`. Requests are then signed as Standard Webhooks
-    /// specifies. Changes take effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub signing_secret_name: Option<String>,
-    /// The number of attempts at a time in each pod; 16 by default. The operations of a subject are still delivered in order.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "i32", range(min = 1, max = 1_024))]
-    pub parallel: Option<i32>,
-    /// The most operations of one queue in a request, which is then a batch of CloudEvents in JSON. A request has at most 1024.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "i32", range(min = 1, max = 10_000))]
-    pub batch: Option<i32>,
-    /// How long one attempt may take.
-    #[serde(default = "attempt_timeout")]
-    #[x_kube(validation = Rule::new(ATTEMPT_TIMEOUT).message("http.timeout must lie between 10ms and 60m"))]
-    pub timeout: DurationText,
-    /// Statuses that mean that the endpoint is down, as 503 does, and so park no queue, such as [410, 302].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 64), inner(range(min = 300, max = 599)))]
-    pub down_statuses: Vec<i32>,
-    /// How failed attempts are retried. Later operations of the same queue wait meanwhile.
-    #[serde(default)]
-    pub retry: ConsumerRetry,
+    #[serde(rename_all = "camelCase")]
+    pub struct ConsumerHttp {
+        /// The endpoint, such as `http://billing/hook`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(with = "String", length(min = 8, max = 2_048))]
+        #[x_kube(validation = Rule::new(URL).message(
+            "http.url must be http://HOST[:PORT][/PATH] or https://..., without user, password and fragment: write for example \
+             http://billing/hook"
+        ))]
+        pub url: Option<String>,
+        /// In place of url: a Secret with the URL in its key `url`. Pods read it when they start.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(with = "String", length(min = 1, max = 253))]
+        pub url_secret_name: Option<String>,
+        /// How long one attempt may take.
+        #[serde(default = "attempt_timeout")]
+        #[x_kube(validation = Rule::new(ATTEMPT_TIMEOUT).message("http.timeout must lie between 10ms and 60m"))]
+        pub timeout: DurationText,
+        /// Statuses that mean that the endpoint is down, as 503 does, and so park no queue, such as [410, 302].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        #[schemars(length(max = 64), inner(range(min = 300, max = 599)))]
+        pub down_statuses: Vec<i32>,
+        /// How failed attempts are retried. Later operations of the same queue wait meanwhile.
+        #[serde(default)]
+        pub retry: ConsumerRetry,
+    }
+
+    descriptions {
+        /// A Secret with additional headers: its key `headers` has a line NAME: VALUE for each. Changes take effect without a restart.
+        headers_secret_name,
+        /// A Secret with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take effect without a restart.
+        token_secret_name,
+        /// A ConfigMap with the CAs to trust for an https:// URL, in its key `ca.crt`. By default, public CAs are trusted. Changes take
+        /// effect without a restart.
+        ca_config_map_name,
+        /// A Secret with a line `whsec_...` for each signing secret, in its key `secret`. Requests are then signed as Standard Webhooks
+        /// specifies. Changes take effect without a restart.
+        signing_secret_name,
+        /// The number of attempts at a time in each pod; 16 by default. The operations of a subject are still delivered in order.
+        parallel,
+        /// The most operations of one queue in a request, which is then a batch of CloudEvents in JSON. A request has at most 1024.
+        batch,
+    }
 }
 
 impl ConsumerHttp {
@@ -361,24 +343,7 @@ pub struct ConsumerBackoff {
     pub max: DurationText,
 }
 
-impl ConsumerBackoff {
-    fn min() -> DurationText {
-        "1s".into()
-    }
-
-    fn max() -> DurationText {
-        "1m".into()
-    }
-}
-
-impl Default for ConsumerBackoff {
-    fn default() -> Self {
-        Self {
-            min: Self::min(),
-            max: Self::max(),
-        }
-    }
-}
+default_range!(ConsumerBackoff, "1s", "1m");
 
 /// The observed state of the consumer. Its figures come from a pod about every ten seconds, and are absent while no pod reports them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

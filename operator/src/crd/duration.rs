@@ -33,6 +33,31 @@ impl DurationText {
     }
 }
 
+/// Gives a struct with the durations `min` and `max` their defaults: as functions for `serde(default)`, and as its [`Default`].
+macro_rules! default_range {
+    ($range:ident, $min:literal, $max:literal) => {
+        impl $range {
+            fn min() -> DurationText {
+                $min.into()
+            }
+
+            fn max() -> DurationText {
+                $max.into()
+            }
+        }
+
+        impl Default for $range {
+            fn default() -> Self {
+                Self {
+                    min: Self::min(),
+                    max: Self::max(),
+                }
+            }
+        }
+    };
+}
+pub(super) use default_range;
+
 impl From<&str> for DurationText {
     fn from(text: &str) -> Self {
         Self(text.to_owned())

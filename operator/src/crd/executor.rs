@@ -5,7 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::bounds;
-use super::duration::DurationText;
+use super::duration::{DurationText, default_range};
+use super::request_fields::with_request_fields;
 use super::state_machine::StateMachineSpec;
 
 /// The executor of committed operations: exactly one.
@@ -50,67 +51,48 @@ pub struct LogExecutorSpec {}
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NoneExecutorSpec {}
 
-/// Sends operations to an endpoint, by default in order and each by a POST request of its own: the body is the operation, and the header
-/// Idempotency-Key consists of cluster ID and index. A 2xx response completes the operation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct HttpExecutorSpec {
-    /// The endpoint, such as `http://receiver.shop.svc:8080/operations`.
-    #[schemars(length(min = 8, max = 2_048))]
-    #[x_kube(validation = Rule::new(URL).message(
-        "replicator.executor.http.url must be http://HOST[:PORT][/PATH] or https://..., without user, password and fragment: write \
-         for example http://receiver.shop.svc:8080/operations"
-    ))]
-    pub url: String,
-    /// The format of the header Idempotency-Key; Plain by default. Quoted sends a string as the IETF draft for the header requires it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "IdempotencyKeyFormatSpec")]
-    pub idempotency_key: Option<IdempotencyKeyFormatSpec>,
-    /// The header Content-Type, such as application/json. The default is application/octet-stream.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(
-        with = "String",
-        length(max = 256),
-        regex(pattern = r"^[!-.0-~]+/[!-~][ -~]*$")
-    )]
-    pub content_type: Option<String>,
-    /// A Secret in the RaftCluster's namespace with additional headers: its key `headers` has a line NAME: VALUE for each. Changes take
-    /// effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub headers_secret_name: Option<String>,
-    /// A Secret in the RaftCluster's namespace with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take
-    /// effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub token_secret_name: Option<String>,
-    /// A ConfigMap in the RaftCluster's namespace with the CAs to trust for an https:// URL, in its key `ca.crt`. By
-    /// default, public CAs are trusted. Changes take effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub ca_config_map_name: Option<String>,
-    /// A Secret in the RaftCluster's namespace with a line `whsec_...` for each signing secret, in its key `secret`. Requests are then
-    /// signed as Standard Webhooks specifies. Changes take effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "String", length(min = 1, max = 253))]
-    pub signing_secret_name: Option<String>,
-    /// The number of attempts at a time; 1 by default. The operations of a subject are still delivered in order, one attempt after another.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "i32", range(min = 1, max = 1_024))]
-    pub parallel: Option<i32>,
-    /// The most operations in a request, which is then a batch of `CloudEvents` in JSON. Nothing waits for a batch to fill.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "i32", range(min = 1, max = 10_000))]
-    pub batch: Option<i32>,
-    /// How long one attempt may take; 30s by default.
-    #[serde(default = "attempt_timeout")]
-    #[x_kube(validation = Rule::new(ATTEMPT_TIMEOUT).message(
-        "replicator.executor.http.timeout must lie between 10ms and 60m"
-    ))]
-    pub timeout: DurationText,
-    /// How failed attempts are retried.
-    #[serde(default)]
-    pub retry: RetrySpec,
+with_request_fields! {
+    /// Sends operations to an endpoint, by default in order and each by a POST request of its own: the body is the operation, and the header
+    /// Idempotency-Key consists of cluster ID and index. A 2xx response completes the operation.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+    #[serde(rename_all = "camelCase")]
+    pub struct HttpExecutorSpec {
+        /// The endpoint, such as `http://receiver.shop.svc:8080/operations`.
+        #[schemars(length(min = 8, max = 2_048))]
+        #[x_kube(validation = Rule::new(URL).message(
+            "replicator.executor.http.url must be http://HOST[:PORT][/PATH] or https://..., without user, password and fragment: write \
+             for example http://receiver.shop.svc:8080/operations"
+        ))]
+        pub url: String,
+        /// How long one attempt may take; 30s by default.
+        #[serde(default = "attempt_timeout")]
+        #[x_kube(validation = Rule::new(ATTEMPT_TIMEOUT).message(
+            "replicator.executor.http.timeout must lie between 10ms and 60m"
+        ))]
+        pub timeout: DurationText,
+        /// How failed attempts are retried.
+        #[serde(default)]
+        pub retry: RetrySpec,
+    }
+
+    descriptions {
+        /// A Secret in the RaftCluster's namespace with additional headers: its key `headers` has a line NAME: VALUE for each. Changes take
+        /// effect without a restart.
+        headers_secret_name,
+        /// A Secret in the RaftCluster's namespace with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take
+        /// effect without a restart.
+        token_secret_name,
+        /// A ConfigMap in the RaftCluster's namespace with the CAs to trust for an https:// URL, in its key `ca.crt`. By
+        /// default, public CAs are trusted. Changes take effect without a restart.
+        ca_config_map_name,
+        /// A Secret in the RaftCluster's namespace with a line `whsec_...` for each signing secret, in its key `secret`. Requests are then
+        /// signed as Standard Webhooks specifies. Changes take effect without a restart.
+        signing_secret_name,
+        /// The number of attempts at a time; 1 by default. The operations of a subject are still delivered in order, one attempt after another.
+        parallel,
+        /// The most operations in a request, which is then a batch of `CloudEvents` in JSON. Nothing waits for a batch to fill.
+        batch,
+    }
 }
 
 /// The format of the header Idempotency-Key.
@@ -251,24 +233,7 @@ pub struct BackoffSpec {
     pub max: DurationText,
 }
 
-impl BackoffSpec {
-    fn min() -> DurationText {
-        "100ms".into()
-    }
-
-    fn max() -> DurationText {
-        "30s".into()
-    }
-}
-
-impl Default for BackoffSpec {
-    fn default() -> Self {
-        Self {
-            min: Self::min(),
-            max: Self::max(),
-        }
-    }
-}
+default_range!(BackoffSpec, "100ms", "30s");
 
 /// The handling of an operation that cannot be executed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

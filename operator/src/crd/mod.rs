@@ -19,6 +19,7 @@ pub mod manifest;
 mod pod_rules;
 #[allow(unreachable_pub)]
 pub mod replicator;
+mod request_fields;
 pub mod resources;
 #[cfg(test)]
 mod rules;

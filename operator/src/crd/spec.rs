@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::access::{AccessSpec, PREFIX_RULES_ARE_OPEN, PREFIX_RULES_RESTRICT};
 use super::bounds;
 use super::clients::{ArchiveSpec, BootstrapSpec, ConsoleSpec};
-use super::duration::DurationText;
+use super::duration::{DurationText, default_range};
 use super::extras::{self, ExtraVolume};
 use super::http_api::HttpApiSpec;
 use super::pod_rules::{self, ANNOTATIONS_FIT, NO_RESERVED_KEYS};
@@ -532,24 +532,7 @@ pub struct ElectionTimeout {
     pub max: DurationText,
 }
 
-impl ElectionTimeout {
-    fn min() -> DurationText {
-        "1500ms".into()
-    }
-
-    fn max() -> DurationText {
-        "3s".into()
-    }
-}
-
-impl Default for ElectionTimeout {
-    fn default() -> Self {
-        Self {
-            min: Self::min(),
-            max: Self::max(),
-        }
-    }
-}
+default_range!(ElectionTimeout, "1500ms", "3s");
 
 /// When snapshots are taken.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
