@@ -26,6 +26,7 @@ generate:
     RAFT_GENERATE=1 cargo test -p raftlog-proto --test generated
     sdk/go/generate
     cargo run --bin raft-operator -- crd > target/crd.yaml && mv target/crd.yaml operator/crd.yaml
+    RAFT_GENERATE=1 cargo test -p raft-operator --lib prunable
     deploy/generate
     cargo run --bin documentation
     cargo hakari generate

@@ -17,6 +17,7 @@ pub mod extras;
 pub mod http_api;
 pub mod manifest;
 mod pod_rules;
+pub mod prunable;
 #[allow(unreachable_pub)]
 pub mod replicator;
 mod request_fields;

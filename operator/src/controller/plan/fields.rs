@@ -16,6 +16,7 @@ use crate::controller::view::ObservedRaftCluster;
 use crate::controller::view::stateful_set::PodTemplateOrigin;
 use crate::crd::RaftCluster;
 use crate::crd::executor::{ExecutorSpec, NoneExecutorSpec};
+use crate::crd::prunable::PRUNABLE;
 use crate::resources::fields::SpecFieldRecord;
 use crate::resources::meta::{CONFIRM_LOST_FIELDS, digest};
 use crate::resources::pod::RETAIN_ALL_VARIABLES;
@@ -34,47 +35,6 @@ const IGNORE_ERASURES: &str = "bootstrap.archive.ignoreErasures";
 const RESTORE_FIELDS: [&str; 2] = [ERASE, IGNORE_ERASURES];
 /// The annotation in which `kubectl apply` and Argo CD keep the manifest as it was sent.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-
-/// The fields that the CRD of some release lacks. Add every new field here. Two are left out: `bootstrap` could not be given again, and
-/// `console` has a default.
-pub(super) const PRUNABLE: [&str; 36] = [
-    "access",
-    "access.prefixRules",
-    "allowErasure",
-    "archive",
-    "archive.eraseAfter",
-    ERASE,
-    IGNORE_ERASURES,
-    "env",
-    "httpApi",
-    "replicator.executor.exec.batch",
-    "replicator.executor.exec.parallel",
-    "replicator.executor.exec.retry.parkAfter",
-    "replicator.executor.exec.retry.parkedMax",
-    "replicator.executor.http.batch",
-    "replicator.executor.http.caConfigMapName",
-    "replicator.executor.http.contentType",
-    "replicator.executor.http.headersSecretName",
-    "replicator.executor.http.idempotencyKey",
-    "replicator.executor.http.parallel",
-    "replicator.executor.http.retry.parkAfter",
-    "replicator.executor.http.retry.parkedMax",
-    "replicator.executor.http.signingSecretName",
-    "replicator.executor.http.tokenSecretName",
-    EXECUTOR_NONE,
-    "replicator.executor.stateMachine.replay",
-    RETAIN_ALL,
-    "resources.archive",
-    "resources.console",
-    "resources.restore",
-    "resources.testClient",
-    "runAsUser",
-    "serviceAccount",
-    "storage.maxSize",
-    "storage.replaceLostAfter",
-    "tls",
-    "volumes",
-];
 
 /// The flags of the replicator that show a field of an earlier spec.
 const FLAGS: [(&str, &str); 5] = [
@@ -170,7 +130,8 @@ pub fn next(
         matches!(observed.record.restore, None | Some(BootstrapRestoreState::Due)) && !observed.is_formed();
     let counts = |field: &str| !RESTORE_FIELDS.contains(&field) || is_restore_due;
     let present = PRUNABLE
-        .into_iter()
+        .iter()
+        .map(String::as_str)
         .filter(|field| is_set(field, &spec) && counts(field));
     let known = last.present.keys().filter(|field| !removed.contains(*field));
     // A restore happens when the cluster is created. If its field was pruned then, the operator has never seen it, and only the manifest

@@ -1,10 +1,8 @@
 //! Tests the handling of fields that an older CRD has pruned.
 
-use std::collections::BTreeSet;
-
 use super::*;
 use crate::controller::plan::fields::{
-    FIELDS_LOST, PRUNABLE, complete, infer_legacy_record, next, removed, restore_executor,
+    FIELDS_LOST, complete, infer_legacy_record, next, removed, restore_executor,
 };
 use crate::resources::fields::SpecFieldRecord;
 use crate::resources::meta::CONFIRM_LOST_FIELDS;
@@ -275,20 +273,6 @@ fn the_last_template_that_worked_shows_what_an_older_operator_is_removing() {
         observe_spec(&mut world, UNSIGNED, 1, false);
         assert_eq!(lost(&world), expected, "{changed_by}");
     }
-}
-
-#[test]
-fn every_prunable_field_is_in_the_crd() {
-    let definition = json!(<RaftCluster as kube::CustomResourceExt>::crd());
-    let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
-    let is_unknown = |field: &&str| {
-        let names = field.split('.');
-        names
-            .fold(spec, |parent, name| &parent["properties"][name])
-            .is_null()
-    };
-    let unknown: BTreeSet<&str> = PRUNABLE.into_iter().filter(is_unknown).collect();
-    assert!(unknown.is_empty(), "{unknown:?}");
 }
 
 #[test]
