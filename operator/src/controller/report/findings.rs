@@ -11,117 +11,49 @@ use crate::crd::status::RaftClusterStatus;
 use crate::resources::names;
 
 /// The operator uses no message of a finding: those refer to hosts, and have numbers that would change the status all the time.
-const NO_ADVICE: DeploymentAdvice = DeploymentAdvice {
+pub(super) const NO_ADVICE: DeploymentAdvice = DeploymentAdvice {
     when_unreachable: |_| "",
     when_operator_managed: |_| None,
 };
 
-/// The condition that shows a problem. All but the last have rules of their own, which also know pods, volumes and rollouts.
-enum ConditionForProblem {
-    Available,
-    Ready,
-    Degraded,
-    ExecutionLagging,
-    ExecutorFailing,
-    OperationsParked,
-    StateDiverged,
-    HistoryIncomplete,
-    /// The conditions of a RaftConsumer. The statuses of nodes do not show consumers.
-    RaftConsumer,
-    /// Degraded, by the finding alone.
-    Finding {
-        reason: &'static str,
-        message: &'static str,
-    },
+/// The reason and the message of condition Degraded for a problem.
+struct DegradedText {
+    reason: &'static str,
+    message: &'static str,
 }
 
-/// This `match` has no wildcard, so a new problem does not compile until it has a condition.
-fn condition_for(problem: FindingKind) -> ConditionForProblem {
-    match problem {
-        FindingKind::Tls
-        | FindingKind::NoAnswer
-        | FindingKind::NotFormed
-        | FindingKind::LeaderSilent
-        | FindingKind::NoLeaderKnown
-        | FindingKind::Election
-        | FindingKind::NoMajority
-        | FindingKind::NoLeaderDisconnected
-        | FindingKind::NoRoom => ConditionForProblem::Available,
-        FindingKind::WrongEndpoint
-        | FindingKind::DuplicateId
-        | FindingKind::DataLost
-        | FindingKind::NotAdded
-        | FindingKind::Removed
-        | FindingKind::ExecutorsDiffer => ConditionForProblem::Ready,
-        FindingKind::DifferentClusters
-        | FindingKind::WithoutLeader
-        | FindingKind::Disconnected
-        | FindingKind::NotRunning
-        | FindingKind::NotResponding
-        | FindingKind::WrongAddress
-        | FindingKind::Unreachable
-        | FindingKind::NotReady
-        | FindingKind::ReplicatorDisconnected
-        | FindingKind::OldReplicator
-        | FindingKind::SecurityFiles
-        | FindingKind::DiskFull
-        | FindingKind::LogFull
-        | FindingKind::SnapshotsFail => ConditionForProblem::Degraded,
-        FindingKind::ExecutionStalled | FindingKind::ExecutionLags | FindingKind::Restoring => {
-            ConditionForProblem::ExecutionLagging
-        }
-        FindingKind::ExecutorStopped | FindingKind::ExecutorFails | FindingKind::ExecutorAway => {
-            ConditionForProblem::ExecutorFailing
-        }
-        FindingKind::Parked | FindingKind::ParkingFull => ConditionForProblem::OperationsParked,
-        FindingKind::ResultsChanged
-        | FindingKind::ResultsDiffer
-        | FindingKind::OutputsDiffer
-        | FindingKind::ValuesDropped => ConditionForProblem::StateDiverged,
-        FindingKind::RetentionDiffers
-        | FindingKind::ChunkDamaged
-        | FindingKind::HistoryCopying
-        | FindingKind::HistoryLacking
-        | FindingKind::HistoryLost => ConditionForProblem::HistoryIncomplete,
-        FindingKind::ConsumerOutOfRange
-        | FindingKind::ConsumerTooManyQueues
-        | FindingKind::ConsumerChunkDamaged
-        | FindingKind::ConsumerNearRetention
-        | FindingKind::ConsumerPaused
-        | FindingKind::ConsumerWithoutWorkers
-        | FindingKind::ConsumerParked
-        | FindingKind::ConsumerFailing
-        | FindingKind::ConsumerLongLease
-        | FindingKind::ConsumerWaitsForWorker
-        | FindingKind::ConsumerUnserved
-        | FindingKind::ConsumerBehind => ConditionForProblem::RaftConsumer,
-        FindingKind::LogTimeAhead => ConditionForProblem::Finding {
+/// The text for a problem that has no rule of its own. The other problems have rules that also know pods, volumes and rollouts:
+/// `conditions/finding_tests.rs` checks that, and does not compile until a new problem has a case there.
+fn degraded_text(problem: FindingKind) -> Option<DegradedText> {
+    Some(match problem {
+        FindingKind::LogTimeAhead => DegradedText {
             reason: "LogTimeAhead",
             message: "the time of the log is ahead of the members' clocks, so new operations get a time in the future: check the clocks \
                       of the Kubernetes nodes",
         },
-        FindingKind::LogTimeBehind => ConditionForProblem::Finding {
+        FindingKind::LogTimeBehind => DegradedText {
             reason: "LogTimeBehind",
             message: "the members' clocks have jumped ahead of the time of the log, which follows them within 20 minutes and cannot go \
                       back: check the clocks of the Kubernetes nodes now, and restart no pod while they are wrong",
         },
-        FindingKind::ClocksDiffer => ConditionForProblem::Finding {
+        FindingKind::ClocksDiffer => DegradedText {
             reason: "ClocksDiffer",
             message: "the clock differs from those of the other members: synchronize the clocks of the Kubernetes nodes",
         },
-        FindingKind::DiskStalled | FindingKind::NoLeaderDisksStalled => ConditionForProblem::Finding {
+        FindingKind::DiskStalled | FindingKind::NoLeaderDisksStalled => DegradedText {
             reason: DISK_STALLED,
             message: "the disk completes no writes: check the volume",
         },
-        FindingKind::ParkingUnavailable => ConditionForProblem::Finding {
+        FindingKind::ParkingUnavailable => DegradedText {
             reason: "ParkingUnavailable",
             message: "no operation can be parked, so a subject that fails holds up the others: check the feature level and the volume",
         },
-        FindingKind::Skipped => ConditionForProblem::Finding {
+        FindingKind::Skipped => DegradedText {
             reason: "OperationsSkipped",
             message: "the replicator has skipped operations since its start, and does not try them again: read its log",
         },
-    }
+        _ => return None,
+    })
 }
 
 /// A finding that no other rule of the operator reports. The most urgent sorts first.
@@ -135,9 +67,7 @@ struct UncoveredFinding {
 
 impl UncoveredFinding {
     fn of(finding: &HealthFinding, cluster: &str) -> Option<Self> {
-        let ConditionForProblem::Finding { reason, message } = condition_for(finding.problem) else {
-            return None;
-        };
+        let DegradedText { reason, message } = degraded_text(finding.problem)?;
         let mut pods: Vec<String> = finding
             .nodes
             .iter()

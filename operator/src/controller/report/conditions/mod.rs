@@ -7,6 +7,8 @@ mod convergence;
 pub mod degraded;
 mod diverged;
 mod feature_level;
+#[cfg(test)]
+mod finding_tests;
 mod history;
 mod lost;
 mod nearly_full;

@@ -38,7 +38,7 @@ type ConditionFixtureEdit = fn(&mut RaftClusterFixture);
 const CLASS: &str = "persistentvolumeclaims \"data-demo-0\" is forbidden: only dynamically provisioned pvc can be \
                      resized and the storageclass that provisions the pvc must support resize";
 
-fn states(
+pub(super) fn states(
     world: &RaftClusterFixture,
     failures: &StepFailureTracker,
     watch_failure: Option<&str>,
@@ -66,6 +66,13 @@ fn states(
     let mut findings = HealthFindingTracker::default();
     let mut finding = |now| findings.update(&health, "demo", &RaftClusterStatus::default(), now);
     assert_eq!(finding(start), None);
+    let mut executors = FailingExecutors::default();
+    executors.update(
+        &world.observed.pods,
+        &RaftClusterStatus::default(),
+        start,
+        Timestamp::UNIX_EPOCH,
+    );
     conditions(&ClusterStatusContext {
         now: Timestamp::UNIX_EPOCH,
         desired: &desired,
@@ -80,10 +87,10 @@ fn states(
         finding: finding(start + Duration::from_mins(1)).as_ref(),
         missing: missing(60),
         disks: &disks::disks(&world.observed.pods, &RaftClusterStatus::default()),
-        failing: FailingExecutors::default().update(
+        failing: executors.update(
             &world.observed.pods,
             &RaftClusterStatus::default(),
-            Instant::now(),
+            start + Duration::from_mins(1),
             Timestamp::UNIX_EPOCH,
         ),
     })
