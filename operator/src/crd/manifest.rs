@@ -270,6 +270,42 @@ pub(super) mod tests {
         }
     }
 
+    #[test]
+    fn both_kinds_have_the_same_schema_for_scheduling_and_scaling() {
+        let kinds = [fields::<RaftCluster>(), fields::<RaftConsumer>()];
+        for (parent, names) in [
+            (
+                "spec",
+                [
+                    "affinity",
+                    "tolerations",
+                    "nodeSelector",
+                    "priorityClassName",
+                    "podLabels",
+                ],
+            ),
+            (
+                "status",
+                [
+                    "observedGeneration",
+                    "replicas",
+                    "readyReplicas",
+                    "ready",
+                    "selector",
+                ],
+            ),
+        ] {
+            for name in names {
+                let [cluster, consumer] = kinds.each_ref().map(|kind| {
+                    let mut schema = kind[parent]["properties"][name].as_object().unwrap().clone();
+                    schema.remove("description");
+                    schema
+                });
+                assert_eq!(cluster, consumer, "{parent}.{name}");
+            }
+        }
+    }
+
     /// With a granular merge or a default, `kubectl apply` with another executor would leave two of them.
     #[test]
     fn a_new_executor_replaces_the_previous_executor() {
