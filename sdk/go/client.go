@@ -24,6 +24,7 @@ type Client struct {
 	connections connections
 	// nodes serve appends and queries, and prefer the leader. readers have the same addresses.
 	nodes, readers targets
+	loadTarget     leaderPreference
 	appends        appends
 }
 
@@ -113,7 +114,12 @@ func (c *Client) repeat(ctx context.Context, tries attempts, call func(link) *fa
 // considerLeader connects to the leader that the node at address has reported, in the background. On this network, the leader's address
 // may belong to another host, so both have to show the same cluster.
 func (c *Client) considerLeader(address, leader string) {
-	if !c.options.followLeader || leader == "" || leader == address || !c.nodes.beginCheck(address, leader, time.Now()) {
+	if !c.options.followLeader {
+		return
+	}
+	now := time.Now()
+	c.loadTarget.observe(address, leader, now)
+	if leader == "" || leader == address || !c.nodes.beginCheck(address, leader, now) {
 		return
 	}
 	go func() {

@@ -58,6 +58,7 @@ type connection struct {
 	// unansweredBytes is the size of the requests of calls in progress, and writtenBefore is socket.written when that was last 0.
 	unansweredBytes atomic.Int64
 	writtenBefore   atomic.Uint64
+	loads           loadBatcher
 
 	// These belong to connections.mu. A connection that is no longer current is closed when its last user has left.
 	calls, streams int
@@ -113,6 +114,7 @@ func (p *connections) connection(address string, id identity) *connection {
 			clear(p.current)
 		}
 		c = &connection{dialer: dialer{address: address, tls: id.tls, extra: p.dial, lookUp: p.lookUp}, dialed: make(chan struct{})}
+		c.loads.slots = make(chan struct{}, loadCallsMax)
 		p.current[address] = c
 		go p.run(c)
 	}

@@ -82,10 +82,11 @@ type fakeNode struct {
 	raftlogv1.UnimplementedOperationsServer
 	raftlogv1.UnimplementedOperationLogServer
 	// before may fail a request before it is appended, and after may change its response.
-	before func(context.Context, *raftlogv1.AppendRequest) error
-	after  func(context.Context, *raftlogv1.AppendRequest, *raftlogv1.AppendResponse) error
-	read   func(*raftlogv1.ReadRequest, raftlogv1.OperationLog_ReadServer) error
-	watch  func(*raftlogv1.WatchRequest, raftlogv1.OperationLog_WatchServer) error
+	before   func(context.Context, *raftlogv1.AppendRequest) error
+	after    func(context.Context, *raftlogv1.AppendRequest, *raftlogv1.AppendResponse) error
+	read     func(*raftlogv1.ReadRequest, raftlogv1.OperationLog_ReadServer) error
+	readMany func(context.Context, *raftlogv1.ReadManyRequest) (*raftlogv1.ReadManyResponse, error)
+	watch    func(*raftlogv1.WatchRequest, raftlogv1.OperationLog_WatchServer) error
 
 	mu                 sync.Mutex
 	sessions, requests int
@@ -146,6 +147,13 @@ func (n *fakeNode) Append(ctx context.Context, request *raftlogv1.AppendRequest)
 
 func (n *fakeNode) Read(request *raftlogv1.ReadRequest, stream raftlogv1.OperationLog_ReadServer) error {
 	return n.read(request, stream)
+}
+
+func (n *fakeNode) ReadMany(ctx context.Context, request *raftlogv1.ReadManyRequest) (*raftlogv1.ReadManyResponse, error) {
+	if n.readMany == nil {
+		return n.UnimplementedOperationLogServer.ReadMany(ctx, request)
+	}
+	return n.readMany(ctx, request)
 }
 
 func (n *fakeNode) Watch(request *raftlogv1.WatchRequest, stream raftlogv1.OperationLog_WatchServer) error {

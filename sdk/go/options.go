@@ -72,7 +72,8 @@ func WithServerName(name string) Option {
 }
 
 // WithDialOptions adds options of gRPC, such as interceptors or a stats handler for traces. The client's own dialer and credentials
-// take precedence. A request that several appends share has none of the values of their contexts.
+// take precedence. A request that several appends share has none of the values of their contexts. With these options, each read
+// is a stream of its own that has its caller's context, so concurrent reads of subjects cost more.
 func WithDialOptions(dial ...grpc.DialOption) Option {
 	return func(o *options) { o.dial = append(o.dial, dial...) }
 }

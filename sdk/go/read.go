@@ -81,13 +81,19 @@ type Batch struct {
 
 // Read returns the selected operations, including all that were acknowledged before the call. It never returns a part of them: if the
 // cluster has dropped some, it fails with a [*HistoryDroppedError].
+//
+// Concurrent reads of exact subjects share requests, unless the context has outgoing gRPC metadata or the client has [WithDialOptions].
 func (c *Client) Read(ctx context.Context, selection Selection) (History, error) {
 	var history History
 	for batch, err := range c.ReadBatches(ctx, selection) {
 		if err != nil {
 			return History{}, err
 		}
-		history.Operations = append(history.Operations, batch.Operations...)
+		if history.Operations == nil {
+			history.Operations = batch.Operations
+		} else {
+			history.Operations = append(history.Operations, batch.Operations...)
+		}
 		history.SearchedThrough = batch.SearchedThrough
 	}
 	return history, nil

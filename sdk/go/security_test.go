@@ -30,6 +30,7 @@ rules:
   - {who: {commonName: bob}, may: [submit, read]}
   - {who: {serviceAccount: shop/checkout}, may: [submit, read]}
   - {who: {serviceAccount: shop/billing}, may: [submit, read]}
+  - {who: {serviceAccount: shop/acme}, may: [submit, read], prefixes: [acme/]}
 `
 
 var encode = base64.RawURLEncoding.EncodeToString
@@ -130,6 +131,14 @@ func TestCertificatesAndTokensFollowTheirFiles(t *testing.T) {
 		testcluster.Eventually(t, "the new token", func() bool { return submitter(client) == "serviceaccount:shop/billing" })
 		write(t, path("token"), tokens.token("stranger", time.Hour))
 		_, err = connect(t, address, trust, WithTokenFile(path("token"))).Read(ctx, Selection{})
+		fails(t, err, ReasonForbidden, NotAppended)
+	})
+	t.Run("loads within prefixes", func(t *testing.T) {
+		write(t, path("token"), tokens.token("acme", time.Hour))
+		client := connect(t, address, trust, WithTokenFile(path("token")))
+		must(client.Append(ctx, NewOperation{Subject: "acme/1", Data: []byte("x")}))
+		equal(t, len(must(client.Read(ctx, Selection{Subjects: []string{"acme/1"}})).Operations), 1)
+		_, err := client.Read(ctx, Selection{Subjects: []string{"globex/1"}})
 		fails(t, err, ReasonForbidden, NotAppended)
 	})
 	for words, options := range map[string][]Option{

@@ -28,6 +28,8 @@ const (
 type reader struct {
 	client  *Client
 	isWatch bool
+	// isNewLoad is set until a load has made its first attempt on a connection.
+	isNewLoad bool
 	cursor
 	yield func(Batch, error) bool
 
@@ -45,6 +47,7 @@ func (c *Client) batches(ctx context.Context, selection Selection, isWatch bool)
 	selection.Prefixes = slices.Clone(selection.Prefixes)
 	return func(yield func(Batch, error) bool) {
 		r := reader{client: c, isWatch: isWatch, cursor: newCursor(selection), yield: yield}
+		r.isNewLoad = !isWatch && selection.isLoad() && !c.usesContextValues(ctx)
 		r.progressed()
 		if problem := selection.check(isWatch); problem != nil {
 			yield(Batch{}, invalid(r.tries.action, ReasonInvalidRequest, problem))
@@ -72,11 +75,14 @@ func (r *reader) run(ctx context.Context, attempt func(ctx context.Context, addr
 	}
 	// The turn is its own, so that the failures of concurrent reads do not make it skip a member.
 	addresses := c.readers.addresses
-	for turn := slices.Index(addresses, c.readers.current()); ; turn = (turn + 1) % len(addresses) {
+	for turn := r.firstTurn(); ; turn = (turn + 1) % len(addresses) {
 		address := addresses[turn]
 		f := attempt(ctx, address)
 		if f == nil {
 			return nil
+		}
+		if ctx.Err() != context.Canceled {
+			c.loadTarget.markBusy(address, time.Now())
 		}
 		if ended := c.ended(ctx); ended != nil {
 			return r.explainTimeout(r.tries.error(ended))
@@ -92,6 +98,17 @@ func (r *reader) run(ctx context.Context, attempt func(ctx context.Context, addr
 			return r.explainTimeout(err)
 		}
 	}
+}
+
+// firstTurn returns the position of the address for the first attempt.
+func (r *reader) firstTurn() int {
+	readers := &r.client.readers
+	if r.isNewLoad {
+		if leader := slices.Index(readers.addresses, r.client.loadTarget.current()); leader >= 0 {
+			return leader
+		}
+	}
+	return slices.Index(readers.addresses, readers.current())
 }
 
 // explainTimeout reports dropped operations instead of a timeout, if the wait was for members that may still have them.
@@ -148,7 +165,7 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 	asked := r.rest
 	waitingSince := began
 	stop := r.limitWait(ctx, l.socket, cancel)
-	receive, err := r.open(l.authorize(ctx), l)
+	receive, err := r.open(ctx, l)
 	stop()
 	for isFirst := true; err == nil; isFirst = false {
 		var message logMessage
@@ -239,6 +256,18 @@ func isIgnored(asked Selection, first logMessage) bool {
 
 // open begins a stream at the cursor, and returns the function that receives its messages.
 func (r *reader) open(ctx context.Context, l link) (func() (logMessage, error), error) {
+	if r.isNewLoad {
+		r.isNewLoad = false
+		began := time.Now()
+		response, err := l.loads.load(ctx, l, r.readRequest())
+		if time.Since(began) >= slowLoad {
+			r.client.loadTarget.markBusy(l.address, time.Now())
+		}
+		if response != nil || err != nil {
+			return receiveOnce(response), err
+		}
+	}
+	ctx = l.authorize(ctx)
 	log := raftlogv1.NewOperationLogClient(l.channel)
 	if r.isWatch {
 		stream, err := log.Watch(ctx, r.watchRequest())
@@ -256,6 +285,22 @@ func (r *reader) open(ctx context.Context, l link) (func() (logMessage, error), 
 		if err != nil {
 			return logMessage{}, err
 		}
-		return logMessage{response.Operations, response.SearchedThrough, "", response.SinceIndex}, nil
+		return readMessageOf(response), nil
 	}, err
+}
+
+// receiveOnce presents the whole result of a read as a stream with one message.
+func receiveOnce(response *raftlogv1.ReadResponse) func() (logMessage, error) {
+	return func() (logMessage, error) {
+		if response == nil {
+			return logMessage{}, io.EOF
+		}
+		message := readMessageOf(response)
+		response = nil
+		return message, nil
+	}
+}
+
+func readMessageOf(response *raftlogv1.ReadResponse) logMessage {
+	return logMessage{response.Operations, response.SearchedThrough, "", response.SinceIndex}
 }

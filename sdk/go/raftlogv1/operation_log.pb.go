@@ -568,6 +568,178 @@ func (x *ReadResponse) GetSinceIndex() uint64 {
 	return 0
 }
 
+type ReadManyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1 to 256.
+	Reads         []*ReadRequest `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadManyRequest) Reset() {
+	*x = ReadManyRequest{}
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadManyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadManyRequest) ProtoMessage() {}
+
+func (x *ReadManyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadManyRequest.ProtoReflect.Descriptor instead.
+func (*ReadManyRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ReadManyRequest) GetReads() []*ReadRequest {
+	if x != nil {
+		return x.Reads
+	}
+	return nil
+}
+
+// At most 4 MiB.
+type ReadManyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of the reads.
+	Outcomes      []*ReadOutcome `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadManyResponse) Reset() {
+	*x = ReadManyResponse{}
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadManyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadManyResponse) ProtoMessage() {}
+
+func (x *ReadManyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadManyResponse.ProtoReflect.Descriptor instead.
+func (*ReadManyResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ReadManyResponse) GetOutcomes() []*ReadOutcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+// Has a response, needs_stream, or an error.
+type ReadOutcome struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Everything that Read would have sent, as one message.
+	Response *ReadResponse `protobuf:"bytes,1,opt,name=response,proto3" json:"response,omitempty"`
+	// Repeat this read with Read. Its result is long or did not fit beside the others, or it has no subjects, or it has subject_prefixes or
+	// since_micros.
+	NeedsStream bool `protobuf:"varint,2,opt,name=needs_stream,json=needsStream,proto3" json:"needs_stream,omitempty"`
+	// The gRPC code, the message and the details of the error that Read would have returned.
+	Code          int32  `protobuf:"varint,3,opt,name=code,proto3" json:"code,omitempty"`
+	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
+	Details       []byte `protobuf:"bytes,5,opt,name=details,proto3" json:"details,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadOutcome) Reset() {
+	*x = ReadOutcome{}
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadOutcome) ProtoMessage() {}
+
+func (x *ReadOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadOutcome.ProtoReflect.Descriptor instead.
+func (*ReadOutcome) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ReadOutcome) GetResponse() *ReadResponse {
+	if x != nil {
+		return x.Response
+	}
+	return nil
+}
+
+func (x *ReadOutcome) GetNeedsStream() bool {
+	if x != nil {
+		return x.NeedsStream
+	}
+	return false
+}
+
+func (x *ReadOutcome) GetCode() int32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *ReadOutcome) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *ReadOutcome) GetDetails() []byte {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
 type ListSubjectsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only subjects that begin with this text. Empty: all subjects.
@@ -589,7 +761,7 @@ type ListSubjectsRequest struct {
 
 func (x *ListSubjectsRequest) Reset() {
 	*x = ListSubjectsRequest{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[5]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -601,7 +773,7 @@ func (x *ListSubjectsRequest) String() string {
 func (*ListSubjectsRequest) ProtoMessage() {}
 
 func (x *ListSubjectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[5]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -614,7 +786,7 @@ func (x *ListSubjectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubjectsRequest.ProtoReflect.Descriptor instead.
 func (*ListSubjectsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListSubjectsRequest) GetPrefix() string {
@@ -673,7 +845,7 @@ type ListSubjectsResponse struct {
 
 func (x *ListSubjectsResponse) Reset() {
 	*x = ListSubjectsResponse{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[6]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -685,7 +857,7 @@ func (x *ListSubjectsResponse) String() string {
 func (*ListSubjectsResponse) ProtoMessage() {}
 
 func (x *ListSubjectsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[6]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -698,7 +870,7 @@ func (x *ListSubjectsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSubjectsResponse.ProtoReflect.Descriptor instead.
 func (*ListSubjectsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListSubjectsResponse) GetSubjects() []*ListedSubject {
@@ -737,7 +909,7 @@ type ListedSubject struct {
 
 func (x *ListedSubject) Reset() {
 	*x = ListedSubject{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[7]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -749,7 +921,7 @@ func (x *ListedSubject) String() string {
 func (*ListedSubject) ProtoMessage() {}
 
 func (x *ListedSubject) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[7]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -762,7 +934,7 @@ func (x *ListedSubject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedSubject.ProtoReflect.Descriptor instead.
 func (*ListedSubject) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListedSubject) GetSubject() string {
@@ -804,7 +976,7 @@ type GetLogStatusRequest struct {
 
 func (x *GetLogStatusRequest) Reset() {
 	*x = GetLogStatusRequest{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[8]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -816,7 +988,7 @@ func (x *GetLogStatusRequest) String() string {
 func (*GetLogStatusRequest) ProtoMessage() {}
 
 func (x *GetLogStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[8]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -829,7 +1001,7 @@ func (x *GetLogStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLogStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetLogStatusRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetLogStatusRequest) GetScrub() bool {
@@ -860,7 +1032,7 @@ type ScrubStatus struct {
 
 func (x *ScrubStatus) Reset() {
 	*x = ScrubStatus{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[9]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -872,7 +1044,7 @@ func (x *ScrubStatus) String() string {
 func (*ScrubStatus) ProtoMessage() {}
 
 func (x *ScrubStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[9]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -885,7 +1057,7 @@ func (x *ScrubStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatus.ProtoReflect.Descriptor instead.
 func (*ScrubStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ScrubStatus) GetFinished() uint64 {
@@ -971,7 +1143,7 @@ type GetLogStatusResponse struct {
 
 func (x *GetLogStatusResponse) Reset() {
 	*x = GetLogStatusResponse{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -983,7 +1155,7 @@ func (x *GetLogStatusResponse) String() string {
 func (*GetLogStatusResponse) ProtoMessage() {}
 
 func (x *GetLogStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -996,7 +1168,7 @@ func (x *GetLogStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLogStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetLogStatusResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetLogStatusResponse) GetClusterId() uint64 {
@@ -1107,7 +1279,7 @@ type GetResultHashesRequest struct {
 
 func (x *GetResultHashesRequest) Reset() {
 	*x = GetResultHashesRequest{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1291,7 @@ func (x *GetResultHashesRequest) String() string {
 func (*GetResultHashesRequest) ProtoMessage() {}
 
 func (x *GetResultHashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1304,7 @@ func (x *GetResultHashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultHashesRequest.ProtoReflect.Descriptor instead.
 func (*GetResultHashesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetResultHashesRequest) GetFromIndex() uint64 {
@@ -1160,7 +1332,7 @@ type GetResultHashesResponse struct {
 
 func (x *GetResultHashesResponse) Reset() {
 	*x = GetResultHashesResponse{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1344,7 @@ func (x *GetResultHashesResponse) String() string {
 func (*GetResultHashesResponse) ProtoMessage() {}
 
 func (x *GetResultHashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1357,7 @@ func (x *GetResultHashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultHashesResponse.ProtoReflect.Descriptor instead.
 func (*GetResultHashesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetResultHashesResponse) GetClusterId() uint64 {
@@ -1235,7 +1407,7 @@ type ResultHashes struct {
 
 func (x *ResultHashes) Reset() {
 	*x = ResultHashes{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1419,7 @@ func (x *ResultHashes) String() string {
 func (*ResultHashes) ProtoMessage() {}
 
 func (x *ResultHashes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1432,7 @@ func (x *ResultHashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultHashes.ProtoReflect.Descriptor instead.
 func (*ResultHashes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ResultHashes) GetFirstIndex() uint64 {
@@ -1345,7 +1517,17 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x10searched_through\x18\x03 \x01(\x04H\x00R\x0fsearchedThrough\x88\x01\x01\x12\x1f\n" +
 	"\vsince_index\x18\x04 \x01(\x04R\n" +
 	"sinceIndexB\x13\n" +
-	"\x11_searched_through\"\xbc\x01\n" +
+	"\x11_searched_through\"@\n" +
+	"\x0fReadManyRequest\x12-\n" +
+	"\x05reads\x18\x01 \x03(\v2\x17.raftlog.v1.ReadRequestR\x05reads\"G\n" +
+	"\x10ReadManyResponse\x123\n" +
+	"\boutcomes\x18\x01 \x03(\v2\x17.raftlog.v1.ReadOutcomeR\boutcomes\"\xae\x01\n" +
+	"\vReadOutcome\x124\n" +
+	"\bresponse\x18\x01 \x01(\v2\x18.raftlog.v1.ReadResponseR\bresponse\x12!\n" +
+	"\fneeds_stream\x18\x02 \x01(\bR\vneedsStream\x12\x12\n" +
+	"\x04code\x18\x03 \x01(\x05R\x04code\x12\x18\n" +
+	"\amessage\x18\x04 \x01(\tR\amessage\x12\x18\n" +
+	"\adetails\x18\x05 \x01(\fR\adetails\"\xbc\x01\n" +
 	"\x13ListSubjectsRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
@@ -1407,10 +1589,11 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fResultHashes\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x16\n" +
-	"\x06hashes\x18\x02 \x03(\x06R\x06hashes2\xb1\x02\n" +
+	"\x06hashes\x18\x02 \x03(\x06R\x06hashes2\xf8\x02\n" +
 	"\fOperationLog\x12>\n" +
 	"\x05Watch\x12\x18.raftlog.v1.WatchRequest\x1a\x19.raftlog.v1.WatchResponse0\x01\x12;\n" +
-	"\x04Read\x12\x17.raftlog.v1.ReadRequest\x1a\x18.raftlog.v1.ReadResponse0\x01\x12Q\n" +
+	"\x04Read\x12\x17.raftlog.v1.ReadRequest\x1a\x18.raftlog.v1.ReadResponse0\x01\x12E\n" +
+	"\bReadMany\x12\x1b.raftlog.v1.ReadManyRequest\x1a\x1c.raftlog.v1.ReadManyResponse\x12Q\n" +
 	"\fListSubjects\x12\x1f.raftlog.v1.ListSubjectsRequest\x1a .raftlog.v1.ListSubjectsResponse\x12Q\n" +
 	"\fGetLogStatus\x12\x1f.raftlog.v1.GetLogStatusRequest\x1a .raftlog.v1.GetLogStatusResponse2g\n" +
 	"\tResultLog\x12Z\n" +
@@ -1429,47 +1612,55 @@ func file_raftlog_v1_operation_log_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_operation_log_proto_rawDescData
 }
 
-var file_raftlog_v1_operation_log_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_raftlog_v1_operation_log_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_raftlog_v1_operation_log_proto_goTypes = []any{
 	(*LoggedOperation)(nil),         // 0: raftlog.v1.LoggedOperation
 	(*WatchRequest)(nil),            // 1: raftlog.v1.WatchRequest
 	(*WatchResponse)(nil),           // 2: raftlog.v1.WatchResponse
 	(*ReadRequest)(nil),             // 3: raftlog.v1.ReadRequest
 	(*ReadResponse)(nil),            // 4: raftlog.v1.ReadResponse
-	(*ListSubjectsRequest)(nil),     // 5: raftlog.v1.ListSubjectsRequest
-	(*ListSubjectsResponse)(nil),    // 6: raftlog.v1.ListSubjectsResponse
-	(*ListedSubject)(nil),           // 7: raftlog.v1.ListedSubject
-	(*GetLogStatusRequest)(nil),     // 8: raftlog.v1.GetLogStatusRequest
-	(*ScrubStatus)(nil),             // 9: raftlog.v1.ScrubStatus
-	(*GetLogStatusResponse)(nil),    // 10: raftlog.v1.GetLogStatusResponse
-	(*GetResultHashesRequest)(nil),  // 11: raftlog.v1.GetResultHashesRequest
-	(*GetResultHashesResponse)(nil), // 12: raftlog.v1.GetResultHashesResponse
-	(*ResultHashes)(nil),            // 13: raftlog.v1.ResultHashes
-	nil,                             // 14: raftlog.v1.LoggedOperation.HeadersEntry
+	(*ReadManyRequest)(nil),         // 5: raftlog.v1.ReadManyRequest
+	(*ReadManyResponse)(nil),        // 6: raftlog.v1.ReadManyResponse
+	(*ReadOutcome)(nil),             // 7: raftlog.v1.ReadOutcome
+	(*ListSubjectsRequest)(nil),     // 8: raftlog.v1.ListSubjectsRequest
+	(*ListSubjectsResponse)(nil),    // 9: raftlog.v1.ListSubjectsResponse
+	(*ListedSubject)(nil),           // 10: raftlog.v1.ListedSubject
+	(*GetLogStatusRequest)(nil),     // 11: raftlog.v1.GetLogStatusRequest
+	(*ScrubStatus)(nil),             // 12: raftlog.v1.ScrubStatus
+	(*GetLogStatusResponse)(nil),    // 13: raftlog.v1.GetLogStatusResponse
+	(*GetResultHashesRequest)(nil),  // 14: raftlog.v1.GetResultHashesRequest
+	(*GetResultHashesResponse)(nil), // 15: raftlog.v1.GetResultHashesResponse
+	(*ResultHashes)(nil),            // 16: raftlog.v1.ResultHashes
+	nil,                             // 17: raftlog.v1.LoggedOperation.HeadersEntry
 }
 var file_raftlog_v1_operation_log_proto_depIdxs = []int32{
-	14, // 0: raftlog.v1.LoggedOperation.headers:type_name -> raftlog.v1.LoggedOperation.HeadersEntry
+	17, // 0: raftlog.v1.LoggedOperation.headers:type_name -> raftlog.v1.LoggedOperation.HeadersEntry
 	0,  // 1: raftlog.v1.WatchResponse.operations:type_name -> raftlog.v1.LoggedOperation
 	0,  // 2: raftlog.v1.ReadResponse.operations:type_name -> raftlog.v1.LoggedOperation
-	7,  // 3: raftlog.v1.ListSubjectsResponse.subjects:type_name -> raftlog.v1.ListedSubject
-	0,  // 4: raftlog.v1.ListedSubject.operation:type_name -> raftlog.v1.LoggedOperation
-	9,  // 5: raftlog.v1.GetLogStatusResponse.scrub:type_name -> raftlog.v1.ScrubStatus
-	13, // 6: raftlog.v1.GetResultHashesResponse.results:type_name -> raftlog.v1.ResultHashes
-	1,  // 7: raftlog.v1.OperationLog.Watch:input_type -> raftlog.v1.WatchRequest
-	3,  // 8: raftlog.v1.OperationLog.Read:input_type -> raftlog.v1.ReadRequest
-	5,  // 9: raftlog.v1.OperationLog.ListSubjects:input_type -> raftlog.v1.ListSubjectsRequest
-	8,  // 10: raftlog.v1.OperationLog.GetLogStatus:input_type -> raftlog.v1.GetLogStatusRequest
-	11, // 11: raftlog.v1.ResultLog.GetResultHashes:input_type -> raftlog.v1.GetResultHashesRequest
-	2,  // 12: raftlog.v1.OperationLog.Watch:output_type -> raftlog.v1.WatchResponse
-	4,  // 13: raftlog.v1.OperationLog.Read:output_type -> raftlog.v1.ReadResponse
-	6,  // 14: raftlog.v1.OperationLog.ListSubjects:output_type -> raftlog.v1.ListSubjectsResponse
-	10, // 15: raftlog.v1.OperationLog.GetLogStatus:output_type -> raftlog.v1.GetLogStatusResponse
-	12, // 16: raftlog.v1.ResultLog.GetResultHashes:output_type -> raftlog.v1.GetResultHashesResponse
-	12, // [12:17] is the sub-list for method output_type
-	7,  // [7:12] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	3,  // 3: raftlog.v1.ReadManyRequest.reads:type_name -> raftlog.v1.ReadRequest
+	7,  // 4: raftlog.v1.ReadManyResponse.outcomes:type_name -> raftlog.v1.ReadOutcome
+	4,  // 5: raftlog.v1.ReadOutcome.response:type_name -> raftlog.v1.ReadResponse
+	10, // 6: raftlog.v1.ListSubjectsResponse.subjects:type_name -> raftlog.v1.ListedSubject
+	0,  // 7: raftlog.v1.ListedSubject.operation:type_name -> raftlog.v1.LoggedOperation
+	12, // 8: raftlog.v1.GetLogStatusResponse.scrub:type_name -> raftlog.v1.ScrubStatus
+	16, // 9: raftlog.v1.GetResultHashesResponse.results:type_name -> raftlog.v1.ResultHashes
+	1,  // 10: raftlog.v1.OperationLog.Watch:input_type -> raftlog.v1.WatchRequest
+	3,  // 11: raftlog.v1.OperationLog.Read:input_type -> raftlog.v1.ReadRequest
+	5,  // 12: raftlog.v1.OperationLog.ReadMany:input_type -> raftlog.v1.ReadManyRequest
+	8,  // 13: raftlog.v1.OperationLog.ListSubjects:input_type -> raftlog.v1.ListSubjectsRequest
+	11, // 14: raftlog.v1.OperationLog.GetLogStatus:input_type -> raftlog.v1.GetLogStatusRequest
+	14, // 15: raftlog.v1.ResultLog.GetResultHashes:input_type -> raftlog.v1.GetResultHashesRequest
+	2,  // 16: raftlog.v1.OperationLog.Watch:output_type -> raftlog.v1.WatchResponse
+	4,  // 17: raftlog.v1.OperationLog.Read:output_type -> raftlog.v1.ReadResponse
+	6,  // 18: raftlog.v1.OperationLog.ReadMany:output_type -> raftlog.v1.ReadManyResponse
+	9,  // 19: raftlog.v1.OperationLog.ListSubjects:output_type -> raftlog.v1.ListSubjectsResponse
+	13, // 20: raftlog.v1.OperationLog.GetLogStatus:output_type -> raftlog.v1.GetLogStatusResponse
+	15, // 21: raftlog.v1.ResultLog.GetResultHashes:output_type -> raftlog.v1.GetResultHashesResponse
+	16, // [16:22] is the sub-list for method output_type
+	10, // [10:16] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_operation_log_proto_init() }
@@ -1485,7 +1676,7 @@ func file_raftlog_v1_operation_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_operation_log_proto_rawDesc), len(file_raftlog_v1_operation_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -20,6 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	OperationLog_Watch_FullMethodName        = "/raftlog.v1.OperationLog/Watch"
 	OperationLog_Read_FullMethodName         = "/raftlog.v1.OperationLog/Read"
+	OperationLog_ReadMany_FullMethodName     = "/raftlog.v1.OperationLog/ReadMany"
 	OperationLog_ListSubjects_FullMethodName = "/raftlog.v1.OperationLog/ListSubjects"
 	OperationLog_GetLogStatus_FullMethodName = "/raftlog.v1.OperationLog/GetLogStatus"
 )
@@ -95,6 +96,16 @@ func (c *operationLogClient) Read(ctx context.Context, in *ReadRequest, opts ...
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type OperationLog_ReadClient = grpc.ServerStreamingClient[ReadResponse]
 
+func (c *operationLogClient) ReadMany(ctx context.Context, in *ReadManyRequest, opts ...grpc.CallOption) (*ReadManyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadManyResponse)
+	err := c.cc.Invoke(ctx, OperationLog_ReadMany_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operationLogClient) ListSubjects(ctx context.Context, in *ListSubjectsRequest, opts ...grpc.CallOption) (*ListSubjectsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListSubjectsResponse)
@@ -133,6 +144,9 @@ type OperationLogServer interface {
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	// Sends a range of committed operations, in one or more messages.
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error
+	// Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+	// and linearizable. After UNIMPLEMENTED, use Read.
+	ReadMany(context.Context, *ReadManyRequest) (*ReadManyResponse, error)
 	// Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
 	// UNIMPLEMENTED.
 	ListSubjects(context.Context, *ListSubjectsRequest) (*ListSubjectsResponse, error)
@@ -153,6 +167,9 @@ func (UnimplementedOperationLogServer) Watch(*WatchRequest, grpc.ServerStreaming
 }
 func (UnimplementedOperationLogServer) Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error {
 	return status.Error(codes.Unimplemented, "method Read not implemented")
+}
+func (UnimplementedOperationLogServer) ReadMany(context.Context, *ReadManyRequest) (*ReadManyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadMany not implemented")
 }
 func (UnimplementedOperationLogServer) ListSubjects(context.Context, *ListSubjectsRequest) (*ListSubjectsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListSubjects not implemented")
@@ -203,6 +220,24 @@ func _OperationLog_Read_Handler(srv interface{}, stream grpc.ServerStream) error
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type OperationLog_ReadServer = grpc.ServerStreamingServer[ReadResponse]
 
+func _OperationLog_ReadMany_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadManyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationLogServer).ReadMany(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: OperationLog_ReadMany_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationLogServer).ReadMany(ctx, req.(*ReadManyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _OperationLog_ListSubjects_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListSubjectsRequest)
 	if err := dec(in); err != nil {
@@ -246,6 +281,10 @@ var OperationLog_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "raftlog.v1.OperationLog",
 	HandlerType: (*OperationLogServer)(nil),
 	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ReadMany",
+			Handler:    _OperationLog_ReadMany_Handler,
+		},
 		{
 			MethodName: "ListSubjects",
 			Handler:    _OperationLog_ListSubjects_Handler,
