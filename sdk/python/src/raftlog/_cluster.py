@@ -18,6 +18,7 @@ from ._credentials import Files, Identity
 from ._loop import Loop, Result, is_running, wait_any
 from ._retry import DENIALS, Failure, Kind, failure_of, unexpected
 from .v1 import status_pb2
+from .v1.operation_log_pb2 import ReadRequest, ReadResponse
 from .v1.operations_pb2 import GetStatusRequest, GetStatusResponse
 
 Response = TypeVar("Response", bound=Message)
@@ -154,6 +155,17 @@ class Cluster:
         finally:
             if answer is not None:
                 answer.cancel()
+            release()
+
+    async def load(self, connection: Connection, read: ReadRequest, timeout: float) -> ReadResponse | None:
+        """The whole result of a read, or None if it needs a stream. The caller passes a `Failure` on to `failed`."""
+        loading = connection.loads.add(read, timeout)
+        release = self.connections.use(connection)
+        try:
+            await self._wait(connection, loading, timeout, GET_LOG_STATUS)
+            return self._checked(connection, loading)
+        finally:
+            loading.cancel()
             release()
 
     async def receive(

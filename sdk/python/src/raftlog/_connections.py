@@ -13,6 +13,7 @@ import grpc
 from . import _process
 from ._channel import CANCELLED, GRPC_VERSION, Options, Status
 from ._credentials import Identity
+from ._loads import LoadBatcher
 from ._loop import Loop, Result, post, wait_any
 
 GET_STATUS = "/raftlog.v1.Operations/GetStatus"
@@ -61,6 +62,7 @@ class Connection:
         tls = grpc.ssl_channel_credentials(identity.ca, identity.key, identity.cert) if identity else None
         # Without a scheme, a host named `unix` or `dns` would be taken for one.
         self.channel = _process.open_channel(loop, f"dns:///{address}", tls, options)
+        self.loads = LoadBatcher(loop, self.channel, self.metadata)
 
 
 def outcome(answer: asyncio.Future[Result]) -> Result | Status:

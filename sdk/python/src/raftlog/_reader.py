@@ -13,6 +13,7 @@ from ._clock import monotonic
 from ._cluster import Cluster
 from ._connections import Connection
 from ._errors import Error, NoLongerHeldError, OtherPastError, TimedOutError, number
+from ._loads import can_batch
 from ._loop import resolve, sleep, wait_any
 from ._retry import TIMED_OUT, Attempts, Failure, Kind
 from ._types import Batch, History, Operation, to_micros, to_operation
@@ -115,6 +116,8 @@ class Reader:
         self._has_filter = bool(request.subjects or request.subject_prefixes)
         self._is_selective = self._has_filter or (isinstance(request, ReadRequest) and request.limit + request.last > 0)
         self._has_limit = isinstance(request, ReadRequest) and request.limit > 0
+        # The request of a load, until its first attempt on a connection. Everything after that uses a stream.
+        self._new_load = request if isinstance(request, ReadRequest) and can_batch(request) else None
         # The token after the received operations.
         self._token = request.resume_token if isinstance(request, WatchRequest) else ""
         # The token after the operations that were taken.
@@ -214,6 +217,10 @@ class Reader:
 
     async def _step(self, cluster: Cluster, deadline: float) -> None:
         """Takes a message, on a new stream if there is none."""
+        if self._new_load is not None:
+            await self._load(cluster, self._new_load, deadline)
+            if self._has_ended:
+                return
         is_new = self._stream is None
         if self._stream is None:
             if self._has_last:
@@ -243,6 +250,18 @@ class Reader:
         except BaseException:
             self.disconnect()
             raise
+
+    async def _load(self, cluster: Cluster, read: ReadRequest, deadline: float) -> None:
+        """Ends the read, unless it needs a stream."""
+        connection = await cluster.connect(deadline - monotonic())
+        self._new_load = None
+        try:
+            response = await cluster.load(connection, read, min(deadline - monotonic(), self.timeout / SILENCE_DIVISOR))
+            if response is not None:
+                self._accept(connection.address, response, is_first=True)
+                self._end()
+        except Failure as failure:
+            raise cluster.failed(connection, failure) from None
 
     def _open(self, connection: Connection) -> Stream:
         request = self._request

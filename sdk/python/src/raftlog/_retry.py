@@ -115,6 +115,11 @@ def failure_of(address: str, status: Status) -> Failure:
     return Failure(kind, address, status.message, reason, dict(info.metadata), is_denied_by_proxy=is_denied_by_proxy)
 
 
+def reason_of(status: Status) -> str:
+    """Empty unless the error is from a cluster."""
+    return _error_info(status.details).reason
+
+
 def unexpected(kind: Kind, address: str, error: BaseException) -> Failure:
     """For an exception that is no failure of the cluster, such as the lack of threads or of memory."""
     return Failure(kind, address, f"the client has failed with {type(error).__name__}: {error}")

@@ -315,6 +315,92 @@ class ReadResponse(_message.Message):
 Global___ReadResponse: _TypeAlias = ReadResponse  # noqa: Y015
 
 @_typing.final
+class ReadManyRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    READS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def reads(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReadRequest]:
+        """1 to 256."""
+
+    def __init__(
+        self,
+        *,
+        reads: _abc.Iterable[Global___ReadRequest] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reads", b"reads"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadManyRequest: _TypeAlias = ReadManyRequest  # noqa: Y015
+
+@_typing.final
+class ReadManyResponse(_message.Message):
+    """At most 4 MiB."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTCOMES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def outcomes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReadOutcome]:
+        """In the order of the reads."""
+
+    def __init__(
+        self,
+        *,
+        outcomes: _abc.Iterable[Global___ReadOutcome] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["outcomes", b"outcomes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadManyResponse: _TypeAlias = ReadManyResponse  # noqa: Y015
+
+@_typing.final
+class ReadOutcome(_message.Message):
+    """Has a response, needs_stream, or an error."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESPONSE_FIELD_NUMBER: _builtins.int
+    NEEDS_STREAM_FIELD_NUMBER: _builtins.int
+    CODE_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    DETAILS_FIELD_NUMBER: _builtins.int
+    needs_stream: _builtins.bool
+    """Repeat this read with Read. Its result is long or did not fit beside the others, or it has no subjects, or it has subject_prefixes or
+    since_micros.
+    """
+    code: _builtins.int
+    """The gRPC code, the message and the details of the error that Read would have returned."""
+    message: _builtins.str
+    details: _builtins.bytes
+    @_builtins.property
+    def response(self) -> Global___ReadResponse:
+        """Everything that Read would have sent, as one message."""
+
+    def __init__(
+        self,
+        *,
+        response: Global___ReadResponse | None = ...,
+        needs_stream: _builtins.bool = ...,
+        code: _builtins.int = ...,
+        message: _builtins.str = ...,
+        details: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["response", b"response"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "details", b"details", "message", b"message", "needs_stream", b"needs_stream", "response", b"response"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadOutcome: _TypeAlias = ReadOutcome  # noqa: Y015
+
+@_typing.final
 class ListSubjectsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -33,6 +33,11 @@ class OperationLogStub(object):
                 request_serializer=raftlog_dot_v1_dot_operation__log__pb2.ReadRequest.SerializeToString,
                 response_deserializer=raftlog_dot_v1_dot_operation__log__pb2.ReadResponse.FromString,
                 )
+        self.ReadMany = channel.unary_unary(
+                '/raftlog.v1.OperationLog/ReadMany',
+                request_serializer=raftlog_dot_v1_dot_operation__log__pb2.ReadManyRequest.SerializeToString,
+                response_deserializer=raftlog_dot_v1_dot_operation__log__pb2.ReadManyResponse.FromString,
+                )
         self.ListSubjects = channel.unary_unary(
                 '/raftlog.v1.OperationLog/ListSubjects',
                 request_serializer=raftlog_dot_v1_dot_operation__log__pb2.ListSubjectsRequest.SerializeToString,
@@ -71,6 +76,14 @@ class OperationLogServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadMany(self, request, context):
+        """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+        and linearizable. After UNIMPLEMENTED, use Read.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListSubjects(self, request, context):
         """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
         UNIMPLEMENTED.
@@ -98,6 +111,11 @@ def add_OperationLogServicer_to_server(servicer, server):
                     servicer.Read,
                     request_deserializer=raftlog_dot_v1_dot_operation__log__pb2.ReadRequest.FromString,
                     response_serializer=raftlog_dot_v1_dot_operation__log__pb2.ReadResponse.SerializeToString,
+            ),
+            'ReadMany': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadMany,
+                    request_deserializer=raftlog_dot_v1_dot_operation__log__pb2.ReadManyRequest.FromString,
+                    response_serializer=raftlog_dot_v1_dot_operation__log__pb2.ReadManyResponse.SerializeToString,
             ),
             'ListSubjects': grpc.unary_unary_rpc_method_handler(
                     servicer.ListSubjects,
@@ -159,6 +177,23 @@ class OperationLog(object):
         return grpc.experimental.unary_stream(request, target, '/raftlog.v1.OperationLog/Read',
             raftlog_dot_v1_dot_operation__log__pb2.ReadRequest.SerializeToString,
             raftlog_dot_v1_dot_operation__log__pb2.ReadResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ReadMany(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.OperationLog/ReadMany',
+            raftlog_dot_v1_dot_operation__log__pb2.ReadManyRequest.SerializeToString,
+            raftlog_dot_v1_dot_operation__log__pb2.ReadManyResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

@@ -46,6 +46,10 @@ class OperationLogStub:
     """Sends all committed operations from from_index on, and then new operations as they are committed."""
     Read: _grpc.UnaryStreamMultiCallable[_operation_log_pb2.ReadRequest, _operation_log_pb2.ReadResponse]
     """Sends a range of committed operations, in one or more messages."""
+    ReadMany: _grpc.UnaryUnaryMultiCallable[_operation_log_pb2.ReadManyRequest, _operation_log_pb2.ReadManyResponse]
+    """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+    and linearizable. After UNIMPLEMENTED, use Read.
+    """
     ListSubjects: _grpc.UnaryUnaryMultiCallable[_operation_log_pb2.ListSubjectsRequest, _operation_log_pb2.ListSubjectsResponse]
     """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
     UNIMPLEMENTED.
@@ -71,6 +75,10 @@ class OperationLogAsyncStub(OperationLogStub):
     """Sends all committed operations from from_index on, and then new operations as they are committed."""
     Read: _aio.UnaryStreamMultiCallable[_operation_log_pb2.ReadRequest, _operation_log_pb2.ReadResponse]  # type: ignore[assignment]
     """Sends a range of committed operations, in one or more messages."""
+    ReadMany: _aio.UnaryUnaryMultiCallable[_operation_log_pb2.ReadManyRequest, _operation_log_pb2.ReadManyResponse]  # type: ignore[assignment]
+    """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+    and linearizable. After UNIMPLEMENTED, use Read.
+    """
     ListSubjects: _aio.UnaryUnaryMultiCallable[_operation_log_pb2.ListSubjectsRequest, _operation_log_pb2.ListSubjectsResponse]  # type: ignore[assignment]
     """Returns a page of the subjects in byte order, each with its latest operation. It is linearizable, as Read is. Version 0.2.0 answers
     UNIMPLEMENTED.
@@ -105,6 +113,16 @@ class OperationLogServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_operation_log_pb2.ReadResponse], _abc.AsyncIterator[_operation_log_pb2.ReadResponse]]:
         """Sends a range of committed operations, in one or more messages."""
+
+    @_abc_1.abstractmethod
+    def ReadMany(
+        self,
+        request: _operation_log_pb2.ReadManyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_operation_log_pb2.ReadManyResponse, _abc.Awaitable[_operation_log_pb2.ReadManyResponse]]:
+        """Serves several short reads of subjects in one call, which costs much less than a Read for each. The reads are independent of each other,
+        and linearizable. After UNIMPLEMENTED, use Read.
+        """
 
     @_abc_1.abstractmethod
     def ListSubjects(
