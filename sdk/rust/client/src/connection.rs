@@ -17,6 +17,7 @@ use tower::Service;
 
 use crate::{
     activity::{ConnectionActivity, CountedBody, CountedCall, UploadGuard},
+    loads::LoadBatcher,
     security::CallCredentials,
 };
 
@@ -27,6 +28,7 @@ pub(crate) struct GrpcConnection {
     activity: Arc<ConnectionActivity>,
     identity: CallCredentials,
     sends_token: bool,
+    loads: Arc<LoadBatcher>,
 }
 
 impl GrpcConnection {
@@ -41,6 +43,7 @@ impl GrpcConnection {
             activity,
             identity,
             sends_token: true,
+            loads: LoadBatcher::new(),
         }
     }
 
@@ -54,6 +57,10 @@ impl GrpcConnection {
         &self.identity
     }
 
+    pub(crate) fn loads(&self) -> &LoadBatcher {
+        &self.loads
+    }
+
     /// Announces the size of requests. Keep the result until their responses arrive, so that a slow link gets time for them.
     pub(crate) fn upload(&self, bytes: usize) -> UploadGuard {
         UploadGuard::new(Arc::clone(&self.activity), bytes)
@@ -62,7 +69,11 @@ impl GrpcConnection {
     /// The same connection with a newer token; `None` if the certificates are others, or if it takes no further calls.
     pub(crate) fn with_identity(&self, identity: &CallCredentials) -> Option<Self> {
         let is_usable = self.identity.has_same_certificates(identity) && !self.activity.needs_replacement();
-        is_usable.then(|| Self::new(self.channel.clone(), Arc::clone(&self.activity), identity.clone()))
+        is_usable.then(|| Self {
+            identity: identity.clone(),
+            sends_token: true,
+            ..self.clone()
+        })
     }
 }
 

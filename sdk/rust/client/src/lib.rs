@@ -3,7 +3,7 @@
 //! - [`Client::append`] appends operations exactly once: with subjects and headers, atomically and on conditions. It retries with backoff
 //!   until a timeout, and concurrent calls share requests.
 //! - [`OperationLog`] reads and watches the committed operations: all of them, or a [`Selection`]. It also
-//!   [lists the subjects](OperationLog::subjects).
+//!   [lists the subjects](OperationLog::subjects). Concurrent reads of exact subjects share requests.
 //! - [`Client::consume`] runs a worker of a [`consumer`]: a handler gets the operations of each subject in order.
 //! - [`Client`] also queries executors and changes the cluster.
 //! - [`testing::DevServer`] starts a cluster for a test.
@@ -77,7 +77,9 @@ mod error;
 mod execution;
 mod holder_search;
 mod in_flight;
+mod leader_preference;
 mod liveness;
+mod loads;
 mod operation_log;
 mod options;
 #[doc(hidden)]

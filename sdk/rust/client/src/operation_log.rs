@@ -26,6 +26,8 @@ use crate::{
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
     holder_search::RetainingReplicaSearch,
+    leader_preference::{LeaderPreference, SLOW_LOAD},
+    loads::BatchedLoadOutcome,
     options::Options,
     resume_token,
     retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState, FailedCallOutcome},
@@ -33,6 +35,7 @@ use crate::{
     selection::{History, Selection, SelectionLimit},
     subjects::{SubjectPage, SubjectQuery},
     targets::EndpointSelector,
+    traced,
 };
 
 /// While nothing arrives, a watch asks another replicator at this interval whether it has newer operations.
@@ -64,6 +67,7 @@ struct SharedLogReaderState {
     options: Options,
     targets: Mutex<EndpointSelector>,
     channels: Arc<ConnectionPool>,
+    load_target: Arc<LeaderPreference>,
 }
 
 /// Committed operations.
@@ -101,13 +105,19 @@ impl OperationLog {
         let security = CredentialProvider::new(credentials, &replicators)?;
         let names = DnsCache::of_process().clone();
         let channels = ConnectionPool::new(&replicators, security, names, Arc::new(cluster_of));
-        Ok(Self::with_channels(replicators, options, Arc::new(channels)))
+        Ok(Self::with_channels(
+            replicators,
+            options,
+            Arc::new(channels),
+            Arc::default(),
+        ))
     }
 
     pub(crate) fn with_channels(
         endpoints: Vec<Endpoint>,
         options: Options,
         channels: Arc<ConnectionPool>,
+        load_target: Arc<LeaderPreference>,
     ) -> Self {
         // Any replicator serves the log, so there is no leader to follow.
         let follow_leader = false;
@@ -117,6 +127,7 @@ impl OperationLog {
                 options,
                 targets,
                 channels,
+                load_target,
             }),
             is_archiver: false,
             holder_wait: Duration::MAX,
@@ -187,6 +198,7 @@ impl OperationLog {
     pub fn read_selected(&self, selection: Selection) -> Watch {
         let mode = match selection.resume_token {
             Some(_) => LogReadMode::Watch { until_current: true },
+            None if selection.is_load() => LogReadMode::Load,
             None => LogReadMode::Read,
         };
         self.start(selection, mode)
@@ -453,6 +465,8 @@ enum LogReadMode {
         until_current: bool,
     },
     Read,
+    /// A read that can use `ReadMany`. It becomes `Read` with its first attempt on a connection.
+    Load,
     /// Only the attempts of [`OperationLog::subjects`].
     Subjects,
 }
@@ -504,6 +518,8 @@ struct OpenLogStream {
 enum LogResponseStream {
     Watch(Streaming<WatchResponse>),
     Read(Streaming<ReadResponse>),
+    /// The whole result of a load, until it is taken.
+    Loaded(Option<ReadResponse>),
 }
 
 impl OpenLogStream {
@@ -522,13 +538,9 @@ impl OpenLogStream {
             }),
             LogResponseStream::Read(stream) => stream.message().await?.map(|message: ReadResponse| {
                 self.since_index = self.since_index.and(Some(message.since_index));
-                let batch = Batch {
-                    operations: message.operations,
-                    commit_index: message.commit_index,
-                    resume_token: None,
-                };
-                (batch, message.searched_through)
+                read_message_of(message)
             }),
+            LogResponseStream::Loaded(response) => response.take().map(read_message_of),
         };
         if self.since_index == Some(0) {
             return Err(Status::unimplemented(
@@ -552,6 +564,15 @@ enum EmptyBatchPolicy {
 }
 
 type LogStreamMessage = (Batch, Option<u64>);
+
+fn read_message_of(response: ReadResponse) -> LogStreamMessage {
+    let batch = Batch {
+        operations: response.operations,
+        commit_index: response.commit_index,
+        resume_token: None,
+    };
+    (batch, response.searched_through)
+}
 
 impl Watch {
     /// Index of the next operation. `None` after [`OperationLog::resume`], until the first batch arrives. With [`Selection::since`], it is
@@ -767,11 +788,22 @@ impl Watch {
         self.shared.options.timeout.saturating_sub(failing)
     }
 
+    /// The endpoint for the next attempt.
+    fn target(&self) -> Endpoint {
+        let targets = self.shared.targets();
+        if matches!(self.mode, LogReadMode::Load)
+            && let Some(leader) = self.shared.load_target.among(targets.endpoints())
+        {
+            return leader;
+        }
+        targets.current()
+    }
+
     /// The connection for the next attempt.
     async fn connection(
         &mut self,
     ) -> Result<(Endpoint, GrpcConnection), (Endpoint, Status, CallAttemptFailure)> {
-        let target = self.shared.targets().current();
+        let target = self.target();
         let options = &self.shared.options;
         let timeout = options.connect_timeout.min(self.remaining());
         let connected = self.shared.channels.get(&target, options, timeout).await;
@@ -797,7 +829,11 @@ impl Watch {
 
     async fn connect(&mut self) -> Result<(), (Endpoint, Status, CallAttemptFailure)> {
         let (target, channel) = self.connection().await?;
-        match self.in_time(self.open(channel)).await {
+        let opened = self.in_time(self.load_or_open(&target, channel)).await;
+        if matches!(self.mode, LogReadMode::Load) {
+            self.mode = LogReadMode::Read;
+        }
+        match opened {
             Ok(source) => {
                 self.source = Some(OpenLogStream {
                     endpoint: target,
@@ -814,13 +850,54 @@ impl Watch {
         }
     }
 
+    async fn load_or_open(
+        &self,
+        target: &Endpoint,
+        channel: GrpcConnection,
+    ) -> Result<LogResponseStream, Status> {
+        if matches!(self.mode, LogReadMode::Load) && !traced::is_sampled() {
+            let began = Instant::now();
+            let outcome = channel.loads().load(&channel, self.read_request()).await;
+            if began.elapsed() >= SLOW_LOAD {
+                self.shared.load_target.mark_busy(target, Instant::now());
+            }
+            match outcome {
+                BatchedLoadOutcome::Complete(response) => {
+                    return Ok(LogResponseStream::Loaded(Some(response)));
+                }
+                BatchedLoadOutcome::Failed(status) => return Err(status),
+                BatchedLoadOutcome::NeedsStream => {}
+            }
+        }
+        // Boxed, so that loads do not pay for its size.
+        Box::pin(self.open(channel)).await
+    }
+
+    /// The request for the rest of a read.
+    fn read_request(&self) -> ReadRequest {
+        let selection = &self.selection;
+        let (limit, last) = match selection.count {
+            SelectionLimit::All => (0, 0),
+            SelectionLimit::First(limit) => (limit, 0),
+            SelectionLimit::Last(last) => (0, last),
+        };
+        ReadRequest {
+            from_index: self.next_index.unwrap_or_default(),
+            to_index: selection.to_index,
+            allow_stale: selection.allow_stale,
+            subjects: selection.subjects.clone(),
+            subject_prefixes: selection.prefixes.clone(),
+            limit,
+            last,
+            since_micros: selection.since_micros,
+        }
+    }
+
     async fn open(&self, channel: GrpcConnection) -> Result<LogResponseStream, Status> {
         let Selection {
             subjects,
             prefixes,
             since_micros,
-            to_index,
-            count,
             allow_stale,
             ..
         } = &self.selection;
@@ -845,23 +922,8 @@ impl Watch {
                     };
                     LogResponseStream::Watch(client.watch(request).await?.into_inner())
                 }
-                LogReadMode::Read | LogReadMode::Subjects => {
-                    let (limit, last) = match *count {
-                        SelectionLimit::All => (0, 0),
-                        SelectionLimit::First(limit) => (limit, 0),
-                        SelectionLimit::Last(last) => (0, last),
-                    };
-                    let request = ReadRequest {
-                        from_index: next_index,
-                        to_index: *to_index,
-                        allow_stale: *allow_stale,
-                        subjects: subjects.clone(),
-                        subject_prefixes: prefixes.clone(),
-                        limit,
-                        last,
-                        since_micros: *since_micros,
-                    };
-                    LogResponseStream::Read(client.read(request).await?.into_inner())
+                LogReadMode::Read | LogReadMode::Load | LogReadMode::Subjects => {
+                    LogResponseStream::Read(client.read(self.read_request()).await?.into_inner())
                 }
             })
         };
@@ -933,6 +995,7 @@ impl Watch {
     ) -> Result<(), Error> {
         self.shared.channels.forget(target);
         self.shared.targets().failed(target);
+        self.shared.load_target.mark_busy(target, Instant::now());
         let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let held_from = first_index_of(status);
         self.holders.failed(target, held_from);

@@ -101,6 +101,12 @@ impl Selection {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
     }
 
+    /// Whether a read of it can use `ReadMany`. That call waits for the leader, so reads that may succeed without a leader do not.
+    pub(crate) fn is_load(&self) -> bool {
+        let has_only_subjects = !self.subjects.is_empty() && self.prefixes.is_empty();
+        has_only_subjects && self.since_micros == 0 && self.to_index == 0 && !self.allow_stale
+    }
+
     /// Whether it has anything that replicators of version 0.1.0 ignore.
     pub(crate) fn is_selective(&self) -> bool {
         self.has_filter() || self.count != SelectionLimit::All

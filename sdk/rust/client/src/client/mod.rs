@@ -27,6 +27,7 @@ use crate::{
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, classify_status, describe, is_denied, reason_of, reason_of_denial},
+    leader_preference::LeaderPreference,
     operation_log::OperationLog,
     options::Options,
     retry::{CallAttemptFailure, CallKind, CallRetryDecision, CallRetryState, FailedCallOutcome},
@@ -177,6 +178,7 @@ struct SharedClientState {
     options: Options,
     targets: Mutex<EndpointSelector>,
     channels: Arc<ConnectionPool>,
+    load_target: Arc<LeaderPreference>,
     /// Held during an attempt to connect to the leader.
     following: tokio::sync::Mutex<()>,
     batches: Arc<SubmissionBatcher<Bytes>>,
@@ -234,6 +236,7 @@ impl Client {
                 options,
                 targets,
                 channels,
+                load_target: Arc::default(),
                 following,
                 batches: SubmissionBatcher::new(DeduplicationMode::Session, WaitFor::Committed),
                 appends: AppendBatchers::new(DeduplicationMode::Session),
@@ -259,6 +262,7 @@ impl Client {
             self.endpoints(),
             *self.options(),
             Arc::clone(&self.shared.channels),
+            Arc::clone(&self.shared.load_target),
         )
     }
 
@@ -819,7 +823,11 @@ impl Client {
     /// Processes a response from `leader` that arrived through `target`. Uses the leader's address from now on if it is reachable
     /// within [`Options::follow_timeout`] and leads the same cluster. Checks this in the background.
     pub(crate) fn consider_leader(&self, target: &Endpoint, leader: &str) {
-        let Some(leader) = self.targets().on_response(target, leader, Instant::now()) else {
+        let now = Instant::now();
+        if self.options().follow_leader {
+            self.shared.load_target.observe(target, leader, now);
+        }
+        let Some(leader) = self.targets().on_response(target, leader, now) else {
             return;
         };
         let client = self.clone();
