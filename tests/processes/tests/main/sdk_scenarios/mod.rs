@@ -8,6 +8,7 @@ mod consumers;
 mod gateway;
 mod handlers;
 mod links;
+mod loads;
 mod reads;
 mod refused_workers;
 mod server;
@@ -33,25 +34,24 @@ const SHORT: Duration = Duration::from_millis(700);
 
 #[test_support::test]
 async fn the_rust_sdk_follows_the_scenarios() {
-    run_scenarios(SdkLanguage::Rust.build()).await;
+    run_scenarios(|| SdkLanguage::Rust.build()).await;
 }
 
 #[test_support::test]
 async fn the_go_sdk_follows_the_scenarios() {
-    run_scenarios(SdkLanguage::Go.build()).await;
+    run_scenarios(|| SdkLanguage::Go.build()).await;
 }
 
 #[test_support::test]
 async fn the_python_sdk_follows_the_scenarios() {
-    run_scenarios(SdkLanguage::Python.build()).await;
+    run_scenarios(|| SdkLanguage::Python.build()).await;
 }
 
 #[test_support::test]
 async fn the_blocking_python_client_follows_the_scenarios_with_the_newest_grpcio() {
-    run_scenarios(BuiltSdkDriver::python(
-        &PythonInterpreter::with(GrpcioVersion::Newest),
-        &["--blocking"],
-    ))
+    run_scenarios(|| {
+        BuiltSdkDriver::python(&PythonInterpreter::with(GrpcioVersion::Newest), &["--blocking"])
+    })
     .await;
 }
 
@@ -154,17 +154,18 @@ async fn workers_of_all_sdks_work_with_version_0_3() {
     }
 }
 
-/// One client lives through all scenarios, so none may leave it unusable. Its first address is dead.
-async fn run_scenarios(built: BuiltSdkDriver) {
+/// One client lives through all scenarios but those of loads, so none may leave it unusable. Its first address is dead.
+async fn run_scenarios(build: fn() -> BuiltSdkDriver) {
     let (cluster, mut addresses) = MockSdkCluster::start().await;
     addresses.insert(0, cluster.unreachable.clone());
     let stage = SdkScenarioFixture {
-        driver: built.start(&addresses),
+        driver: build().start(&addresses),
         cluster,
     };
     appends::run_scenarios(&stage).await;
     reads::run_scenarios(&stage).await;
     refused_workers::run_scenarios(&stage).await;
+    Box::pin(loads::run_scenarios(build)).await;
 }
 
 struct SdkScenarioFixture {

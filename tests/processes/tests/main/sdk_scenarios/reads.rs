@@ -28,7 +28,7 @@ fn begin(stage: &SdkScenarioFixture, name: &str, next: &[MockStreamFault], alway
     state.streams.always = always;
 }
 
-fn indexes(response: &Value) -> Vec<u64> {
+pub(super) fn indexes(response: &Value) -> Vec<u64> {
     let operations = response["operations"]
         .as_array()
         .unwrap_or_else(|| panic!("{response}"));

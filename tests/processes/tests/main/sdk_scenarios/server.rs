@@ -19,6 +19,10 @@ use tonic::{Code, Request, Response, Status};
 
 /// The size of the result of an operation whose data begins with `large`.
 pub(super) const LARGE_BYTES: usize = 60_000;
+/// `ReadMany` responds to a load of this subject with `needs_stream`.
+pub(super) const LONG_SUBJECT: &str = "long";
+/// `ReadMany` rejects a load of this subject.
+pub(super) const FORBIDDEN_SUBJECT: &str = "forbidden";
 /// As in a real node.
 const RESULT_BYTES_MAX: usize = 3 << 20;
 
@@ -80,6 +84,10 @@ pub(super) struct MockSdkClusterState {
     /// The faults of `appends` begin at the first request with more submissions than this.
     pub(super) faults_begin_above: Option<usize>,
     pub(super) streams: FaultScript<MockStreamFault>,
+    /// The number of calls of `Read`.
+    pub(super) read_streams: usize,
+    /// Every call of `ReadMany` fails in this way.
+    pub(super) read_many_rejection: Option<Status>,
     pub(super) queries: FaultScript<Status>,
     /// How the next pulls fail.
     pub(super) pulls: VecDeque<Status>,
@@ -95,8 +103,10 @@ pub(super) struct MockSdkClusterState {
 #[derive(Debug, Clone)]
 pub(super) struct MockSdkCluster {
     state: Arc<Mutex<MockSdkClusterState>>,
-    /// While this is true, appends wait, without an effect or a response.
+    /// While this is true, appends wait, without an effect or a response. `ReadMany` reads the log, and then waits.
     pub(super) held: watch::Sender<bool>,
+    /// The number of loads in each call of `ReadMany`.
+    pub(super) load_batches: watch::Sender<Vec<usize>>,
     /// An address at which nothing listens, as that of a leader behind a port-forward.
     pub(super) unreachable: String,
 }
@@ -110,6 +120,7 @@ impl MockSdkCluster {
         let cluster = Self {
             state: Arc::default(),
             held: watch::Sender::new(false),
+            load_batches: watch::Sender::default(),
             unreachable: format!("127.0.0.1:{}", test_support::port::reserve()),
         };
         let mut addresses = Vec::new();
@@ -270,6 +281,31 @@ impl MockSdkNode {
             ));
         }
         Ok(state)
+    }
+
+    /// Merges the messages of a stream, so that the faults of streams apply to loads too.
+    async fn load(&self, read: &v1::ReadRequest) -> Result<v1::ReadOutcome, Status> {
+        if read.subjects == [FORBIDDEN_SUBJECT] {
+            return Err(error::status(
+                Code::PermissionDenied,
+                reason::FORBIDDEN,
+                "the scenario says so",
+            ));
+        }
+        let mut outcome = v1::ReadOutcome {
+            needs_stream: read.subjects == [LONG_SUBJECT],
+            ..Default::default()
+        };
+        if !outcome.needs_stream {
+            let response = outcome.response.insert(v1::ReadResponse::default());
+            let mut messages = self.messages(read.from_index, (&read.subjects, &[]), false)?;
+            while let Some((operation, commit_index, searched_through)) = messages.next().await.transpose()? {
+                response.operations.extend(operation);
+                response.commit_index = commit_index;
+                response.searched_through = searched_through;
+            }
+        }
+        Ok(outcome)
     }
 
     /// A message for each operation, with its position; then one without operations. A watch stays open after that.
@@ -439,6 +475,7 @@ impl OperationLog for MockSdkNode {
 
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
+        self.1.state().read_streams += 1;
         let messages = self.messages(
             request.from_index,
             (&request.subjects, &request.subject_prefixes),
@@ -453,6 +490,33 @@ impl OperationLog for MockSdkNode {
         Ok(Response::new(
             messages.map(move |message| message.map(response)).boxed(),
         ))
+    }
+
+    async fn read_many(
+        &self,
+        request: Request<v1::ReadManyRequest>,
+    ) -> Result<Response<v1::ReadManyResponse>, Status> {
+        let rejection = self.state()?.read_many_rejection.clone();
+        let mut outcomes = Vec::new();
+        for read in request.into_inner().reads {
+            outcomes.push(self.load(&read).await.unwrap_or_else(|status| v1::ReadOutcome {
+                code: status.code().into(),
+                message: status.message().to_owned(),
+                details: Bytes::copy_from_slice(status.details()),
+                ..Default::default()
+            }));
+        }
+        self.1
+            .load_batches
+            .send_modify(|sizes| sizes.push(outcomes.len()));
+        rejection.map_or(Ok(()), Err)?;
+        self.1
+            .held
+            .subscribe()
+            .wait_for(|is_held| !is_held)
+            .await
+            .unwrap();
+        Ok(Response::new(v1::ReadManyResponse { outcomes }))
     }
 
     async fn get_log_status(
