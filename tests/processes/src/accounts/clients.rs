@@ -1,5 +1,6 @@
 //! The clients. Some use an SDK. Of the others, half retry in a session, and half with idempotency keys.
 
+use super::frontier::CommitFrontier;
 use super::sdk_client::SdkAccountClient;
 use super::{ACCOUNT, COUNTER, RecordedAppend, RecordedAppendOutcome, value};
 use crate::address::ServiceAddress;
@@ -9,7 +10,7 @@ use crate::{api, events, load};
 use raftlog_proto::reason::{self, Retry};
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
-use raftlog_proto::v1::{AppendRequest, AppendSubmission, ReadRequest};
+use raftlog_proto::v1::{AppendRequest, AppendSubmission, LoggedOperation, ReadManyRequest, ReadRequest};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -30,6 +31,7 @@ const ACCOUNTS: u32 = 4;
 #[derive(Debug)]
 pub struct AccountWorkload {
     stop: Arc<AtomicBool>,
+    has_used_read_many: Arc<AtomicBool>,
     clients: JoinSet<Vec<RecordedAppend>>,
 }
 
@@ -39,6 +41,8 @@ struct AccountClient {
     has_session: bool,
     nodes: Vec<OperationsClient<Channel>>,
     logs: Vec<OperationLogClient<Channel>>,
+    frontier: Arc<CommitFrontier>,
+    has_used_read_many: Arc<AtomicBool>,
     random: ChaCha8Rng,
     stop: Arc<AtomicBool>,
 }
@@ -54,7 +58,11 @@ impl AccountWorkload {
         pause_max: Duration,
     ) -> Self {
         let nodes: Vec<_> = pods.iter().map(|&(_, node, _)| api::operations(node)).collect();
-        let logs: Vec<_> = pods.iter().map(|&(_, _, log)| api::operation_log(log)).collect();
+        let logs: Vec<_> = pods
+            .iter()
+            .flat_map(|&(_, node, replicator)| [node, replicator])
+            .map(api::operation_log)
+            .collect();
         let addresses: Vec<String> = pods.iter().map(|(_, node, _)| node.to_string()).collect();
         let mut sdks = sdks.into_iter().flat_map(|(sdk, built)| {
             std::iter::repeat_n(
@@ -63,6 +71,8 @@ impl AccountWorkload {
             )
         });
         let stop = Arc::new(AtomicBool::new(false));
+        let frontier = Arc::new(CommitFrontier::default());
+        let has_used_read_many = Arc::new(AtomicBool::new(false));
         let mut clients = JoinSet::new();
         for number in 1..=CLIENTS {
             let client = AccountClient {
@@ -71,21 +81,32 @@ impl AccountWorkload {
                 has_session: number % 2 == 0,
                 nodes: nodes.clone(),
                 logs: logs.clone(),
+                frontier: Arc::clone(&frontier),
+                has_used_read_many: Arc::clone(&has_used_read_many),
                 random: ChaCha8Rng::seed_from_u64(seed ^ (number << 32)),
                 stop: Arc::clone(&stop),
             };
             clients.spawn(client.run(began, pause_max));
         }
-        Self { stop, clients }
+        Self {
+            stop,
+            has_used_read_many,
+            clients,
+        }
     }
 
     /// Stops the clients, and returns all submissions.
     ///
     /// # Panics
-    /// When a client received an unexpected error.
+    /// When a client received an unexpected error or a stale result, or no call of `ReadMany` has succeeded.
     pub async fn finish(self) -> Vec<RecordedAppend> {
         self.stop.store(true, Ordering::Relaxed);
-        self.clients.join_all().await.concat()
+        let attempts = self.clients.join_all().await.concat();
+        assert!(
+            self.has_used_read_many.load(Ordering::Relaxed),
+            "the run has shown nothing about ReadMany"
+        );
+        attempts
     }
 }
 
@@ -97,6 +118,9 @@ impl AccountClient {
             if let Some(submission) = self.decide(sequence).await {
                 let submitted_micros = micros_since(began);
                 let answer = self.append(submission.clone(), sequence).await;
+                if let RecordedAppendOutcome::Committed(index) = answer {
+                    self.frontier.advance(index);
+                }
                 attempts.push(RecordedAppend {
                     submission,
                     sdk: self.sdk.as_ref().map(|(sdk, _)| *sdk),
@@ -136,7 +160,7 @@ impl AccountClient {
     /// The value of a subject, and an index for `unchanged_since`. A stale read is as safe as any other, and makes conflicts more likely.
     async fn read(&mut self, subject: &str) -> Option<(i64, u64)> {
         if let Some((_, sdk)) = &mut self.sdk {
-            return sdk.read(subject).await;
+            return self.frontier.check(&self.name, Box::pin(sdk.read(subject))).await;
         }
         let request = ReadRequest {
             subjects: vec![subject.to_owned()],
@@ -144,12 +168,21 @@ impl AccountClient {
             allow_stale: self.random.random_bool(0.2),
             ..ReadRequest::default()
         };
-        let mut log = self.logs.choose(&mut self.random)?.clone();
-        let (operations, searched_through) = timeout(api::CALL_TIMEOUT, events::read(&mut log, request))
-            .await
-            .ok()?
-            .ok()?;
-        let searched_through = searched_through.expect("a filtered read says how far it has searched");
+        let log = self.logs.choose(&mut self.random)?.clone();
+        let (operations, searched_through) = if request.allow_stale {
+            load_by_stream(log, request).await?
+        } else if self.random.random() {
+            self.frontier
+                .check(&self.name, load_by_stream(log, request))
+                .await?
+        } else {
+            let loaded = self
+                .frontier
+                .check(&self.name, load_by_read_many(log, request))
+                .await?;
+            self.has_used_read_many.store(true, Ordering::Relaxed);
+            loaded
+        };
         let (value, index) = operations
             .last()
             .map_or((0, 0), |last| (value(&last.data), last.index));
@@ -212,4 +245,33 @@ impl AccountClient {
         }
         RecordedAppendOutcome::Unknown
     }
+}
+
+/// The operations and `searched_through`; `None` if the read fails.
+async fn load_by_stream(
+    mut log: OperationLogClient<Channel>,
+    request: ReadRequest,
+) -> Option<(Vec<LoggedOperation>, u64)> {
+    let reading = timeout(api::CALL_TIMEOUT, events::read(&mut log, request));
+    let (operations, searched_through) = reading.await.ok()?.ok()?;
+    Some((
+        operations,
+        searched_through.expect("a filtered read says how far it has searched"),
+    ))
+}
+
+/// Like [`load_by_stream`].
+async fn load_by_read_many(
+    mut log: OperationLogClient<Channel>,
+    request: ReadRequest,
+) -> Option<(Vec<LoggedOperation>, u64)> {
+    let request = ReadManyRequest { reads: vec![request] };
+    let mut outcomes = api::call(log.read_many(request)).await.ok()?.outcomes;
+    let response = outcomes.pop().expect("an outcome for each read").response?;
+    Some((
+        response.operations,
+        response
+            .searched_through
+            .expect("a filtered read says how far it has searched"),
+    ))
 }

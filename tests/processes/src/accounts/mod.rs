@@ -5,6 +5,7 @@
 
 mod check;
 mod clients;
+mod frontier;
 mod sdk_client;
 
 pub use check::{AppendViolation, check};
