@@ -12,12 +12,14 @@ pub mod erasure;
 mod from_replicator;
 mod hello;
 mod history;
+pub mod history_requests;
 mod operation;
 mod outputs;
 mod packed;
 mod parking;
 mod record;
 pub mod relayed;
+pub mod selection;
 mod to_replicator;
 
 pub use consumers::{ConsumersControl, EpochCheckpoint};

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use raftlog_application::attributes::check_subject;
 use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::ConsumerFilter;
+use raftlog_replicate_log::selection::covers_prefix;
+pub use raftlog_replicate_log::selection::matches;
 
 use crate::api::{ConsumerRejection, require};
 
@@ -24,11 +26,6 @@ pub(crate) fn normalized(filter: &ConsumerFilter) -> Result<Arc<ConsumerFilter>,
             .map_err(|why| ConsumerRejection::Invalid(format!("a subject or prefix is invalid: {why}")))?;
     }
     Ok(Arc::new(merged(filter, &ConsumerFilter::default())))
-}
-
-/// Whether the filter selects the operations with this subject.
-pub fn matches(filter: &ConsumerFilter, subject: &str) -> bool {
-    filter.subjects.iter().any(|own| own == subject) || covers_prefix(filter, subject)
 }
 
 /// Whether `outer` selects everything that `inner` selects.
@@ -103,14 +100,6 @@ pub(crate) fn select_entries(
 
 fn entry_count(filter: &ConsumerFilter) -> usize {
     filter.subjects.len() + filter.prefixes.len()
-}
-
-/// Whether the filter selects every subject that begins with `prefix`.
-fn covers_prefix(filter: &ConsumerFilter, prefix: &str) -> bool {
-    if entry_count(filter) == 0 {
-        return !prefix.starts_with('$');
-    }
-    filter.prefixes.iter().any(|own| prefix.starts_with(own))
 }
 
 /// The entries of both, sorted and without duplicates.

@@ -3,35 +3,16 @@
 use std::sync::Arc;
 
 use prost::Message as _;
-use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
+use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
+pub use raftlog_replicate_log::selection::SubjectSelection;
 use raftlog_time::UnixMicros;
 
 use crate::api::ConsumerCallId;
-use crate::filter;
 
 /// Identifies a consumer for as long as its start and its filter stay the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConsumerGeneration(pub u64);
-
-/// The operations that a read is about.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SubjectSelection {
-    /// Operations that match the filter of a consumer.
-    Filter(Arc<ConsumerFilter>),
-    /// Operations with this subject, or without a subject if the string is empty.
-    Subject(Arc<str>),
-}
-
-impl SubjectSelection {
-    /// Whether an operation with this subject is selected.
-    pub fn matches(&self, subject: &str) -> bool {
-        match self {
-            Self::Subject(own) => **own == *subject,
-            Self::Filter(own) => filter::matches(own, subject),
-        }
-    }
-}
 
 /// Why the core reads.
 #[derive(Debug, Clone, PartialEq, Eq)]

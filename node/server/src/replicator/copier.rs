@@ -4,18 +4,20 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use raftlog_core::{HistoryCopyRequest, NodeInput};
 use raftlog_proto::MESSAGE_BYTES_MAX;
-use raftlog_proto::v1::{self, history_answer, history_question, raft_client::RaftClient};
+use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::ids::MemberId;
 use raftlog_replicate_log::CopiedOperations;
+use raftlog_replicate_log::history_requests::{CopyOperationsRequest, HistoryRpc as _};
 use tokio::time::timeout;
 use tonic::Status;
 
 use crate::handle::NodeCoreHandle;
 use crate::peers::connect::PeerDialer;
 use crate::peers::connections::PeerConnectionPool;
+use crate::replicator::member_history::response_to;
 
 /// The time after which a member counts as dead if it responds to neither a connection attempt nor a ping.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -82,24 +84,16 @@ impl HistoryCopyClient {
     async fn fetch(&self, request: &HistoryCopyRequest) -> anyhow::Result<CopiedOperations> {
         let call = self.connections.for_call(&self.core.published(), &request.source);
         let (channel, header) = call.context("its address is invalid")?;
-        let question = v1::HistoryQuestion {
-            from_index: request.first.0,
-            to_index: request.last.0,
-            selection: None,
-            wanted: Some(history_question::Wanted::Copy(true)),
+        let copy = CopyOperationsRequest {
+            from: request.first,
+            to: request.last,
         };
         let mut client = RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let asking = client.read_history(v1::ReadHistoryRequest {
             header: Some(header),
-            question: Some(question),
+            question: Some(copy.encode()),
         });
-        match timeout(COPY_RESPONSE_TIMEOUT, asking)
-            .await??
-            .into_inner()
-            .outcome
-        {
-            Some(history_answer::Outcome::Part(part)) => Ok(part.copied.unwrap_or_default().into()),
-            _ => bail!("its answer has no operations"),
-        }
+        let response = timeout(COPY_RESPONSE_TIMEOUT, asking).await??.into_inner();
+        response_to(&copy, response.outcome).context("its answer has no operations")
     }
 }

@@ -11,11 +11,11 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use raftlog_access::AccessGuard;
 use raftlog_proto::v1::history_answer::Outcome;
-use raftlog_proto::v1::history_question::Wanted;
 use raftlog_proto::v1::{self, ErasureState, raft_client::RaftClient};
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::RaftMember;
+use raftlog_replicate_log::history_requests::{AnyHistoryRequest, ErasureProgressRequest, HistoryRpc};
 use raftlog_replicate_log::relayed::UNCHECKED;
 use raftlog_storage::quarantine;
 use tokio::sync::{Semaphore, watch};
@@ -135,9 +135,11 @@ impl HistoryRequestRouter {
         let replicator = self.replicator.borrow().clone();
         let mut replicator = replicator.ok_or_else(unavailable)?;
         let member_id = self.core.published().member_id.get();
-        let wanted = question.as_ref().and_then(|question| question.wanted.clone());
-        let response_max = match wanted {
-            Some(Wanted::Copy(_) | Wanted::ErasureRange(_)) => COPY_RESPONSE_TIMEOUT,
+        let decoded = question.clone().and_then(AnyHistoryRequest::decode);
+        let response_max = match decoded {
+            Some(AnyHistoryRequest::CopyOperations(_) | AnyHistoryRequest::ErasureRange(_)) => {
+                COPY_RESPONSE_TIMEOUT
+            }
             _ => RESPONSE_TIMEOUT,
         };
         let mut request = Request::new(v1::ReadOwnHistoryRequest { member_id, question });
@@ -148,13 +150,12 @@ impl HistoryRequestRouter {
         }
         let response = timeout(response_max, replicator.read_own_history(request)).await;
         let mut response = response.map_err(|_| unavailable())??.into_inner();
-        if let Some(Wanted::Erasure(asked)) = wanted
-            && let Some(Outcome::Part(v1::HistoryPart {
-                erasure: Some(erasure),
-                ..
-            })) = &mut response.outcome
+        if let Some(AnyHistoryRequest::ErasureProgress(asked)) = decoded
+            && let Some(mut progress) = response_to(&asked, response.outcome.clone())
         {
-            self.add_own_files(asked.index, erasure).await?;
+            self.add_own_files(asked.erasure.index, &mut progress.member)
+                .await?;
+            response.outcome = Some(Outcome::Part(ErasureProgressRequest::encode_response(progress)));
         }
         Ok(response)
     }
@@ -189,7 +190,10 @@ impl HistoryRequestRouter {
     }
 
     /// The response of this node's replicator.
-    pub(crate) async fn own_part(&self, question: v1::HistoryQuestion) -> Result<v1::HistoryPart, Status> {
+    pub(crate) async fn call_own_replicator<R: HistoryRpc>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, Status> {
         // Only the replicator's own rejections have a reason.
         let explained = |status: Status| {
             if error::reason_of(&status).is_some() {
@@ -198,37 +202,30 @@ impl HistoryRequestRouter {
                 unavailable()
             }
         };
-        match self.respond(Some(question)).await.map_err(explained)?.outcome {
-            Some(Outcome::Part(part)) => Ok(part),
-            Some(Outcome::FirstIndex(_)) | None => Err(unavailable()),
-        }
+        let response = self.respond(Some(request.encode())).await.map_err(explained)?;
+        response_to(request, response.outcome).ok_or_else(unavailable)
     }
 
     /// The response of a member, which may be this one.
-    pub(crate) async fn part_of(
+    pub(crate) async fn call_member<R: HistoryRpc>(
         &self,
         member: &RaftMember,
-        question: v1::HistoryQuestion,
-    ) -> Option<v1::HistoryPart> {
+        request: &R,
+    ) -> Option<R::Response> {
         if member.id == self.core.published().member_id {
-            return self.own_part(question).await.ok();
+            return self.call_own_replicator(request).await.ok();
         }
-        match self.query_member(member, &question).await? {
-            Outcome::Part(part) => Some(part),
-            Outcome::FirstIndex(_) => None,
-        }
+        let outcome = self.query_member(member, &request.encode()).await;
+        response_to(request, outcome)
     }
 
     /// The response of this node's replicator, or else of another member.
-    pub(crate) async fn find(&self, question: &v1::HistoryQuestion) -> Option<v1::HistoryPart> {
-        let own = self.respond(Some(question.clone())).await.unwrap_or_default();
-        if let Some(Outcome::Part(part)) = own.outcome {
-            return Some(part);
+    pub(crate) async fn call_any_member<R: HistoryRpc>(&self, request: &R) -> Option<R::Response> {
+        if let Ok(response) = self.call_own_replicator(request).await {
+            return Some(response);
         }
-        match self.query_members(question).await? {
-            Outcome::Part(part) => Some(part),
-            Outcome::FirstIndex(_) => None,
-        }
+        let outcome = self.query_members(&request.encode()).await;
+        response_to(request, outcome)
     }
 
     async fn query_members(&self, question: &v1::HistoryQuestion) -> Option<Outcome> {
@@ -291,6 +288,14 @@ impl HistoryRequestRouter {
 
     fn source(&self) -> MutexGuard<'_, Option<MemberId>> {
         self.source.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns `None` if the member lacks the operations, cannot tell now, or has sent an invalid response.
+pub(super) fn response_to<R: HistoryRpc>(request: &R, outcome: Option<Outcome>) -> Option<R::Response> {
+    match outcome? {
+        Outcome::Part(part) => request.decode_response(part),
+        Outcome::FirstIndex(_) => None,
     }
 }
 

@@ -15,14 +15,18 @@ use raftlog_history::committed::LogReadError;
 use raftlog_history::reader::{OperationCollector, OperationReader, ReadCursor, to_logged_operation};
 use raftlog_history::subjects::SubjectFilter;
 use raftlog_proto::v1::history_answer::Outcome;
-use raftlog_proto::v1::{HistoryAnswer, HistoryQuestion, LoggedOperation};
+use raftlog_proto::v1::{HistoryAnswer, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::history_requests::{
+    CountMatchesRequest, CountMatchesResponse, FindTimeRequest, FindTimeResponse, ReadMatchesRequest,
+    ReadMatchesResponse, SelectedRange,
+};
 use raftlog_time::UnixMicros;
 use tokio::sync::{Semaphore, watch};
 
 use super::members::MemberQueryClient;
-use super::query::{ConsumerLogQuery, LogQueryKind, LogQueryResponse};
+use super::query::ConsumerLogQuery;
 
 /// Maximum number of concurrent steps that read operations.
 const READS_MAX: usize = 8;
@@ -51,7 +55,7 @@ pub(in crate::runtime) struct ConsumerHistoryReader {
 
 /// Why a query has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LogQueryError {
+pub(in crate::runtime) enum LogQueryError {
     /// The start of its range is not kept, but the operations from `first` on are.
     Gone { first: OperationIndex },
     /// It needs a damaged chunk.
@@ -119,31 +123,37 @@ impl ConsumerHistoryReader {
 
     /// Carries out a read of the core.
     pub(super) async fn read(&self, read: ConsumerReadRequest) -> ConsumerReadResult {
-        let kind = match read.purpose {
-            ConsumerReadPurpose::Count(_) | ConsumerReadPurpose::CountDue(..) => LogQueryKind::Count,
-            _ => LogQueryKind::Operations(read.bytes_max),
-        };
-        let request = ConsumerLogQuery {
+        let range = SelectedRange {
             selection: read.selection,
             from: read.from,
             to: read.to.unwrap_or(OperationIndex::MAX),
-            kind,
         };
-        let operations = |part: LogQueryResponse| ConsumerReadResult::Operations {
-            operations: part.operations,
-            through: part.through,
-        };
-        let found = if let ConsumerReadPurpose::CountDue(_, due_through) = read.purpose {
-            self.count_due(request, due_through).await
-        } else if let LogQueryKind::Count = kind {
-            self.count_without_tombstones(request)
+        let found = match read.purpose {
+            ConsumerReadPurpose::CountDue(_, due_through) => self.count_due(range, due_through).await,
+            ConsumerReadPurpose::Count(_) => self
+                .count_without_tombstones(range)
                 .await
-                .map(ConsumerReadResult::Count)
-        } else if read.to.is_some() {
-            self.query(&request).await.map(operations)
-        } else {
-            let own = self.wait_for_match(&request, read.bytes_max).await;
-            self.query_members_if_gone(own, &request).await.map(operations)
+                .map(ConsumerReadResult::Count),
+            ConsumerReadPurpose::Scan
+            | ConsumerReadPurpose::Refill(_)
+            | ConsumerReadPurpose::RefillAll
+            | ConsumerReadPurpose::Erasures
+            | ConsumerReadPurpose::Subject(_) => {
+                let request = ReadMatchesRequest {
+                    range,
+                    bytes_max: read.bytes_max,
+                };
+                let response = if read.to.is_some() {
+                    self.query(request).await
+                } else {
+                    let own = self.wait_for_match(&request).await;
+                    self.query_members_if_gone(own, request).await
+                };
+                response.map(|response| ConsumerReadResult::Operations {
+                    operations: response.operations,
+                    through: response.through,
+                })
+            }
         };
         found.unwrap_or_else(|missing| match missing {
             LogQueryError::Gone { first } => ConsumerReadResult::Gone { first },
@@ -158,47 +168,48 @@ impl ConsumerHistoryReader {
         time: UnixMicros,
         commit: OperationIndex,
     ) -> Result<OperationIndex, LogQueryError> {
-        let request = ConsumerLogQuery {
-            selection: SubjectSelection::Filter(Arc::default()),
-            from: OperationIndex(1),
-            to: commit,
-            kind: LogQueryKind::Since(time),
-        };
-        Ok(self.query(&request).await?.through + 1)
+        let response = self.query(FindTimeRequest { time, to: commit }).await?;
+        Ok(response.last_before + 1)
     }
 
     /// Succeeds if any member keeps this committed operation.
     pub(super) async fn find(&self, index: OperationIndex) -> Result<(), LogQueryError> {
-        let request = ConsumerLogQuery {
+        let range = SelectedRange {
             selection: SubjectSelection::Filter(Arc::default()),
             from: index,
             to: index,
-            kind: LogQueryKind::Operations(WEIGHT_MIN),
         };
-        self.query(&request).await.map(drop)
+        let request = ReadMatchesRequest {
+            range,
+            bytes_max: WEIGHT_MIN,
+        };
+        self.query(request).await.map(drop)
     }
 
     /// Serves the query of another member from the committed part of this log alone. Returns `None` if the query is invalid, and a response
     /// without an outcome if it cannot be served now.
-    pub(in crate::runtime) async fn serve_member(&self, request: HistoryQuestion) -> Option<HistoryAnswer> {
-        let mut request = ConsumerLogQuery::decode(request).filter(|it| filter_of(&it.selection).is_ok())?;
+    pub(in crate::runtime) async fn serve_member<Q: ConsumerLogQuery>(
+        &self,
+        mut request: Q,
+    ) -> Option<HistoryAnswer> {
+        if !request.is_valid() {
+            return None;
+        }
         let Ok(_slot) = self.member_queries.try_acquire() else {
             return Some(HistoryAnswer { outcome: None });
         };
-        let asked = request.to;
+        let asked = request.last();
         // In the protocol, the first index 0 says that this member has not received the operations yet.
         let behind = Outcome::FirstIndex(0);
-        request.to = asked.min(*self.commits().borrow());
-        if request.from > request.to {
+        request.limit_to(*self.commits().borrow());
+        if request.first() > request.last() {
             return Some(HistoryAnswer {
                 outcome: Some(behind),
             });
         }
-        let is_since = matches!(request.kind, LogQueryKind::Since(_));
-        let outcome = match self.query_locally(&request).await {
-            // All operations here are earlier than the time, so the one that is looked for has not arrived yet.
-            Ok(part) if is_since && part.through == request.to && request.to < asked => Some(behind),
-            Ok(part) => Some(Outcome::Part(part.encode())),
+        let outcome = match request.run_locally(self).await {
+            Ok(response) if request.last() < asked && !request.is_conclusive(&response) => Some(behind),
+            Ok(response) => Some(Outcome::Part(Q::encode_response(response))),
             Err(LogQueryError::Gone { first }) => Some(Outcome::FirstIndex(first.0)),
             Err(LogQueryError::Damaged | LogQueryError::Failed) => None,
         };
@@ -212,79 +223,87 @@ impl ConsumerHistoryReader {
 
     async fn count_due(
         &self,
-        request: ConsumerLogQuery,
+        range: SelectedRange,
         due_through: UnixMicros,
     ) -> Result<ConsumerReadResult, LogQueryError> {
         let later = UnixMicros(due_through.0.saturating_add(1));
-        let first_scheduled = match self.first_since(later, request.to).await {
+        let first_scheduled = match self.first_since(later, range.to).await {
             // No operation that is kept is due.
-            Err(LogQueryError::Gone { first }) if first <= request.from => first,
+            Err(LogQueryError::Gone { first }) if first <= range.from => first,
             found => found?,
         };
-        let through = first_scheduled.max(request.from) - 1;
+        let through = first_scheduled.max(range.from) - 1;
         let count = self
-            .count_without_tombstones(ConsumerLogQuery {
-                to: through,
-                ..request
-            })
+            .count_without_tombstones(SelectedRange { to: through, ..range })
             .await?;
         Ok(ConsumerReadResult::Due { count, through })
     }
 
-    async fn count_without_tombstones(&self, request: ConsumerLogQuery) -> Result<u64, LogQueryError> {
+    async fn count_without_tombstones(&self, range: SelectedRange) -> Result<u64, LogQueryError> {
         let last_erasure = *self.erasures().borrow();
-        let earlier = ConsumerLogQuery {
-            to: request.to.min(last_erasure),
-            ..request.clone()
+        let earlier = SelectedRange {
+            to: range.to.min(last_erasure),
+            ..range.clone()
         };
-        let later = ConsumerLogQuery {
-            from: request.from.max(last_erasure + 1),
-            ..request
+        let later = SelectedRange {
+            from: range.from.max(last_erasure + 1),
+            ..range
         };
         let mut count = self.count_all(earlier.clone()).await?;
         if (1..=RECOUNTED_MAX).contains(&count) {
-            let kind = LogQueryKind::Operations(RECOUNT_BYTES);
-            count = self.count_all(ConsumerLogQuery { kind, ..earlier }).await?;
+            count = self.count_by_reading(earlier).await?;
         }
         Ok(count + self.count_all(later).await?)
     }
 
-    async fn count_all(&self, mut request: ConsumerLogQuery) -> Result<u64, LogQueryError> {
+    async fn count_all(&self, mut range: SelectedRange) -> Result<u64, LogQueryError> {
         let mut count = 0;
-        while request.from <= request.to {
-            let part = self.query(&request).await?;
-            count += part.count + part.operations.len() as u64;
-            request.from = part.through + 1;
+        while range.from <= range.to {
+            let response = self.query(CountMatchesRequest { range: range.clone() }).await?;
+            count += response.count;
+            range.from = response.through + 1;
+        }
+        Ok(count)
+    }
+
+    async fn count_by_reading(&self, mut range: SelectedRange) -> Result<u64, LogQueryError> {
+        let mut count = 0;
+        while range.from <= range.to {
+            let request = ReadMatchesRequest {
+                range: range.clone(),
+                bytes_max: RECOUNT_BYTES,
+            };
+            let response = self.query(request).await?;
+            count += response.operations.len() as u64;
+            range.from = response.through + 1;
         }
         Ok(count)
     }
 
     /// Waits until the whole range is committed here, and then runs one step of the query. The response may end before the range does: its
     /// `through` says where.
-    async fn query(&self, request: &ConsumerLogQuery) -> Result<LogQueryResponse, LogQueryError> {
+    async fn query<Q: ConsumerLogQuery>(&self, request: Q) -> Result<Q::Response, LogQueryError> {
+        let last = request.last();
         let mut commits = self.commits();
-        let is_committed = commits.wait_for(|commit| *commit >= request.to).await.is_ok();
+        let is_committed = commits.wait_for(|commit| *commit >= last).await.is_ok();
         if !is_committed {
             return Err(LogQueryError::Failed);
         }
-        let own = self.query_locally(request).await;
+        let own = request.run_locally(self).await;
         self.query_members_if_gone(own, request).await
     }
 
     /// Returns the `own` result, unless it says that this log has dropped the start of the range. Then it queries the other members for
     /// that.
-    async fn query_members_if_gone(
+    async fn query_members_if_gone<Q: ConsumerLogQuery>(
         &self,
-        own: Result<LogQueryResponse, LogQueryError>,
-        request: &ConsumerLogQuery,
-    ) -> Result<LogQueryResponse, LogQueryError> {
+        own: Result<Q::Response, LogQueryError>,
+        mut request: Q,
+    ) -> Result<Q::Response, LogQueryError> {
         let Err(LogQueryError::Gone { first }) = own else {
             return own;
         };
-        let request = ConsumerLogQuery {
-            to: request.to.min(first - 1),
-            ..request.clone()
-        };
+        request.limit_to(first - 1);
         let response = self.members.query(request.encode()).await;
         match response
             .and_then(|response| response.outcome)
@@ -292,65 +311,64 @@ impl ConsumerHistoryReader {
         {
             Outcome::Part(part) => {
                 self.member_reads.inc();
-                LogQueryResponse::decode(&part, &request).ok_or(LogQueryError::Failed)
+                request.decode_response(part).ok_or(LogQueryError::Failed)
             }
             Outcome::FirstIndex(other) => {
                 // No member has the start. The next operation that anybody keeps is either here or at another member.
-                let other = Some(OperationIndex(other)).filter(|other| *other > request.from);
+                let other = Some(OperationIndex(other)).filter(|other| *other > request.first());
                 let first = other.map_or(first, |other| other.min(first));
                 Err(LogQueryError::Gone { first })
             }
         }
     }
 
-    /// Runs a query on this log alone. The range has to be committed here.
-    async fn query_locally(&self, request: &ConsumerLogQuery) -> Result<LogQueryResponse, LogQueryError> {
-        let ConsumerLogQuery { from, to, .. } = *request;
-        match request.kind {
-            LogQueryKind::Operations(bytes_max) => {
-                // With a limit, the index does not search for more matches than a result can hold.
-                let limit = Some((bytes_max / WEIGHT_MIN + 1) as u64);
-                let mut cursor = self
-                    .reader
-                    .read(from, filter_of(&request.selection)?)
-                    .until(to, limit);
-                self.collect(&mut cursor, request, bytes_max).await
-            }
-            LogQueryKind::Count => self.count(request).await,
-            LogQueryKind::Since(time) => {
-                let _slot = self.reads.acquire().await;
-                Ok(LogQueryResponse {
-                    through: self.reader.first_since(time, to).await? - 1,
-                    ..LogQueryResponse::default()
-                })
-            }
-        }
+    pub(super) async fn read_matches(
+        &self,
+        request: &ReadMatchesRequest,
+    ) -> Result<ReadMatchesResponse, LogQueryError> {
+        let range = &request.range;
+        // With a limit, the index does not search for more matches than a result can hold.
+        let limit = Some((request.bytes_max / WEIGHT_MIN + 1) as u64);
+        let filter = filter_of(&range.selection)?;
+        let mut cursor = self.reader.read(range.from, filter).until(range.to, limit);
+        self.collect(&mut cursor, request).await
+    }
+
+    pub(super) async fn find_time(
+        &self,
+        request: &FindTimeRequest,
+    ) -> Result<FindTimeResponse, LogQueryError> {
+        let _slot = self.reads.acquire().await;
+        let first = self.reader.first_since(request.time, request.to).await?;
+        Ok(FindTimeResponse {
+            last_before: first - 1,
+        })
     }
 
     /// Serves a scan that has no end. It reads the operations that are already committed, and if none of them matches, it sleeps until a
     /// match is committed. A read with a filter is not woken by other operations.
     async fn wait_for_match(
         &self,
-        request: &ConsumerLogQuery,
-        bytes_max: usize,
-    ) -> Result<LogQueryResponse, LogQueryError> {
-        let mut cursor = self.reader.read(request.from, filter_of(&request.selection)?);
+        request: &ReadMatchesRequest,
+    ) -> Result<ReadMatchesResponse, LogQueryError> {
+        let range = &request.range;
+        let mut cursor = self.reader.read(range.from, filter_of(&range.selection)?);
         let mut drops = self.reader.log().dropped();
         let mut has_dropped = false;
         drops.mark_unchanged();
         loop {
             if !cursor.is_idle() {
-                let part = self.collect(&mut cursor, request, bytes_max).await?;
+                let part = self.collect(&mut cursor, request).await?;
                 if !part.operations.is_empty() || !cursor.is_idle() {
                     return Ok(part);
                 }
             }
             // Retention is dropping operations, and only this cursor knows that none of them matches. The core has to learn that now, or
             // its next scan would begin among operations that are gone.
-            if has_dropped && cursor.next() > request.from {
-                return Ok(LogQueryResponse {
+            if has_dropped && cursor.next() > range.from {
+                return Ok(ReadMatchesResponse {
                     through: cursor.next() - 1,
-                    ..LogQueryResponse::default()
+                    operations: Vec::new(),
                 });
             }
             tokio::select! {
@@ -368,33 +386,35 @@ impl ConsumerHistoryReader {
     async fn collect(
         &self,
         cursor: &mut ReadCursor,
-        request: &ConsumerLogQuery,
-        bytes_max: usize,
-    ) -> Result<LogQueryResponse, LogQueryError> {
+        request: &ReadMatchesRequest,
+    ) -> Result<ReadMatchesResponse, LogQueryError> {
+        let range = &request.range;
         let _slot = self.reads.acquire().await;
         let mut selected = SelectionCollector {
-            selection: &request.selection,
+            selection: &range.selection,
             operations: Vec::new(),
-            bytes_left: bytes_max,
+            bytes_left: request.bytes_max,
         };
         let collected = cursor.collect(&mut selected).await;
-        if cursor.next() <= request.from {
+        if cursor.next() <= range.from {
             return Err(collected.err().map_or(LogQueryError::Failed, LogQueryError::from));
         }
-        Ok(LogQueryResponse {
+        Ok(ReadMatchesResponse {
             through: cursor.next() - 1,
             operations: selected.operations,
-            count: 0,
         })
     }
 
     /// Counts the selected operations in the beginning of the range. The index has no operations without a subject. If the selection
     /// includes those, the index counts the operations that are not selected, and they are subtracted.
-    async fn count(&self, request: &ConsumerLogQuery) -> Result<LogQueryResponse, LogQueryError> {
+    pub(super) async fn count_matches(
+        &self,
+        range: &SelectedRange,
+    ) -> Result<CountMatchesResponse, LogQueryError> {
         let _slot = self.counts.acquire().await;
-        let filter = filter_of(&request.selection)?;
+        let filter = filter_of(&range.selection)?;
         let counts_unselected = filter.is_none();
-        let filter = match (filter, &request.selection) {
+        let filter = match (filter, &range.selection) {
             (Some(filter), _) => Some(filter),
             // The selection is the operations without a subject, so all that have one are unselected.
             (None, SubjectSelection::Subject(_)) => None,
@@ -405,19 +425,18 @@ impl ConsumerHistoryReader {
         };
         let (matches, through) = self
             .reader
-            .count_subjects(filter.as_ref(), request.from, request.to)
+            .count_subjects(filter.as_ref(), range.from, range.to)
             .await?;
-        let all = through.since(request.from) + 1;
-        Ok(LogQueryResponse {
+        let all = through.since(range.from) + 1;
+        Ok(CountMatchesResponse {
             through,
-            operations: Vec::new(),
             count: if counts_unselected { all - matches } else { matches },
         })
     }
 }
 
 /// The filter for the subject index. It is `None` if operations without a subject are selected, so that the whole log has to be read.
-fn filter_of(selection: &SubjectSelection) -> Result<Option<SubjectFilter>, LogQueryError> {
+pub(super) fn filter_of(selection: &SubjectSelection) -> Result<Option<SubjectFilter>, LogQueryError> {
     let filter = match selection {
         SubjectSelection::Filter(filter) => SubjectFilter::new(&filter.subjects, &filter.prefixes),
         SubjectSelection::Subject(subject) if subject.is_empty() => Ok(None),

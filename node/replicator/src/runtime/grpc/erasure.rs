@@ -8,6 +8,7 @@ use raftlog_history::committed::{CommittedLog, LogReadError};
 use raftlog_proto::v1::{self, ErasureState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::history_requests::{ErasureProgressRequest, ErasureProgressResponse};
 use raftlog_storage::quarantine;
 use raftlog_time::UnixMicros;
 use tonic::Status;
@@ -20,7 +21,7 @@ use crate::runtime::handle::ReplicatorCoreRequest;
 pub(super) async fn range(
     request: &v1::EraseRequest,
     shared: &ReplicatorGrpcState,
-) -> Result<v1::HistoryPart, Status> {
+) -> Result<v1::EraseResponse, Status> {
     let mut erasure =
         ErasureSelection::from_request(request).map_err(|why| wire::invalid(&why.to_string()))?;
     await_commit(request.through, shared).await?;
@@ -28,7 +29,7 @@ pub(super) async fn range(
         .reader
         .narrow(&mut erasure, request.before_micros.map(UnixMicros))
         .await?;
-    let range = v1::EraseResponse {
+    Ok(v1::EraseResponse {
         index: 0,
         first_index: if erasure.range().is_empty() {
             0
@@ -36,10 +37,6 @@ pub(super) async fn range(
             erasure.from
         },
         through: erasure.through,
-    };
-    Ok(v1::HistoryPart {
-        range: Some(range),
-        ..Default::default()
     })
 }
 
@@ -49,15 +46,14 @@ async fn await_commit(index: u64, shared: &ReplicatorGrpcState) -> Result<(), St
     reached.map(drop).map_err(|_| wire::stopping())
 }
 
-/// The progress of an erasure in this replicator, once it has this commit index.
+/// The progress of an erasure in this replicator, once it has the commit index of the request.
 pub(super) async fn progress(
-    request: v1::GetErasureRequest,
-    commit: u64,
+    request: ErasureProgressRequest,
     shared: &ReplicatorGrpcState,
-) -> Result<v1::HistoryPart, Status> {
-    await_commit(commit, shared).await?;
+) -> Result<ErasureProgressResponse, Status> {
+    await_commit(request.commit.0, shared).await?;
     let last = *shared.handle.last_erasure().borrow();
-    let index = match request.index {
+    let index = match request.erasure.index {
         0 => last,
         index => OperationIndex(index),
     };
@@ -67,7 +63,7 @@ pub(super) async fn progress(
         Err(error) => return Err(error.into()),
     };
     // Only the timer repeats a blocked pass, since a client may ask many times.
-    if request.hurry && !shared.handle.status().erasure.is_blocked {
+    if request.erasure.hurry && !shared.handle.status().erasure.is_blocked {
         shared
             .handle
             .request(ReplicatorCoreRequest::EraseNow(index))
@@ -83,16 +79,15 @@ pub(super) async fn progress(
         Some(why) => (ErasureState::Blocked, why),
         None => erasure_state(index, &status),
     };
-    let erasure = v1::MemberErasure {
+    let member = v1::MemberErasure {
         node: status.node,
         state: state.into(),
         erased_through: status.erasure.erased_through.0,
         message,
     };
-    Ok(v1::HistoryPart {
-        through_index: if is_erasure { index.0 } else { 0 },
-        erasure: Some(erasure),
-        ..Default::default()
+    Ok(ErasureProgressResponse {
+        index: if is_erasure { index } else { OperationIndex(0) },
+        member,
     })
 }
 

@@ -15,13 +15,16 @@ use raftlog_proto::v1::replicate_log_response::Message as ResponseMessage;
 use raftlog_proto::v1::replicator_server::Replicator;
 use raftlog_proto::v1::{
     ConsumerAnswer, ConsumerCall, ControlExecutionRequest, ControlExecutionResponse, DeliverHistoryRequest,
-    DeliverHistoryResponse, Feed, HashOperationsRequest, HashOperationsResponse, HistoryAnswer, HistoryPart,
-    HistoryQuestion, ListParkedRequest, ListParkedResponse, LookUpSubjectsRequest, LookUpSubjectsResponse,
-    PackedFeed, ReadOwnHistoryRequest, ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse,
-    StateResults, history_answer, history_question,
+    DeliverHistoryResponse, Feed, HashOperationsRequest, HashOperationsResponse, HistoryAnswer,
+    ListParkedRequest, ListParkedResponse, LookUpSubjectsRequest, LookUpSubjectsResponse, PackedFeed,
+    ReadOwnHistoryRequest, ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse, StateResults,
+    history_answer,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::history_requests::{
+    AnyHistoryRequest, CopyOperationsRequest, ErasureProgressRequest, ErasureRangeRequest, HistoryRpc,
+};
 use raftlog_replicate_log::relayed::{BEFORE_START, REJECTS_ERASURE, UNCHECKED};
 use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator,
@@ -70,20 +73,15 @@ impl ReplicatorService {
     }
 
     /// Serves a member that copies history.
-    async fn copy(&self, question: &HistoryQuestion) -> Result<HistoryPart, Status> {
-        let first = OperationIndex(question.from_index);
-        let last = OperationIndex(question.to_index);
+    async fn copy(&self, request: CopyOperationsRequest) -> Result<CopiedOperations, Status> {
         // Both are read first, so that they hold for the operations.
         let commit = *self.shared.handle.commit().borrow();
         let audit = self.shared.handle.status().audit;
-        let operations = CommittedLog::fetch(&self.shared.handle, first, last, COPIED_BYTES_MAX).await?;
+        let operations =
+            CommittedLog::fetch(&self.shared.handle, request.from, request.to, COPIED_BYTES_MAX).await?;
         let mut copied = CopiedOperations::new(&operations, commit);
         copied.is_audited = audit == ErasureAuditStatus::Passed;
-        Ok(HistoryPart {
-            through_index: copied.last.0,
-            copied: Some(copied.into()),
-            ..HistoryPart::default()
-        })
+        Ok(copied)
     }
 
     fn check_node<T>(&self, request: &Request<T>, member: u64) -> Result<(), Status> {
@@ -93,6 +91,12 @@ impl ReplicatorService {
             member,
             request.metadata().contains_key(UNCHECKED),
         )
+    }
+}
+
+fn history_response<R: HistoryRpc>(response: R::Response) -> HistoryAnswer {
+    HistoryAnswer {
+        outcome: Some(history_answer::Outcome::Part(R::encode_response(response))),
     }
 }
 
@@ -206,29 +210,37 @@ impl Replicator for ReplicatorService {
         request: Request<ReadOwnHistoryRequest>,
     ) -> Result<Response<HistoryAnswer>, Status> {
         let member = request.get_ref().member_id;
-        let question = request.get_ref().question.clone().unwrap_or_default();
-        // A member gets every operation by Raft too, so rules that restrict readers do not keep it from copying.
+        let message = request.get_ref().question.clone();
+        let decoded = message.and_then(AnyHistoryRequest::decode);
         relayed::check_paired(&self.shared.handle, member)?;
-        let part = match &question.wanted {
-            Some(history_question::Wanted::Copy(_)) => self.copy(&question).await?,
-            Some(history_question::Wanted::Erasure(asked)) => {
-                erasure::progress(*asked, question.to_index, &self.shared).await?
+        // A member gets every operation by Raft too, so rules that restrict readers do not keep it from copying.
+        let is_unrestricted = matches!(
+            decoded,
+            Some(AnyHistoryRequest::CopyOperations(_) | AnyHistoryRequest::ErasureProgress(_))
+        );
+        if !is_unrestricted {
+            self.check_node(&request, member)?;
+        }
+        let invalid = || wire::invalid("the question needs a range, a valid selection, and what is wanted");
+        let history = self.shared.consumers.history();
+        let response = match decoded.ok_or_else(invalid)? {
+            AnyHistoryRequest::ReadMatches(request) => history.serve_member(request).await,
+            AnyHistoryRequest::CountMatches(request) => history.serve_member(request).await,
+            AnyHistoryRequest::FindTime(request) => history.serve_member(request).await,
+            AnyHistoryRequest::CopyOperations(request) => {
+                let copied = self.copy(request).await?;
+                Some(history_response::<CopyOperationsRequest>(copied))
             }
-            Some(history_question::Wanted::ErasureRange(asked)) => {
-                self.check_node(&request, member)?;
-                erasure::range(asked, &self.shared).await?
+            AnyHistoryRequest::ErasureRange(request) => {
+                let range = erasure::range(&request.erasure, &self.shared).await?;
+                Some(history_response::<ErasureRangeRequest>(range))
             }
-            _ => {
-                self.check_node(&request, member)?;
-                let answer = self.shared.consumers.history().serve_member(question).await;
-                let invalid =
-                    || wire::invalid("the question needs a range, a valid selection, and what is wanted");
-                return answer.map(Response::new).ok_or_else(invalid);
+            AnyHistoryRequest::ErasureProgress(request) => {
+                let progress = erasure::progress(request, &self.shared).await?;
+                Some(history_response::<ErasureProgressRequest>(progress))
             }
         };
-        Ok(Response::new(HistoryAnswer {
-            outcome: Some(history_answer::Outcome::Part(part)),
-        }))
+        response.map(Response::new).ok_or_else(invalid)
     }
 
     async fn read_own_results(

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_core::CompletedSnapshot;
-use raftlog_proto::v1::HistoryQuestion;
-use raftlog_proto::v1::history_question::{Selection, Wanted};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::history_requests::{ReadMatchesRequest, SelectedRange};
 use tokio::time::{Instant, timeout_at};
 
 use crate::replicator::member_history::HistoryRequestRouter;
@@ -50,17 +49,17 @@ async fn has_no_match(
     last: OperationIndex,
     history: &HistoryRequestRouter,
 ) -> bool {
-    let mut request = HistoryQuestion {
-        from_index: consumer.position.0 + 1,
-        to_index: last.0,
-        selection: consumer.settings.to_wire().filter.map(Selection::Filter),
-        // The response ends with the first match.
-        wanted: Some(Wanted::OperationsBytes(1)),
+    let range = SelectedRange {
+        selection: consumer.settings.selection(),
+        from: consumer.position + 1,
+        to: last,
     };
-    while request.from_index <= request.to_index {
-        match history.find(&request).await {
-            Some(part) if part.operations.is_empty() && part.through_index >= request.from_index => {
-                request.from_index = part.through_index.saturating_add(1);
+    // The response ends with the first match.
+    let mut request = ReadMatchesRequest { range, bytes_max: 1 };
+    while request.range.from <= last {
+        match history.call_any_member(&request).await {
+            Some(response) if response.operations.is_empty() => {
+                request.range.from = response.through + 1;
             }
             _ => return false,
         }

@@ -10,13 +10,13 @@ use futures::future::join_all;
 use raftlog_access::{CallerIdentity, Permission, audit_erasure};
 use raftlog_application::entry::SubmissionOperations;
 use raftlog_core::LeaderInfo;
-use raftlog_proto::v1::history_question::Wanted;
 use raftlog_proto::v1::{self, ErasureState, erasures_client::ErasuresClient, erasures_server::Erasures};
 use raftlog_proto::{error, reason};
 use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::history_requests::{ErasureProgressRequest, ErasureRangeRequest};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -187,11 +187,8 @@ impl ErasureService {
         let mut erasure = ErasureSelection::from_request(&request).map_err(|why| invalid(why.to_string()))?;
         preconditions::check_cluster(&*self.operations.core.status().await)?;
         let is_dry_run = request.dry_run;
-        let question = v1::HistoryQuestion {
-            wanted: Some(Wanted::ErasureRange(request)),
-            ..Default::default()
-        };
-        let mut response = self.history.own_part(question).await?.range.unwrap_or_default();
+        let request = ErasureRangeRequest { erasure: request };
+        let mut response = self.history.call_own_replicator(&request).await?;
         drop(slot);
         if !is_dry_run {
             erasure.through = response.through;
@@ -244,15 +241,14 @@ impl ErasureService {
         let status = self.operations.core.status().await;
         preconditions::check_level(&status)?;
         // No member is hurried before the index is known to be that of an erasure.
-        let own = v1::HistoryQuestion {
-            to_index: commit.0,
-            wanted: Some(Wanted::Erasure(v1::GetErasureRequest {
+        let own = ErasureProgressRequest {
+            erasure: v1::GetErasureRequest {
                 hurry: false,
                 ..request
-            })),
-            ..Default::default()
+            },
+            commit,
         };
-        let index = self.history.own_part(own).await?.through_index;
+        let index = self.history.call_own_replicator(&own).await?.index.0;
         if index == 0 && request.index > 0 {
             let message = format!(
                 "operation {} is no erasure: read the subject $erase to list them",
@@ -272,16 +268,19 @@ impl ErasureService {
     }
 
     async fn query_member(&self, member: &RaftMember, request: v1::GetErasureRequest) -> v1::MemberErasure {
-        let question = v1::HistoryQuestion {
-            wanted: Some(Wanted::Erasure(request)),
-            ..Default::default()
+        let request = ErasureProgressRequest {
+            erasure: request,
+            commit: OperationIndex(0),
         };
-        let answer = self.history.part_of(member, question).await;
-        answer.and_then(|part| part.erasure).unwrap_or_else(|| v1::MemberErasure {
-node: member.node,
-message: "its node or its replicator does not answer: start them, or remove the member and destroy its volume".to_owned(),
-..Default::default()
-})
+        if let Some(response) = self.history.call_member(member, &request).await {
+            return response.member;
+        }
+        let message = "its node or its replicator does not answer: start them, or remove the member and destroy its volume";
+        v1::MemberErasure {
+            node: member.node,
+            message: message.to_owned(),
+            ..Default::default()
+        }
     }
 }
 

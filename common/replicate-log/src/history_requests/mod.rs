@@ -1,0 +1,74 @@
+//! The six requests that a replicator serves from its committed history, for its own node or for another member.
+//!
+//! On the wire, all of them are a [`v1::HistoryQuestion`], and all responses are a [`v1::HistoryPart`]. Only this module knows which fields
+//! of those messages belong to which request.
+
+mod copy;
+mod erasure;
+mod search;
+#[cfg(test)]
+mod tests;
+
+use raftlog_proto::v1;
+use raftlog_proto::v1::history_question::Wanted;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+
+pub use copy::CopyOperationsRequest;
+pub use erasure::{ErasureProgressRequest, ErasureProgressResponse, ErasureRangeRequest};
+pub use search::{
+    CountMatchesRequest, CountMatchesResponse, FindTimeRequest, FindTimeResponse, ReadMatchesRequest,
+    ReadMatchesResponse, SelectedRange,
+};
+
+/// A request for history, with the type of its response and the encoding of both.
+pub trait HistoryRpc {
+    /// The response of a replicator that has the operations.
+    type Response;
+
+    /// Returns the request as a message. [`AnyHistoryRequest::decode`] reads it.
+    fn encode(&self) -> v1::HistoryQuestion;
+
+    /// Returns a response as a message.
+    fn encode_response(response: Self::Response) -> v1::HistoryPart;
+
+    /// Returns `None` unless the message is a possible response to this request.
+    fn decode_response(&self, part: v1::HistoryPart) -> Option<Self::Response>;
+}
+
+/// A received request.
+#[derive(Debug, Clone, PartialEq)]
+pub enum AnyHistoryRequest {
+    /// Reads the selected operations.
+    ReadMatches(ReadMatchesRequest),
+    /// Counts the selected operations.
+    CountMatches(CountMatchesRequest),
+    /// Finds the index of a time.
+    FindTime(FindTimeRequest),
+    /// Copies all operations.
+    CopyOperations(CopyOperationsRequest),
+    /// Finds the range of a new erasure.
+    ErasureRange(ErasureRangeRequest),
+    /// Reports the progress of an erasure.
+    ErasureProgress(ErasureProgressRequest),
+}
+
+impl AnyHistoryRequest {
+    /// Returns `None` if the message is none of the requests, or lacks the range or the selection that its request needs.
+    pub fn decode(message: v1::HistoryQuestion) -> Option<Self> {
+        let from = OperationIndex(message.from_index);
+        let to = OperationIndex(message.to_index);
+        let range = SelectedRange::decode(message.selection, from, to);
+        Some(match message.wanted? {
+            Wanted::OperationsBytes(bytes) => Self::ReadMatches(ReadMatchesRequest::decode(range?, bytes)),
+            Wanted::Count(_) => Self::CountMatches(CountMatchesRequest { range: range? }),
+            Wanted::SinceMicros(time) => Self::FindTime(FindTimeRequest {
+                time: UnixMicros(time),
+                to: range?.to,
+            }),
+            Wanted::Copy(_) => Self::CopyOperations(CopyOperationsRequest { from, to }),
+            Wanted::ErasureRange(erasure) => Self::ErasureRange(ErasureRangeRequest { erasure }),
+            Wanted::Erasure(erasure) => Self::ErasureProgress(ErasureProgressRequest { erasure, commit: to }),
+        })
+    }
+}

@@ -1,0 +1,144 @@
+use prost::Message as _;
+
+use super::*;
+use crate::CopiedOperations;
+use crate::selection::SubjectSelection;
+
+const FROM: OperationIndex = OperationIndex(2);
+const THROUGH: OperationIndex = OperationIndex(5);
+const TO: OperationIndex = OperationIndex(9);
+
+fn range() -> SelectedRange {
+    SelectedRange {
+        selection: SubjectSelection::Subject("a".into()),
+        from: FROM,
+        to: TO,
+    }
+}
+
+fn check_request<R: HistoryRpc + Clone>(request: &R, variant: fn(R) -> AnyHistoryRequest, wire: &[u8]) {
+    assert_eq!(request.encode().encode_to_vec(), wire);
+    let received = v1::HistoryQuestion::decode(wire).unwrap();
+    assert_eq!(
+        AnyHistoryRequest::decode(received),
+        Some(variant(request.clone()))
+    );
+}
+
+fn check_response<R: HistoryRpc>(request: &R, response: R::Response, wire: &[u8]) {
+    assert_eq!(R::encode_response(response).encode_to_vec(), wire);
+    let received = request.decode_response(v1::HistoryPart::decode(wire).unwrap());
+    assert_eq!(R::encode_response(received.unwrap()).encode_to_vec(), wire);
+}
+
+#[test]
+fn messages_keep_their_released_bytes() {
+    let read = ReadMatchesRequest {
+        range: range(),
+        bytes_max: 7,
+    };
+    check_request(
+        &read,
+        AnyHistoryRequest::ReadMatches,
+        b"\x08\x02\x10\x09\x22\x01a\x28\x07",
+    );
+    let response = ReadMatchesResponse {
+        operations: Vec::new(),
+        through: THROUGH,
+    };
+    check_response(&read, response, b"\x08\x05");
+
+    let count = CountMatchesRequest { range: range() };
+    check_request(
+        &count,
+        AnyHistoryRequest::CountMatches,
+        b"\x08\x02\x10\x09\x22\x01a\x30\x01",
+    );
+    let response = CountMatchesResponse {
+        count: 4,
+        through: THROUGH,
+    };
+    check_response(&count, response, b"\x08\x05\x18\x04");
+
+    let find = FindTimeRequest {
+        time: UnixMicros(7),
+        to: TO,
+    };
+    check_request(
+        &find,
+        AnyHistoryRequest::FindTime,
+        b"\x08\x01\x10\x09\x1a\x00\x38\x07",
+    );
+    check_response(&find, FindTimeResponse { last_before: THROUGH }, b"\x08\x05");
+
+    let copy = CopyOperationsRequest { from: FROM, to: TO };
+    check_request(
+        &copy,
+        AnyHistoryRequest::CopyOperations,
+        b"\x08\x02\x10\x09\x40\x01",
+    );
+    let response = CopiedOperations::from(v1::CopiedOperations {
+        last_index: 5,
+        ..Default::default()
+    });
+    check_response(&copy, response, b"\x08\x05\x22\x02\x10\x05");
+
+    let erase = ErasureRangeRequest {
+        erasure: v1::EraseRequest::default(),
+    };
+    check_request(&erase, AnyHistoryRequest::ErasureRange, b"\x4a\x00");
+    check_response(&erase, v1::EraseResponse::default(), b"\x2a\x00");
+
+    let progress = ErasureProgressRequest {
+        erasure: v1::GetErasureRequest::default(),
+        commit: TO,
+    };
+    check_request(&progress, AnyHistoryRequest::ErasureProgress, b"\x10\x09\x52\x00");
+    let response = ErasureProgressResponse {
+        index: THROUGH,
+        member: v1::MemberErasure::default(),
+    };
+    check_response(&progress, response, b"\x08\x05\x32\x00");
+}
+
+#[test]
+fn response_has_to_fit_its_request() {
+    let read = ReadMatchesRequest {
+        range: range(),
+        bytes_max: 7,
+    };
+    for (found, through, fits) in [
+        (vec![(2, "a"), (9, "a")], 9, true),
+        (vec![], 1, false),
+        (vec![], 10, false),
+        (vec![(1, "a")], 5, false),
+        (vec![(6, "a")], 5, false),
+        (vec![(3, "a"), (3, "a")], 5, false),
+        (vec![(3, "b")], 5, false),
+    ] {
+        let operations = found.iter().map(|&(index, subject)| v1::LoggedOperation {
+            index,
+            subject: subject.into(),
+            ..Default::default()
+        });
+        let response = ReadMatchesResponse {
+            operations: operations.collect(),
+            through: OperationIndex(through),
+        };
+        let part = ReadMatchesRequest::encode_response(response.clone());
+        assert_eq!(read.decode_response(part), fits.then_some(response));
+    }
+
+    let part = v1::HistoryPart {
+        through_index: 5,
+        count: 5,
+        ..Default::default()
+    };
+    let count = CountMatchesRequest { range: range() };
+    assert_eq!(count.decode_response(part.clone()), None);
+    let find = FindTimeRequest {
+        time: UnixMicros(7),
+        to: FROM,
+    };
+    assert_eq!(find.decode_response(part), None);
+}

@@ -1,0 +1,37 @@
+//! Selects operations by their subjects. A filter without subjects and prefixes selects every subject that does not begin with `$`.
+
+use std::sync::Arc;
+
+use raftlog_proto::v1::ConsumerFilter;
+
+/// The operations that a read is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SubjectSelection {
+    /// Operations that match the filter of a consumer.
+    Filter(Arc<ConsumerFilter>),
+    /// Operations with this subject, or without a subject if the string is empty.
+    Subject(Arc<str>),
+}
+
+impl SubjectSelection {
+    /// Whether an operation with this subject is selected.
+    pub fn matches(&self, subject: &str) -> bool {
+        match self {
+            Self::Subject(own) => **own == *subject,
+            Self::Filter(own) => matches(own, subject),
+        }
+    }
+}
+
+/// Whether the filter selects the operations with this subject.
+pub fn matches(filter: &ConsumerFilter, subject: &str) -> bool {
+    filter.subjects.iter().any(|own| own == subject) || covers_prefix(filter, subject)
+}
+
+/// Whether the filter selects every subject that begins with `prefix`.
+pub fn covers_prefix(filter: &ConsumerFilter, prefix: &str) -> bool {
+    if filter.subjects.is_empty() && filter.prefixes.is_empty() {
+        return !prefix.starts_with('$');
+    }
+    filter.prefixes.iter().any(|own| prefix.starts_with(own))
+}
