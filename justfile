@@ -24,6 +24,7 @@ lint:
 # Write the generated files again; needs Helm, Go, protoc and cargo-hakari
 generate:
     RAFT_GENERATE=1 cargo test -p raftlog-proto --test generated
+    RAFT_GENERATE=1 cargo test -p raftlog-http-api --lib openapi
     sdk/go/generate
     cargo run --bin raft-operator -- crd > target/crd.yaml && mv target/crd.yaml operator/crd.yaml
     RAFT_GENERATE=1 cargo test -p raft-operator --lib prunable

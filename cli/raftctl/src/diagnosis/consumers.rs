@@ -148,9 +148,9 @@ struct ConsumerHealthReport<'a> {
 impl<'a> ConsumerHealthReport<'a> {
     fn of(observed: &'a ObservedConsumer) -> Self {
         Self {
-            consumer: ConsumerJson(&observed.consumer),
+            consumer: ConsumerJson::of(&observed.consumer),
             has_workers: observed.has_workers(),
-            parked_queues: observed.parked.iter().map(QueueJson).collect(),
+            parked_queues: observed.parked.iter().map(QueueJson::of).collect(),
             problems: observed
                 .findings()
                 .iter()

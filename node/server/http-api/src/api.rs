@@ -5,13 +5,14 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::header::{
     ALLOW, CACHE_CONTROL, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use axum::response::Response;
-use axum::routing::{MethodRouter, get, post};
+use axum::routing::{MethodRouter, on};
 use raftlog_access::AccessGuard;
 use raftlog_net::listener::{CallerConnection, ConnectionSecurity};
 use raftlog_proto::reason;
@@ -19,23 +20,18 @@ use tower::ServiceExt as _;
 
 use crate::backend::HttpApiBackend;
 use crate::metrics::{HttpApiMetrics, HttpStatusLabel};
-use crate::parameters::QueryParameters;
+use crate::model::endpoints;
+use crate::model::route::ApiRoute;
 use crate::problem::{HttpProblem, HttpRequestKind};
 use crate::settings::HttpApiConfig;
 use crate::shared::HttpApiState;
 use crate::{consumers, cors, erasures, json, query, read, submit};
 
-const OPERATIONS: &str = "/v1/operations";
-const SUBMISSIONS: &str = "/v1/submissions";
-const CLOUD_EVENTS: &str = "/v1/cloudevents";
-const SUBJECTS: &str = "/v1/subjects";
-const GET_STATUS: &str = "/raftlog.v1.Operations/GetStatus";
-
 /// The API rejects this header. When its timeout has passed, the gRPC server responds to any HTTP/2 request with an empty 200, which looks
 /// like success.
 pub(crate) static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
-const OPENAPI: &str = include_str!("openapi.json");
+pub(crate) const OPENAPI: &str = include_str!("openapi.json");
 const INDEX: &str = "\
 This is a node of the Raft Log Replicator. This port serves gRPC, and these requests:
 
@@ -91,11 +87,7 @@ impl HttpApi {
 
     /// Handles a request, which has its [`CallerConnection`] in its extensions.
     pub(crate) async fn handle(self, request: Request) -> Response {
-        let asked = match (request.method(), request.uri().path()) {
-            (&Method::POST, OPERATIONS | SUBMISSIONS | CLOUD_EVENTS) => HttpRequestKind::Submission,
-            (&Method::GET, OPERATIONS) => read::request_kind(request.uri(), request.headers()),
-            _ => HttpRequestKind::Other,
-        };
+        let asked = request_kind(&request);
         let is_head = request.method() == Method::HEAD;
         let (origin, routed) = match self.settings().check_origin(request.headers()) {
             Ok(origin) => {
@@ -159,12 +151,27 @@ impl HttpApi {
         if [Method::POST, Method::PUT, Method::DELETE].contains(request.method()) {
             reject_preconditions(request.headers())?;
             // The most frequent request bypasses the router, which saves time.
-            if request.method() == Method::POST && request.uri().path() == OPERATIONS {
+            if endpoints::APPEND_OPERATION.route.matches(&request) {
                 return submit::operation(State(Arc::clone(&self.0.shared)), request).await;
             }
         }
         let Ok(response) = self.0.router.clone().oneshot(request).await;
         Ok(response)
+    }
+}
+
+fn request_kind(request: &Request) -> HttpRequestKind {
+    let submissions = [
+        &endpoints::APPEND_OPERATION.route,
+        &endpoints::APPEND_SUBMISSION.route,
+        &endpoints::APPEND_CLOUD_EVENT.route,
+    ];
+    if submissions.iter().any(|route| route.matches(request)) {
+        HttpRequestKind::Submission
+    } else if endpoints::READ_OPERATIONS.route.matches(request) {
+        read::request_kind(request.uri(), request.headers())
+    } else {
+        HttpRequestKind::Other
     }
 }
 
@@ -178,30 +185,50 @@ fn reject_preconditions(headers: &HeaderMap) -> Result<(), HttpProblem> {
     })
 }
 
-/// All paths but those of consumers.
-fn routes() -> Vec<(&'static str, MethodRouter<Arc<HttpApiState>>)> {
+type RouteWithHandler = (&'static ApiRoute, MethodRouter<Arc<HttpApiState>>);
+
+fn bind<T: 'static>(
+    route: &'static ApiRoute,
+    handler: impl Handler<T, Arc<HttpApiState>>,
+) -> RouteWithHandler {
+    (route, on(route.method_filter(), handler))
+}
+
+fn routes() -> Vec<RouteWithHandler> {
     let groups = read::WatchGroupRegistry::new();
     let operations = move |shared, request| read::operations(shared, groups, request);
-    vec![
-        (OPERATIONS, get(operations).post(submit::operation)),
-        ("/v1/operations/{index}", get(read::operation)),
-        (SUBMISSIONS, post(submit::submission)),
-        (CLOUD_EVENTS, post(submit::cloud_event)),
-        (SUBJECTS, get(read::subjects::list)),
-        ("/v1/query", post(query::query)),
-        (erasures::ERASURES_PATH, post(erasures::erase)),
-        (erasures::ERASURE_PATH, get(erasures::progress)),
-        ("/v1/status", get(describe)),
-        ("/openapi.json", get(describe)),
-        ("/", get(describe)),
-    ]
+    let mut routes = vec![
+        bind(&endpoints::READ_OPERATIONS.route, operations),
+        bind(&endpoints::APPEND_OPERATION.route, submit::operation),
+        bind(&endpoints::READ_OPERATION.route, read::operation),
+        bind(&endpoints::APPEND_SUBMISSION.route, submit::submission),
+        bind(&endpoints::APPEND_CLOUD_EVENT.route, submit::cloud_event),
+        bind(&endpoints::LIST_SUBJECTS.route, read::subjects::list),
+        bind(&endpoints::QUERY.route, query::query),
+        bind(&endpoints::ERASE_OPERATIONS.route, erasures::erase),
+        bind(&endpoints::GET_ERASURE.route, erasures::progress),
+    ];
+    for route in [
+        &endpoints::GET_STATUS.route,
+        &endpoints::GET_OPEN_API.route,
+        &endpoints::LIST_REQUESTS.route,
+    ] {
+        routes.push(bind(route, move |shared, request| {
+            describe(shared, route, request)
+        }));
+    }
+    for (route, parse) in consumers::ROUTES {
+        let handler = move |shared, request| consumers::handle_request(shared, route, parse, request);
+        routes.push(bind(route, handler));
+    }
+    routes
 }
 
 fn router(shared: Arc<HttpApiState>) -> Router {
     let routes = routes().into_iter();
     routes
-        .fold(consumers::router(), |router, (path, methods)| {
-            router.route(path, methods)
+        .fold(Router::new(), |router, (route, handler)| {
+            router.route(route.path, handler)
         })
         .method_not_allowed_fallback(async || {
             let detail = "this path does not take this method: GET / lists the requests";
@@ -215,10 +242,14 @@ fn router(shared: Arc<HttpApiState>) -> Router {
 }
 
 /// Handles the requests that need no permission: the index, the OpenAPI document and the status.
-async fn describe(State(shared): State<Arc<HttpApiState>>, request: Parts) -> Result<Response, HttpProblem> {
-    let pass = shared.admit(GET_STATUS, &request).await?;
-    QueryParameters::of(&request.uri, &[])?;
-    Ok(match request.uri.path() {
+async fn describe(
+    State(shared): State<Arc<HttpApiState>>,
+    route: &ApiRoute,
+    request: Parts,
+) -> Result<Response, HttpProblem> {
+    let pass = shared.admit(route.rpc, &request).await?;
+    route.query(&request.uri)?;
+    Ok(match route.path {
         "/" => json::typed("text/plain; charset=utf-8", INDEX),
         "/openapi.json" => json::typed("application/json", OPENAPI),
         _ => json::response(StatusCode::OK, &shared.backend.status(pass.identity())),
@@ -233,63 +264,30 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn every_route_has_a_row_for_limited_clients() {
-        let rows = raftlog_access::TABLE.iter().flat_map(|row| row.routes);
-        let rows: BTreeSet<&str> = rows.copied().collect();
-        let paths: BTreeSet<&str> = rows.iter().filter_map(|row| row.split(' ').nth(1)).collect();
-        let served = routes().into_iter().map(|(path, _)| path);
-        let served = served.chain(consumers::ROUTES.iter().map(|route| route.path));
-        assert_eq!(served.collect::<BTreeSet<_>>(), paths);
-        // The router does not expose its methods.
-        let document: Value = serde_json::from_str(OPENAPI).unwrap();
-        for (path, methods) in document["paths"].as_object().unwrap() {
-            for method in methods
-                .as_object()
-                .unwrap()
-                .keys()
-                .filter(|key| *key != "parameters")
-            {
-                let route = format!("{} {path}", method.to_uppercase());
-                assert!(
-                    rows.contains(&*route),
-                    "decide what a limited client gets from {route}"
-                );
-            }
-        }
+    fn served() -> BTreeSet<String> {
+        routes()
+            .iter()
+            .map(|(route, _)| format!("{} {}", route.method, route.path))
+            .collect()
     }
 
     #[test]
-    fn document_has_the_parameters_of_each_request() {
+    fn every_route_has_a_row_for_limited_clients() {
+        let rows = raftlog_access::TABLE.iter().flat_map(|row| row.routes);
+        assert_eq!(served(), rows.map(ToString::to_string).collect());
+    }
+
+    #[test]
+    fn document_has_every_route() {
         let document: Value = serde_json::from_str(OPENAPI).unwrap();
-        assert_eq!(document["openapi"], "3.1.0");
-        let of_consumers = consumers::ROUTES
+        let documented = document["paths"]
+            .as_object()
+            .unwrap()
             .iter()
-            .map(|route| (route.path, route.method.as_str(), route.parameters));
-        for (path, method, known) in of_consumers.chain([
-            (OPERATIONS, "post", submit::OPERATION_PARAMETERS),
-            (SUBMISSIONS, "post", submit::SUBMISSION_PARAMETERS),
-            (CLOUD_EVENTS, "post", submit::SUBMISSION_PARAMETERS),
-            (SUBJECTS, "get", read::subjects::PARAMETERS),
-            (OPERATIONS, "get", read::PARAMETERS),
-            ("/v1/operations/{index}", "get", read::SINGLE_PARAMETERS),
-            ("/v1/query", "post", query::PARAMETERS),
-            (erasures::ERASURES_PATH, "post", erasures::ERASE_PARAMETERS),
-            (erasures::ERASURE_PATH, "get", erasures::PROGRESS_PARAMETERS),
-        ]) {
-            let listed = document["paths"][path][method.to_lowercase()]["parameters"]
-                .as_array()
-                .unwrap();
-            let listed = listed.iter().map(|parameter| match parameter["$ref"].as_str() {
-                Some(reference) => document.pointer(&reference[1..]).unwrap(),
-                None => parameter,
+            .flat_map(|(path, methods)| {
+                let methods = methods.as_object().unwrap().keys();
+                methods.map(move |method| format!("{} {path}", method.to_uppercase()))
             });
-            let names = listed
-                .filter(|it| it["in"] == "query")
-                .map(|it| it["name"].as_str().unwrap());
-            let mut known = known.to_vec();
-            known.retain(|name| ![submit::KEEP_CONTENT_TYPE, submit::KEEP_TRACE_CONTEXT].contains(name));
-            assert_eq!(names.collect::<Vec<_>>(), known, "{method} {path}");
-        }
+        assert_eq!(served(), documented.collect());
     }
 }

@@ -9,58 +9,42 @@ use axum::response::Response;
 use bytes::Bytes;
 use raftlog_access::AccessPermit;
 use raftlog_proto::v1::{self, ErasureState};
-use raftlog_proto::{ERASURE_ENTRIES_MAX, OPERATION_BYTES_MAX};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::backend::HttpCaller;
+use crate::body;
 use crate::json::UserTimestamp;
-use crate::parameters::{self, QueryParameters, invalid_parameter};
+use crate::model::endpoints::{ERASE_OPERATIONS, GET_ERASURE};
+use crate::model::erasures::{CommittedErasureJson, ErasureProgressJson, MemberErasureJson};
+use crate::model::parameters;
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
-use crate::strict::{self, BoundedJsonArray};
-use crate::{body, json};
-
-pub(crate) const ERASURES_PATH: &str = "/v1/erasures";
-pub(crate) const ERASURE_PATH: &str = "/v1/erasures/{index}";
-pub(crate) const ERASE_PARAMETERS: &[&str] = &["timeout"];
-pub(crate) const PROGRESS_PARAMETERS: &[&str] = &["hurry", "timeout"];
-
-/// A misspelled field must not widen an erasure, so unknown fields are rejected.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct EraseRequestBody {
-    subjects: Option<BoundedJsonArray<String, ERASURE_ENTRIES_MAX>>,
-    prefixes: Option<BoundedJsonArray<String, ERASURE_ENTRIES_MAX>>,
-    indexes: Option<BoundedJsonArray<u64, ERASURE_ENTRIES_MAX>>,
-    before: Option<String>,
-    through: u64,
-}
 
 pub(crate) async fn erase(
     State(shared): State<Arc<HttpApiState>>,
     request: Request,
 ) -> Result<Response, HttpProblem> {
     let (request, body) = request.into_parts();
-    let pass = shared.admit("/raftlog.v1.Erasures/Erase", &request).await?;
-    let timeout = QueryParameters::of(&request.uri, ERASE_PARAMETERS)?.timeout()?;
+    let route = &ERASE_OPERATIONS.route;
+    let pass = shared.admit(route.rpc, &request).await?;
+    let timeout = parameters::TIMEOUT.get(&route.query(&request.uri)?)?;
     let erasing = async {
-        let body = body::receive(&request.headers, body, OPERATION_BYTES_MAX, &shared.body_budget).await?;
+        let body = body::receive(&request.headers, body, route.body_max, &shared.body_budget).await?;
         let erased = shared
             .backend
-            .erase(client(&pass, &request, ERASURES_PATH), parse(body)?, timeout)
+            .erase(client(&pass, &request, route.path), parse(body)?, timeout)
             .await;
         erased.map_err(|status| HttpProblem::from(status).of_change())
     };
     let erased = pass.while_valid(erasing).await??;
-    Ok(json::response(
-        StatusCode::OK,
-        &json!({"index": erased.index, "matched": erased.first_index > 0}),
-    ))
+    let response = CommittedErasureJson {
+        index: erased.index,
+        matched: erased.first_index > 0,
+    };
+    Ok(ERASE_OPERATIONS.response(StatusCode::OK, &response))
 }
 
 fn parse(body: Bytes) -> Result<v1::EraseRequest, HttpProblem> {
-    let selection: EraseRequestBody = strict::parse(
+    let selection = ERASE_OPERATIONS.parse_body(
         body,
         r#"an erasure such as {"subjects": ["customers/7"], "through": 42}"#,
     )?;
@@ -82,37 +66,40 @@ pub(crate) async fn progress(
     State(shared): State<Arc<HttpApiState>>,
     request: Parts,
 ) -> Result<Response, HttpProblem> {
-    let pass = shared.admit("/raftlog.v1.Erasures/GetErasure", &request).await?;
-    let given = QueryParameters::of(&request.uri, PROGRESS_PARAMETERS)?;
-    let index = request
-        .uri
-        .path()
-        .rsplit('/')
-        .next()
-        .and_then(parameters::number)
-        .filter(|index| *index > 0);
+    let route = &GET_ERASURE.route;
+    let pass = shared.admit(route.rpc, &request).await?;
+    let query = route.query(&request.uri)?;
     let asked = v1::GetErasureRequest {
-        index: index.ok_or_else(|| invalid_parameter("INDEX", "the index of an erasure"))?,
-        hurry: given.flag("hurry")?,
+        index: parameters::INDEX.get(&request.uri, "the index of an erasure")?,
+        hurry: parameters::HURRY.get(&query)?,
     };
+    let timeout = parameters::TIMEOUT.get(&query)?;
     let progress = shared
         .backend
-        .erasure(client(&pass, &request, ERASURE_PATH), asked, given.timeout()?)
+        .erasure(client(&pass, &request, route.path), asked, timeout)
         .await?;
-    let members: Vec<_> = progress.members.iter().map(member_erasure).collect();
-    let not_checked = ["removed members", "archive", "backups", "copies of readers"];
-    let response = json!({"index": progress.index, "done": progress.done, "members": members, "not_checked": not_checked});
-    Ok(json::response(StatusCode::OK, &response))
+    let response = ErasureProgressJson {
+        done: progress.done,
+        index: progress.index,
+        members: progress.members.iter().map(member_erasure).collect(),
+        not_checked: &["removed members", "archive", "backups", "copies of readers"],
+    };
+    Ok(GET_ERASURE.response(StatusCode::OK, &response))
 }
 
-fn member_erasure(member: &v1::MemberErasure) -> Value {
+fn member_erasure(member: &v1::MemberErasure) -> MemberErasureJson<'_> {
     let state = match member.state() {
         ErasureState::Unspecified => "unknown",
         ErasureState::Pending => "pending",
         ErasureState::Blocked => "blocked",
         ErasureState::Done => "done",
     };
-    json!({"node": member.node, "state": state, "erased_through": member.erased_through, "message": member.message})
+    MemberErasureJson {
+        erased_through: member.erased_through,
+        message: &member.message,
+        node: member.node,
+        state,
+    }
 }
 
 fn client<'a>(pass: &'a AccessPermit, request: &'a Parts, route: &'a str) -> HttpCaller<'a> {

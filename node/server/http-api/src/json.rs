@@ -1,4 +1,4 @@
-//! How operations, bytes and times appear in JSON.
+//! Writes JSON: bytes, times, lines and responses.
 
 use std::io;
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,8 +9,6 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
-use raftlog_proto::v1::LoggedOperation;
-use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::ser::Formatter;
 
@@ -18,6 +16,9 @@ use serde_json::ser::Formatter;
 const MICROS_MAX: u64 = 253_402_300_799_999_999;
 
 const NANOS_PER_MICRO: u16 = 1_000;
+
+/// Most responses without operations fit into a buffer of this size.
+const SHORT_RESPONSE_BYTES: usize = 128;
 
 /// Unix time in microseconds. It appears as RFC 3339 with six decimals, and 0 as null.
 pub(crate) struct TimestampJson(pub(crate) u64);
@@ -64,7 +65,7 @@ impl UserTimestamp {
     }
 }
 
-struct Base64Json<'a>(&'a [u8]);
+pub(crate) struct Base64Json<'a>(&'a [u8]);
 
 impl Serialize for Base64Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -72,37 +73,12 @@ impl Serialize for Base64Json<'_> {
     }
 }
 
-/// Adds bytes to an object: as the member `text` if they are UTF-8, and otherwise as the member `base64`.
-pub(crate) fn add_bytes<M: SerializeMap>(
-    object: &mut M,
-    [text, base64]: [&str; 2],
-    bytes: &[u8],
-) -> Result<(), M::Error> {
+/// The two fields for bytes, of which one is set: the text if they are UTF-8, and otherwise Base64.
+pub(crate) fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<Base64Json<'_>>) {
     match str::from_utf8(bytes) {
-        Ok(valid) => object.serialize_entry(text, valid),
-        Err(_) => object.serialize_entry(base64, &Base64Json(bytes)),
+        Ok(text) => (Some(text), None),
+        Err(_) => (None, Some(Base64Json(bytes))),
     }
-}
-
-/// Adds the members of an operation to an object.
-pub(crate) fn add_operation<M: SerializeMap>(
-    object: &mut M,
-    operation: &LoggedOperation,
-) -> Result<(), M::Error> {
-    object.serialize_entry("index", &operation.index)?;
-    object.serialize_entry("term", &operation.term)?;
-    object.serialize_entry("time", &TimestampJson(operation.time_micros))?;
-    object.serialize_entry("subject", &operation.subject)?;
-    object.serialize_entry("headers", &operation.headers)?;
-    object.serialize_entry("submitter", &operation.submitter)?;
-    add_bytes(object, ["data", "data_base64"], &operation.data)?;
-    if operation.erased {
-        object.serialize_entry("erased", &true)?;
-    }
-    if operation.submission_continues {
-        object.serialize_entry("submission_continues", &true)?;
-    }
-    Ok(())
 }
 
 /// Compact JSON that also escapes the characters that terminals interpret, and at which Python's `splitlines` ends a line.
@@ -129,8 +105,25 @@ pub(crate) fn write_line(text: &mut Vec<u8>, value: &impl Serialize) {
     text.push(b'\n');
 }
 
+/// The text around the elements of a page, which are written one by one.
+pub(crate) struct JsonPageEnvelope {
+    pub(crate) start: Vec<u8>,
+    pub(crate) end: Vec<u8>,
+}
+
+impl JsonPageEnvelope {
+    /// The first field of the page must be its list, without elements.
+    pub(crate) fn of(page: &impl Serialize) -> Self {
+        let mut start = Vec::with_capacity(SHORT_RESPONSE_BYTES);
+        write_line(&mut start, page);
+        let list_end = start.iter().position(|byte| *byte == b']');
+        let end = start.split_off(list_end.expect("a page has a list"));
+        Self { start, end }
+    }
+}
+
 pub(crate) fn response(status: StatusCode, value: &impl Serialize) -> Response {
-    let mut text = Vec::with_capacity(128);
+    let mut text = Vec::with_capacity(SHORT_RESPONSE_BYTES);
     write_line(&mut text, value);
     let mut response = typed("application/json", text);
     *response.status_mut() = status;

@@ -3,6 +3,7 @@
 //!
 //! - `port` serves the connections of HTTP/1, and `layer` takes requests from the gRPC server, which has those of HTTP/2.
 //!   `http2` guards their bodies.
+//! - `model` declares the endpoints with their parameters and bodies. `openapi` generates `openapi.json` from it.
 //! - `api` has the steps of every request, and the routes. `cors` rejects web pages that the `settings` do not list.
 //! - `submit`, `read`, `query` and `consumers` are the requests. They share `parameters`, `body`, `strict`, `events`, `json` and
 //!   `problem`, and their `shared` state has the budgets that bound the memory of slow clients.
@@ -20,6 +21,9 @@ mod http2;
 mod json;
 mod layer;
 mod metrics;
+mod model;
+#[cfg(test)]
+mod openapi;
 mod parameters;
 mod port;
 mod problem;
@@ -32,9 +36,10 @@ mod submit;
 
 pub use api::HttpApi;
 pub use backend::{HttpApiBackend, HttpCaller, ReplicatorReadBackend};
-pub use consumers::{ConsumerJson, QueueJson, SubjectProgressJson};
 pub use json::UserTimestamp;
 pub use layer::{HttpApiLayer, HttpGrpcDispatcher};
 pub use metrics::HttpApiMetrics;
+pub use model::consumer_responses::{ConsumerJson, QueueJson, SubjectProgressJson};
+pub use model::status::{KnownLeaderJson, NodeStatusJson};
 pub use settings::{HostName, HttpApiConfig, WebOrigin};
 pub use submit::{CloudEventError, cloud_event_operation};

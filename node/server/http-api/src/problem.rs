@@ -10,10 +10,14 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+use crate::model::problem::{AppendCertainty, ProblemJson};
 use crate::{events, json};
 
 /// A problem repeats at most this many characters that a client has sent.
 const QUOTED_MAX: usize = 160;
+/// Responses with these statuses have the header `Retry-After`.
+pub(crate) const TEMPORARY_STATUSES: [StatusCode; 2] =
+    [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
 
 /// Why a request has failed.
 #[derive(Debug, Clone)]
@@ -105,28 +109,38 @@ impl HttpProblem {
     }
 
     fn is_temporary(&self) -> bool {
-        [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&self.status)
+        TEMPORARY_STATUSES.contains(&self.status)
     }
 
+    /// The body, with its members sorted by name.
     fn document(&self, asked: &HttpRequestKind) -> Value {
         let status = self.status_for(asked);
         let metadata = self.metadata.iter().map(|(name, value)| {
             let index = value.parse::<u64>().ok().filter(|_| name.ends_with("index"));
-            (name, index.map_or_else(|| json!(value), Value::from))
+            (name.as_str(), index.map_or_else(|| json!(value), Value::from))
         });
-        let mut document: Value = metadata.collect();
-        document["type"] = json!("about:blank");
-        document["title"] = json!(status.canonical_reason());
-        document["status"] = json!(status.as_u16());
-        document["reason"] = json!(self.reason);
-        document["detail"] = json!(self.detail);
-        if *asked == HttpRequestKind::Submission {
-            document["appended"] = json!(if self.is_uncertain { "unknown" } else { "no" });
-            if self.is_uncertain {
-                document["detail"] = json!(format!("{} (over HTTP: the same Idempotency-Key)", self.detail));
+        let mut metadata: BTreeMap<_, _> = metadata.collect();
+        let mut detail = self.detail.clone();
+        let appended = match asked {
+            HttpRequestKind::Submission if self.is_uncertain => {
+                detail.push_str(" (over HTTP: the same Idempotency-Key)");
+                Some(AppendCertainty::Unknown)
             }
-        }
-        document
+            HttpRequestKind::Submission => Some(AppendCertainty::No),
+            HttpRequestKind::EventStream { .. } | HttpRequestKind::Other => None,
+        };
+        json!(ProblemJson {
+            r#type: "about:blank",
+            title: status.canonical_reason().unwrap_or_default(),
+            status: status.as_u16(),
+            detail,
+            reason: &self.reason,
+            appended,
+            subject: metadata.remove("subject"),
+            index: metadata.remove("index"),
+            first_index: metadata.remove("first_index"),
+            other_metadata: metadata,
+        })
     }
 
     /// The end of an event stream. A browser reconnects after it, and stops if it then gets another status than 200. Both events have a

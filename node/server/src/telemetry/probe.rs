@@ -25,6 +25,7 @@ use prometheus_client::registry::Registry;
 use raftlog_access::status::{HIDDEN, hide_hashes};
 use raftlog_access::{AccessGuard, CallerIdentity};
 use raftlog_health::history::HistoryStatusJson;
+use raftlog_http_api::{KnownLeaderJson, NodeStatusJson};
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
@@ -139,12 +140,10 @@ fn to_json(status: &NodeCoreStatus, space: VolumeSpace, replicator: &str, ready:
             "leaves": voter.leaves,
         })
     });
-    let leader = status.leader.as_ref().map(|leader| {
-        json!({
-            "node": leader.node,
-            "member_id": leader.member_id.to_string(),
-            "client_address": leader.client_address,
-        })
+    let leader = status.leader.as_ref().map(|leader| KnownLeaderJson {
+        node: leader.node,
+        client_address: &leader.client_address,
+        details: json!({"member_id": leader.member_id.to_string()}),
     });
     let snapshot_failure = status.snapshot_failure.as_ref().map(|failure| {
         json!({
@@ -153,14 +152,9 @@ fn to_json(status: &NodeCoreStatus, space: VolumeSpace, replicator: &str, ready:
         })
     });
     let mut value = json!({
-        "node": status.node,
         "member_id": status.member_id.to_string(),
         "cluster_id": status.cluster_id.map(|id| id.to_string()),
-        "role": status.role.to_string(),
-        "term": status.term,
-        "leader": leader,
         "elected_by": status.elected_by.map(|by| by.to_string()),
-        "commit_index": status.commit_index,
         "last_index": status.last_index,
         "persisted_index": status.persisted_index,
         "commit_log_index": status.commit_log_index,
@@ -181,8 +175,6 @@ fn to_json(status: &NodeCoreStatus, space: VolumeSpace, replicator: &str, ready:
             "retain_all": status.replicator.retain_all,
             "feature_level_max": status.replicator.feature_level.map(FeatureLevel::get),
         },
-        "ready": ready.is_ok,
-        "reason": ready.why,
         "first_index": status.retention.first_index,
         "snapshot_index": status.retention.snapshot_index,
         "snapshot_bytes": status.retention.snapshot_bytes,
@@ -195,10 +187,8 @@ fn to_json(status: &NodeCoreStatus, space: VolumeSpace, replicator: &str, ready:
         "disk_stalled": status.disks.stalled,
         "disk_bytes": space.bytes,
         "disk_free_bytes": space.free_bytes,
-        "feature_level": status.feature_level.map(FeatureLevel::get),
         "feature_level_min": status.supports.min().get(),
         "feature_level_max": status.supports.max().get(),
-        "version": raftlog_version::VERSION,
         "git_commit": raftlog_version::COMMIT,
     });
     value["feature_level_wait"] = status.feature_level_blocker.map(wait_to_json).into();
@@ -209,6 +199,20 @@ fn to_json(status: &NodeCoreStatus, space: VolumeSpace, replicator: &str, ready:
     value["history"] = json!(wire::history_to_wire(status).map(HistoryStatusJson::from));
     value["retain_all"] = status.retention.retain_all.into();
     value["unverified_bytes"] = status.retention.unverified_bytes.into();
+    let documented = json!(NodeStatusJson {
+        node: status.node,
+        role: status.role.to_string(),
+        term: status.term.0,
+        leader,
+        commit_index: status.commit_index.0,
+        ready: ready.is_ok,
+        reason: &ready.why,
+        feature_level: status.feature_level.map(FeatureLevel::get),
+        version: raftlog_version::VERSION,
+    });
+    if let (Value::Object(all), Value::Object(documented)) = (&mut value, documented) {
+        all.extend(documented);
+    }
     value
 }
 

@@ -42,7 +42,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ConsumerArgs) -> Re
                 ..ListQueuesRequest::default()
             };
             let all = queues::list(&client, request).await?;
-            let json: Vec<_> = all.iter().map(QueueJson).collect();
+            let json: Vec<_> = all.iter().map(QueueJson::of).collect();
             let indexes: Vec<String> = all.iter().map(|queue| queue.index.to_string()).collect();
             let none = match (state, failing) {
                 (None, false) => "No queue is open",
@@ -135,7 +135,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ConsumerArgs) -> Re
 async fn list(client: &Client, format: OutputFormat) -> Result<(), CliError> {
     let all = client.list_consumers().await?;
     let all: Vec<_> = all.into_iter().map(consumers::observed).collect();
-    let json: Vec<_> = all.iter().map(|it| ConsumerJson(&it.consumer)).collect();
+    let json: Vec<_> = all.iter().map(|it| ConsumerJson::of(&it.consumer)).collect();
     let names: Vec<_> = all.iter().map(|it| it.consumer.name.clone()).collect();
     let none =
         "There is no consumer that you may view; `raftctl consumer add NAME --start first` creates one";
@@ -176,7 +176,9 @@ fn print_consumer(
     consumer: &Consumer,
     table: impl FnOnce() -> String,
 ) -> Result<(), CliError> {
-    BufferedStdout::stdout().result(format, &ConsumerJson(consumer), table, || consumer.name.clone())
+    BufferedStdout::stdout().result(format, &ConsumerJson::of(consumer), table, || {
+        consumer.name.clone()
+    })
 }
 
 fn print_count(format: OutputFormat, queues: u32, line: String) -> Result<(), CliError> {

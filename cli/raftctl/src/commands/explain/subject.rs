@@ -83,7 +83,7 @@ pub(super) async fn run(
     notes.extend(view.note());
     let consumers = view.checked().map(|all| {
         let reports = all.iter().map(|observed| SubjectConsumerReport {
-            consumer: ConsumerJson(&observed.consumer),
+            consumer: ConsumerJson::of(&observed.consumer),
             progress: SubjectProgressReport::of(observed, subject),
         });
         reports.collect()
@@ -155,7 +155,7 @@ impl SubjectExplanation<'_> {
     /// The name and the state of each consumer.
     fn raw(&self) -> String {
         let line = |report: &SubjectConsumerReport<'_>| {
-            format!("{} {}\n", report.consumer.0.name, report.progress.state)
+            format!("{} {}\n", report.consumer.name, report.progress.state)
         };
         self.reports().iter().map(line).collect()
     }
@@ -163,7 +163,7 @@ impl SubjectExplanation<'_> {
     fn problem(&self) -> Option<String> {
         let of_consumer = self.reports().iter().find_map(|report| {
             let cause = report.progress.problem()?;
-            let name = &report.consumer.0.name;
+            let name = report.consumer.name;
             Some(format!("consumer {name} holds the subject up: {}", cause.next))
         });
         let finding = self.findings.first();
@@ -201,7 +201,7 @@ impl SubjectConsumerReport<'_> {
             error,
             causes,
         } = &self.progress;
-        let mut lines = vec![format!("Consumer {}: {state}. {summary}.", self.consumer.0.name)];
+        let mut lines = vec![format!("Consumer {}: {state}. {summary}.", self.consumer.name)];
         if !error.is_empty() {
             lines.push(format!("Error: {}", printable(error.as_bytes())));
         }

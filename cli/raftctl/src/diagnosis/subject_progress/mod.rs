@@ -32,7 +32,7 @@ impl SubjectProgressReport {
     pub(crate) fn of(observed: &ObservedConsumer, subject: &str) -> Self {
         let queue = observed.consumer.queue.clone().unwrap_or_default();
         Self {
-            state: SubjectProgressJson(&queue).state_name(),
+            state: SubjectProgressJson::of(&queue).state,
             summary: summary(&queue),
             causes: causes::find(observed, &queue, subject),
             error: queue.error,

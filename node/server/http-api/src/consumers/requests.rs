@@ -6,44 +6,25 @@ use raftlog_proto::v1;
 use raftlog_proto::v1::consumer_call::Request as Call;
 use serde::Deserialize;
 
-use super::filter::{self, FilterList};
-use super::values::{ConsumerStartJson, DURATION, DurationJson};
-use crate::parameters::{QueryParameters, invalid_parameter};
+use crate::model::consumer_requests::{
+    AckRequestBody, DropRequestBody, LEASE_ACTIONS, ORDERS, PullRequestBody, RedeliverRequestBody,
+    ResetRequestBody, RetryRequestBody,
+};
+use crate::model::consumer_values::ConsumerStartJson;
+use crate::model::{endpoints, filter, parameters};
+use crate::parameters::QueryParameters;
+use crate::parameters::typed::NamedChoices;
 use crate::problem::HttpProblem;
 use crate::strict::{self, BoundedJsonArray, StrictJsonObject};
 
-const WORKER_HEADER: &str = "raftlog-worker";
-const ACKS_MAX: usize = 4_096;
-/// Maximum number of subjects or indexes in a command.
-const SELECTED_MAX: usize = 10_000;
 /// Maximum size of the response to a pull, so that it has at most 4 MiB in JSON. There a byte takes up to six, and 64 bytes are left as a
 /// margin.
 const PULLED_BYTES_MAX: u32 = (4 << 20) / 6 - 64;
 
 type ParsedConsumerCall = Result<Call, HttpProblem>;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DeclareConsumerBody {
-    name: Option<String>,
-    #[serde(default)]
-    subjects: FilterList,
-    #[serde(default)]
-    prefixes: FilterList,
-    order: Option<String>,
-    start: Option<ConsumerStartJson>,
-    lease_timeout: Option<DurationJson>,
-    backoff_min: Option<DurationJson>,
-    backoff_max: Option<DurationJson>,
-    max_attempts: Option<u32>,
-    attempt_timeout: Option<DurationJson>,
-    delay: Option<DurationJson>,
-    owner: Option<String>,
-    update: Option<bool>,
-}
-
-pub(super) fn declare(name: String, parameters: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
-    let given: DeclareConsumerBody = strict::parse(
+pub(super) fn declare(name: String, query: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+    let given = endpoints::DECLARE_CONSUMER.parse_body(
         body,
         r#"settings such as {"prefixes": ["orders/"], "start": "first"}"#,
     )?;
@@ -54,9 +35,7 @@ pub(super) fn declare(name: String, parameters: &QueryParameters<'_>, body: Byte
     }
     let order = match given.order.as_deref() {
         None => v1::ConsumerOrder::Unspecified,
-        Some("subject") => v1::ConsumerOrder::Subject,
-        Some("log") => v1::ConsumerOrder::Log,
-        Some(_) => return Err(HttpProblem::invalid("order is subject or log")),
+        Some(name) => choice("order", &ORDERS, name)?,
     };
     let settings = v1::ConsumerSettings {
         filter: filter::of(given.subjects, given.prefixes)?,
@@ -73,39 +52,27 @@ pub(super) fn declare(name: String, parameters: &QueryParameters<'_>, body: Byte
     Ok(Call::Declare(v1::DeclareConsumerRequest {
         name,
         settings: Some(settings),
-        update: parameters.flag("update")? || given.update == Some(true),
+        update: parameters::UPDATE.get(query)? || given.update == Some(true),
         worker: String::new(),
     }))
 }
 
-pub(super) fn pull(name: String, parameters: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
-    #[derive(Default, Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct PullRequestBody {
-        #[serde(default)]
-        subjects: FilterList,
-        #[serde(default)]
-        prefixes: FilterList,
-        number: Option<u64>,
-        last_answered: Option<u64>,
-        delay: Option<DurationJson>,
-    }
-
-    let given: PullRequestBody = if body.is_empty() {
+pub(super) fn pull(name: String, query: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+    let given = if body.is_empty() {
         PullRequestBody::default()
     } else {
-        strict::parse(
+        endpoints::PULL_LEASES.parse_body(
             body,
             r#"empty or a filter such as {"prefixes": ["orders/"]}, and leases, max and wait are parameters in the URL"#,
         )?
     };
-    let wait = parameters.text("wait")?;
-    let wait = wait.map(|text| DurationJson::parse(text).ok_or_else(|| invalid_parameter("wait", DURATION)));
+    // A repeated `wait` is reported before invalid counts.
+    query.text(parameters::PULL_WAIT.name)?;
     Ok(Call::Pull(v1::PullRequest {
         name,
-        leases: count(parameters, "leases")?,
-        max_operations: count(parameters, "max")?,
-        wait_milliseconds: wait.transpose()?.map(|it| it.0),
+        leases: parameters::PULL_LEASES.get_count(query)?,
+        max_operations: parameters::PULL_OPERATIONS.get_count(query)?,
+        wait_milliseconds: parameters::PULL_WAIT.get(query)?.map(|it| it.0),
         max_bytes: PULLED_BYTES_MAX,
         worker: String::new(),
         filter: filter::of(given.subjects, given.prefixes)?,
@@ -127,7 +94,7 @@ pub(super) fn with_worker(mut call: Call, headers: &HeaderMap) -> ParsedConsumer
 
 /// The name of the worker; empty if it gives none.
 fn worker(headers: &HeaderMap) -> Result<String, HttpProblem> {
-    let mut values = headers.get_all(WORKER_HEADER).iter();
+    let mut values = headers.get_all(parameters::WORKER.name).iter();
     let name = match (values.next(), values.next()) {
         (None, _) => Some(""),
         (Some(only), None) => only.to_str().ok(),
@@ -140,46 +107,22 @@ fn worker(headers: &HeaderMap) -> Result<String, HttpProblem> {
     })
 }
 
-/// The value of a parameter that is at least 1. Without the parameter it is 0, for which the service uses its default.
-fn count(parameters: &QueryParameters<'_>, name: &str) -> Result<u32, HttpProblem> {
-    let count = parameters.number(name, 1)?.unwrap_or(0);
-    Ok(u32::try_from(count).unwrap_or(u32::MAX))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct AckJson {
-    token: String,
-    action: Option<String>,
-    done_through: Option<u64>,
-    delay: Option<DurationJson>,
-    error: Option<String>,
+fn choice<V: Copy>(field: &str, choices: &NamedChoices<V>, name: &str) -> Result<V, HttpProblem> {
+    choices
+        .find(name)
+        .ok_or_else(|| HttpProblem::invalid(format!("{field} is {choices}")))
 }
 
 pub(super) fn acknowledge(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct AckRequestBody {
-        acks: BoundedJsonArray<StrictJsonObject<AckJson>, ACKS_MAX>,
-    }
-
     let AckRequestBody {
         acks: BoundedJsonArray(acks),
-    } = strict::parse(body, r#"a list such as {"acks": [{"token": "..."}]}"#)?;
+    } = endpoints::ACKNOWLEDGE_LEASES.parse_body(body, r#"a list such as {"acks": [{"token": "..."}]}"#)?;
     let acks = acks.into_iter().map(|StrictJsonObject(ack)| {
         let action = match ack.action.as_deref() {
             // An `ack` would also count the operations after `done_through` as done.
             None if ack.done_through.is_some() => v1::LeaseAction::Release,
-            None | Some("ack") => v1::LeaseAction::Ack,
-            Some("nack") => v1::LeaseAction::Nack,
-            Some("park") => v1::LeaseAction::Park,
-            Some("release") => v1::LeaseAction::Release,
-            Some("extend") => v1::LeaseAction::Extend,
-            Some(_) => {
-                return Err(HttpProblem::invalid(
-                    "action is ack, nack, park, release or extend",
-                ));
-            }
+            None => v1::LeaseAction::Ack,
+            Some(name) => choice("action", &LEASE_ACTIONS, name)?,
         };
         Ok(v1::Acknowledgement {
             token: ack.token,
@@ -189,39 +132,23 @@ pub(super) fn acknowledge(name: String, _: &QueryParameters<'_>, body: Bytes) ->
             error: ack.error.unwrap_or_default(),
         })
     });
-    let acks = acks.collect::<Result<_, _>>()?;
+    let acks = acks.collect::<Result<_, HttpProblem>>()?;
     Ok(Call::Acknowledge(v1::AcknowledgeRequest { name, acks }))
 }
 
-pub(super) fn queues(name: String, parameters: &QueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
-    let state = match parameters.text("state")? {
-        None => v1::QueueState::Unspecified,
-        Some("ready") => v1::QueueState::Ready,
-        Some("leased") => v1::QueueState::Leased,
-        Some("waiting") => v1::QueueState::Waiting,
-        Some("parked") => v1::QueueState::Parked,
-        Some(_) => return Err(invalid_parameter("state", "ready, leased, waiting or parked")),
-    };
+pub(super) fn queues(name: String, query: &QueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
     Ok(Call::Queues(v1::ListQueuesRequest {
         name,
-        state: state.into(),
-        after_index: parameters.int64("after", 0)?.unwrap_or(0),
-        limit: count(parameters, "limit")?,
-        failing: parameters.flag("failing")?,
+        state: parameters::QUEUES_STATE.get(query)?.into(),
+        after_index: parameters::QUEUES_AFTER.get(query)?.unwrap_or(0),
+        limit: parameters::QUEUES_LIMIT.get_count(query)?,
+        failing: parameters::QUEUES_FAILING.get(query)?,
     }))
 }
 
 pub(super) fn retry(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct RetryRequestBody {
-        subjects: Option<BoundedJsonArray<String, SELECTED_MAX>>,
-        all: Option<bool>,
-        force: Option<bool>,
-    }
-
     let RetryRequestBody { subjects, all, force } =
-        strict::parse(body, r#"{"subjects": [...]} or {"all": true}"#)?;
+        endpoints::RETRY_QUEUES.parse_body(body, r#"{"subjects": [...]} or {"all": true}"#)?;
     Ok(Call::Retry(v1::RetryQueuesRequest {
         name,
         subjects: subjects.unwrap_or_default().0,
@@ -231,17 +158,10 @@ pub(super) fn retry(name: String, _: &QueryParameters<'_>, body: Bytes) -> Parse
 }
 
 pub(super) fn drop_operations(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct DropRequestBody {
-        indexes: BoundedJsonArray<u64, SELECTED_MAX>,
-        force: Option<bool>,
-    }
-
     let DropRequestBody {
         indexes: BoundedJsonArray(indexes),
         force,
-    } = strict::parse(body, r#"a list such as {"indexes": [7]}"#)?;
+    } = endpoints::DROP_OPERATIONS.parse_body(body, r#"a list such as {"indexes": [7]}"#)?;
     Ok(Call::Drop(v1::DropOperationsRequest {
         name,
         indexes,
@@ -250,13 +170,7 @@ pub(super) fn drop_operations(name: String, _: &QueryParameters<'_>, body: Bytes
 }
 
 pub(super) fn reset(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct ResetRequestBody {
-        start: ConsumerStartJson,
-    }
-
-    let ResetRequestBody { start } = strict::parse(
+    let ResetRequestBody { start } = endpoints::RESET_CONSUMER.parse_body(
         body,
         r#"a start such as {"start": "first"} or {"start": {"index": 7}}"#,
     )?;
@@ -264,8 +178,8 @@ pub(super) fn reset(name: String, _: &QueryParameters<'_>, body: Bytes) -> Parse
     Ok(Call::Reset(v1::ResetConsumerRequest { name, start }))
 }
 
-pub(super) fn list(_: String, parameters: &QueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
-    let subject = parameters.text("subject")?.map(str::to_owned);
+pub(super) fn list(_: String, query: &QueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
+    let subject = parameters::CONSUMED_SUBJECT.get(query)?.map(str::to_owned);
     Ok(Call::List(v1::ListConsumersRequest { subject }))
 }
 
@@ -291,13 +205,7 @@ fn check_empty(body: Bytes) -> Result<(), HttpProblem> {
 }
 
 pub(super) fn redeliver(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct RedeliverRequestBody {
-        subject: String,
-        from: u64,
-    }
-    let RedeliverRequestBody { subject, from } = strict::parse(
+    let RedeliverRequestBody { subject, from } = endpoints::REDELIVER.parse_body(
         body,
         r#"a subject and an index such as {"subject": "orders/42", "from": 7}"#,
     )?;

@@ -1,94 +1,72 @@
-//! Consumers, queues and leases in JSON.
+//! Turns the responses of the service into those of the model.
+
+use std::sync::LazyLock;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use raftlog_proto::v1::{self, consumer_answer::Response as ConsumerResponse};
-use serde::ser::SerializeMap as _;
-use serde::{Serialize, Serializer};
-use serde_json::json;
 
-use super::values::{ConsumerStartJson, DurationJson};
 use crate::json::{self, TimestampJson};
+use crate::model::consumer_responses::{
+    ConsumerJson, ConsumerListJson, FilterJson, LeaseJson, LeaseListJson, LostTokensJson, QueueCountJson,
+    QueueJson, QueueListJson, SubjectProgressJson,
+};
+use crate::model::consumer_values::{ConsumerStartJson, DurationJson};
+use crate::model::endpoints;
+use crate::model::operations::LoggedOperationJson;
+use crate::model::route::ApiEndpoint;
 
-/// The settings and the status of a consumer in one object, as the HTTP API and `raftctl` show them.
-#[derive(Debug, Clone, Copy)]
-pub struct ConsumerJson<'a>(pub &'a v1::Consumer);
-
-/// An open queue, as the HTTP API and `raftctl` show it.
-#[derive(Debug, Clone, Copy)]
-pub struct QueueJson<'a>(pub &'a v1::Queue);
-
-/// How far a consumer is with one subject, as the HTTP API and `raftctl` show it.
-#[derive(Debug, Clone, Copy)]
-pub struct SubjectProgressJson<'a>(pub &'a v1::SubjectProgress);
-
-struct OperationJson<'a>(&'a v1::LoggedOperation);
-
-#[derive(Serialize)]
-struct LeaseJson<'a> {
-    token: &'a str,
-    subject: &'a str,
-    attempt: u32,
-    lease_timeout: DurationJson,
-    operations: Vec<OperationJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct FilterJson<'a> {
-    subjects: &'a [String],
-    prefixes: &'a [String],
-}
-
-/// The responses that have lists. Unlike `json!`, they keep the order of members, and copy nothing.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum ConsumerListJson<'a> {
-    Consumers {
-        consumers: Vec<ConsumerJson<'a>>,
-    },
-    Leases {
-        leases: Vec<LeaseJson<'a>>,
-    },
-    Queues {
-        queues: Vec<QueueJson<'a>>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        more: Option<bool>,
-    },
-}
-
-pub(super) fn response(answer: &ConsumerResponse) -> Response {
+pub(super) fn response(response: &ConsumerResponse) -> Response {
     let ok = StatusCode::OK;
-    let consumer = |status, consumer: &Option<v1::Consumer>| {
-        json::response(status, &consumer.as_ref().map(ConsumerJson))
-    };
-    let list = match answer {
-        ConsumerResponse::Declare(it) if it.created => return consumer(StatusCode::CREATED, &it.consumer),
-        ConsumerResponse::Declare(it) => return consumer(ok, &it.consumer),
-        ConsumerResponse::Get(it) => return consumer(ok, &it.consumer),
-        ConsumerResponse::Reset(it) => return consumer(ok, &it.consumer),
-        ConsumerResponse::Pause(it) => return consumer(ok, &it.consumer),
-        ConsumerResponse::Resume(it) => return consumer(ok, &it.consumer),
-        ConsumerResponse::Delete(_) => return StatusCode::NO_CONTENT.into_response(),
-        ConsumerResponse::Acknowledge(it) => return json::response(ok, &json!({"lost": it.lost})),
-        ConsumerResponse::Retry(it) => return json::response(ok, &json!({"queues": it.queues})),
-        ConsumerResponse::Drop(it) => return json::response(ok, &json!({"queues": it.queues})),
-        ConsumerResponse::Redeliver(it) => return json::response(ok, &json!({"queues": it.queues})),
-        ConsumerResponse::List(it) => ConsumerListJson::Consumers {
-            consumers: it.consumers.iter().map(ConsumerJson).collect(),
-        },
-        ConsumerResponse::Pull(it) => ConsumerListJson::Leases {
-            leases: it
+    let count = |queues| QueueCountJson { queues };
+    match response {
+        ConsumerResponse::Declare(it) => {
+            let status = if it.created { StatusCode::CREATED } else { ok };
+            consumer(&endpoints::DECLARE_CONSUMER, status, it.consumer.as_ref())
+        }
+        ConsumerResponse::Get(it) => consumer(&endpoints::GET_CONSUMER, ok, it.consumer.as_ref()),
+        ConsumerResponse::Reset(it) => consumer(&endpoints::RESET_CONSUMER, ok, it.consumer.as_ref()),
+        ConsumerResponse::Pause(it) => consumer(&endpoints::PAUSE_CONSUMER, ok, it.consumer.as_ref()),
+        ConsumerResponse::Resume(it) => consumer(&endpoints::RESUME_CONSUMER, ok, it.consumer.as_ref()),
+        ConsumerResponse::Delete(_) => StatusCode::NO_CONTENT.into_response(),
+        ConsumerResponse::Acknowledge(it) => {
+            endpoints::ACKNOWLEDGE_LEASES.response(ok, &LostTokensJson { lost: &it.lost })
+        }
+        ConsumerResponse::Retry(it) => endpoints::RETRY_QUEUES.response(ok, &count(it.queues)),
+        ConsumerResponse::Drop(it) => endpoints::DROP_OPERATIONS.response(ok, &count(it.queues)),
+        ConsumerResponse::Redeliver(it) => endpoints::REDELIVER.response(ok, &count(it.queues)),
+        ConsumerResponse::List(it) => {
+            let consumers = it.consumers.iter().map(ConsumerJson::of).collect();
+            endpoints::LIST_CONSUMERS.response(ok, &ConsumerListJson { consumers })
+        }
+        ConsumerResponse::Pull(it) => {
+            let timeout = DurationJson(it.lease_timeout_milliseconds);
+            let leases = it
                 .leases
                 .iter()
-                .map(|lease| LeaseJson::of(lease, DurationJson(it.lease_timeout_milliseconds)))
-                .collect(),
-        },
-        ConsumerResponse::Queues(it) => ConsumerListJson::Queues {
-            queues: it.queues.iter().map(QueueJson).collect(),
-            more: it.more.then_some(true),
-        },
-    };
-    json::response(ok, &list)
+                .map(|lease| LeaseJson::of(lease, timeout))
+                .collect();
+            endpoints::PULL_LEASES.response(ok, &LeaseListJson { leases })
+        }
+        ConsumerResponse::Queues(it) => {
+            let list = QueueListJson {
+                queues: it.queues.iter().map(QueueJson::of).collect(),
+                more: it.more,
+            };
+            endpoints::LIST_QUEUES.response(ok, &list)
+        }
+    }
+}
+
+fn consumer<'a, B>(
+    endpoint: &ApiEndpoint<B, ConsumerJson<'a>>,
+    status: StatusCode,
+    consumer: Option<&'a v1::Consumer>,
+) -> Response {
+    match consumer {
+        Some(consumer) => endpoint.response(status, &ConsumerJson::of(consumer)),
+        None => json::response(status, &()),
+    }
 }
 
 impl<'a> LeaseJson<'a> {
@@ -98,24 +76,27 @@ impl<'a> LeaseJson<'a> {
             subject: &lease.subject,
             attempt: lease.attempt,
             lease_timeout,
-            operations: lease.operations.iter().map(OperationJson).collect(),
+            operations: lease.operations.iter().map(LoggedOperationJson::leased).collect(),
         }
     }
 }
 
-impl Serialize for OperationJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut object = serializer.serialize_map(None)?;
-        object.serialize_entry("id", &format_args!("{}-{}", self.0.index, self.0.time_micros))?;
-        json::add_operation(&mut object, self.0)?;
-        object.end()
+impl<'a> FilterJson<'a> {
+    fn of(filter: &'a v1::ConsumerFilter) -> Self {
+        Self {
+            subjects: &filter.subjects,
+            prefixes: &filter.prefixes,
+        }
     }
 }
 
-impl Serialize for ConsumerJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let settings = self.0.settings.clone().unwrap_or_default();
-        let status = self.0.status.unwrap_or_default();
+impl<'a> ConsumerJson<'a> {
+    /// The JSON of a consumer.
+    pub fn of(consumer: &'a v1::Consumer) -> Self {
+        static NO_SETTINGS: LazyLock<v1::ConsumerSettings> = LazyLock::new(v1::ConsumerSettings::default);
+        let settings = consumer.settings.as_ref().unwrap_or(&NO_SETTINGS);
+        let status = consumer.status.unwrap_or_default();
+        let causes = consumer.causes.as_ref();
         let order = match settings.order() {
             v1::ConsumerOrder::Log => "log",
             v1::ConsumerOrder::Subject | v1::ConsumerOrder::Unspecified => "subject",
@@ -125,70 +106,52 @@ impl Serialize for ConsumerJson<'_> {
             v1::ConsumerStall::OutOfRange => Some("OUT_OF_RANGE"),
             v1::ConsumerStall::TooManyQueues => Some("TOO_MANY_QUEUES"),
         };
-        let filter = settings.filter.clone().unwrap_or_default();
-        let attempt_timeout = settings
-            .attempt_timeout_milliseconds
-            .filter(|timeout| *timeout > 0);
-        let delay = settings.delay_milliseconds.filter(|delay| *delay > 0);
-        let causes = self.0.causes.clone().unwrap_or_default();
-        let unserved = causes.unserved.as_ref().map(|entries| FilterJson {
-            subjects: &entries.subjects,
-            prefixes: &entries.prefixes,
-        });
-        let mut object = serializer.serialize_map(None)?;
-        object.serialize_entry("name", &self.0.name)?;
-        object.serialize_entry("subjects", &filter.subjects)?;
-        object.serialize_entry("prefixes", &filter.prefixes)?;
-        object.serialize_entry("order", order)?;
-        object.serialize_entry("start", &settings.start.and_then(ConsumerStartJson::of))?;
-        object.serialize_entry(
-            "lease_timeout",
-            &DurationJson(settings.lease_timeout_milliseconds()),
-        )?;
-        object.serialize_entry("backoff_min", &DurationJson(settings.backoff_min_milliseconds()))?;
-        object.serialize_entry("backoff_max", &DurationJson(settings.backoff_max_milliseconds()))?;
-        object.serialize_entry("max_attempts", &settings.max_attempts())?;
-        object.serialize_entry("attempt_timeout", &attempt_timeout.map(DurationJson))?;
-        object.serialize_entry("delay", &delay.map(DurationJson))?;
-        object.serialize_entry("owner", settings.owner())?;
-        object.serialize_entry("position", &status.position)?;
-        object.serialize_entry("pending", &status.pending)?;
-        object.serialize_entry("pending_unparked", &status.pending_unparked)?;
-        let oldest = Some(status.oldest_pending_index).filter(|index| *index > 0);
-        object.serialize_entry("oldest_pending_index", &oldest)?;
-        object.serialize_entry(
-            "oldest_pending_time",
-            &TimestampJson(status.oldest_pending_time_micros),
-        )?;
-        object.serialize_entry("ready", &status.ready)?;
-        object.serialize_entry("leased", &status.leased)?;
-        object.serialize_entry("waiting", &status.waiting)?;
-        object.serialize_entry("parked", &status.parked)?;
-        object.serialize_entry("waiting_pulls", &status.waiting_pulls)?;
-        object.serialize_entry("last_pull_time", &TimestampJson(status.last_pull_time_micros))?;
-        object.serialize_entry("stalled", &stalled)?;
-        object.serialize_entry("failing", &status.failing)?;
-        object.serialize_entry("oldest_failing", &causes.oldest_failing.as_ref().map(QueueJson))?;
-        object.serialize_entry("longest_leased", &causes.longest_leased.as_ref().map(QueueJson))?;
-        object.serialize_entry("unserved_queues", &status.unserved_queues)?;
-        object.serialize_entry("unserved", &unserved)?;
-        object.serialize_entry("scheduled", &status.scheduled)?;
-        object.serialize_entry("next_due_time", &TimestampJson(status.next_due_time_micros))?;
-        object.serialize_entry(
-            "requested_delay",
-            &status.requested_delay_milliseconds.map(DurationJson),
-        )?;
-        object.serialize_entry("paused", &status.paused)?;
-        if let Some(queue) = &self.0.queue {
-            object.serialize_entry("queue", &SubjectProgressJson(queue))?;
+        Self {
+            name: &consumer.name,
+            filter: settings.filter.as_ref().map(FilterJson::of).unwrap_or_default(),
+            order,
+            start: settings.start.and_then(ConsumerStartJson::of),
+            lease_timeout: DurationJson(settings.lease_timeout_milliseconds()),
+            backoff_min: DurationJson(settings.backoff_min_milliseconds()),
+            backoff_max: DurationJson(settings.backoff_max_milliseconds()),
+            max_attempts: settings.max_attempts(),
+            attempt_timeout: unless_zero(settings.attempt_timeout_milliseconds()).map(DurationJson),
+            delay: unless_zero(settings.delay_milliseconds()).map(DurationJson),
+            owner: settings.owner(),
+            position: status.position,
+            pending: status.pending,
+            pending_unparked: status.pending_unparked,
+            oldest_pending_index: unless_zero(status.oldest_pending_index),
+            oldest_pending_time: TimestampJson(status.oldest_pending_time_micros),
+            ready: status.ready,
+            leased: status.leased,
+            waiting: status.waiting,
+            parked: status.parked,
+            waiting_pulls: status.waiting_pulls,
+            last_pull_time: TimestampJson(status.last_pull_time_micros),
+            stalled,
+            failing: status.failing,
+            oldest_failing: causes
+                .and_then(|it| it.oldest_failing.as_ref())
+                .map(QueueJson::of),
+            longest_leased: causes
+                .and_then(|it| it.longest_leased.as_ref())
+                .map(QueueJson::of),
+            unserved_queues: status.unserved_queues,
+            unserved: causes.and_then(|it| it.unserved.as_ref()).map(FilterJson::of),
+            scheduled: status.scheduled,
+            next_due_time: TimestampJson(status.next_due_time_micros),
+            requested_delay: status.requested_delay_milliseconds.map(DurationJson),
+            paused: status.paused,
+            queue: consumer.queue.as_ref().map(SubjectProgressJson::of),
         }
-        object.end()
     }
 }
 
-impl Serialize for QueueJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let state = match self.0.state() {
+impl<'a> QueueJson<'a> {
+    /// The JSON of an open queue.
+    pub fn of(queue: &'a v1::Queue) -> Self {
+        let state = match queue.state() {
             v1::QueueState::Ready => "ready",
             v1::QueueState::Leased => "leased",
             v1::QueueState::Waiting => "waiting",
@@ -196,27 +159,25 @@ impl Serialize for QueueJson<'_> {
             // A state of a later version.
             v1::QueueState::Unspecified => "unknown",
         };
-        let mut object = serializer.serialize_map(None)?;
-        object.serialize_entry("subject", &self.0.subject)?;
-        object.serialize_entry("index", &self.0.index)?;
-        object.serialize_entry("state", state)?;
-        object.serialize_entry("attempts", &self.0.attempts)?;
-        object.serialize_entry("error", &self.0.error)?;
-        object.serialize_entry("worker", &unless_empty(&self.0.worker))?;
-        object.serialize_entry("leased_since", &TimestampJson(self.0.leased_since_micros))?;
-        object.serialize_entry("waits_for", &unless_empty(&self.0.waits_for))?;
-        object.serialize_entry("suspect", &self.0.suspect)?;
-        if self.0.out_of_range {
-            object.serialize_entry("out_of_range", &true)?;
+        Self {
+            subject: &queue.subject,
+            index: queue.index,
+            state,
+            attempts: queue.attempts,
+            error: &queue.error,
+            worker: unless_empty(&queue.worker),
+            leased_since: TimestampJson(queue.leased_since_micros),
+            waits_for: unless_empty(&queue.waits_for),
+            suspect: queue.suspect,
+            out_of_range: queue.out_of_range,
         }
-        object.end()
     }
 }
 
-impl SubjectProgressJson<'_> {
-    /// The value of the field `state`.
-    pub fn state_name(&self) -> &'static str {
-        match self.0.state() {
+impl<'a> SubjectProgressJson<'a> {
+    /// The JSON of a consumer's progress with one subject.
+    pub fn of(progress: &'a v1::SubjectProgress) -> Self {
+        let state = match progress.state() {
             v1::SubjectState::Ready => "ready",
             v1::SubjectState::Leased => "leased",
             v1::SubjectState::Waiting => "waiting",
@@ -226,22 +187,21 @@ impl SubjectProgressJson<'_> {
             v1::SubjectState::Behind => "behind",
             // A state of a later version.
             v1::SubjectState::Unspecified => "unknown",
+        };
+        Self {
+            state,
+            index: unless_zero(progress.index),
+            attempts: progress.attempts,
+            error: &progress.error,
+            worker: unless_empty(&progress.worker),
+            due_time: TimestampJson(progress.due_time_micros),
+            out_of_range: progress.out_of_range,
         }
     }
 }
 
-impl Serialize for SubjectProgressJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut object = serializer.serialize_map(None)?;
-        object.serialize_entry("state", self.state_name())?;
-        object.serialize_entry("index", &Some(self.0.index).filter(|index| *index > 0))?;
-        object.serialize_entry("attempts", &self.0.attempts)?;
-        object.serialize_entry("error", &self.0.error)?;
-        object.serialize_entry("worker", &unless_empty(&self.0.worker))?;
-        object.serialize_entry("due_time", &TimestampJson(self.0.due_time_micros))?;
-        object.serialize_entry("out_of_range", &self.0.out_of_range)?;
-        object.end()
-    }
+fn unless_zero(number: u64) -> Option<u64> {
+    (number > 0).then_some(number)
 }
 
 fn unless_empty(name: &str) -> Option<&str> {

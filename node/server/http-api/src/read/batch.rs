@@ -2,11 +2,10 @@
 
 use raftlog_net::budget::MemoryBudgetShare;
 use raftlog_net::streams::TailBatch;
-use raftlog_proto::v1::{LoggedOperation, WatchResponse};
-use serde::ser::SerializeMap as _;
-use serde::{Serialize, Serializer};
+use raftlog_proto::v1::WatchResponse;
 
 use super::id;
+use crate::model::operations::LoggedOperationJson;
 use crate::{events, json};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -55,16 +54,6 @@ pub(super) struct HttpEncodedBatch {
     pub(super) share: MemoryBudgetShare,
 }
 
-pub(super) struct LoggedOperationJson<'a>(pub(super) &'a LoggedOperation);
-
-impl Serialize for LoggedOperationJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut object = serializer.serialize_map(None)?;
-        json::add_operation(&mut object, self.0)?;
-        object.end()
-    }
-}
-
 impl TailBatch for HttpEncodedBatch {
     fn last_erasure(&self) -> u64 {
         self.last_erasure
@@ -91,18 +80,18 @@ impl HttpEncodedBatch {
         for operation in &message.operations {
             starts.push((operation.index, text.len()));
             match format {
-                ReadResponseFormat::Lines => json::write_line(&mut text, &LoggedOperationJson(operation)),
+                ReadResponseFormat::Lines => json::write_line(&mut text, &LoggedOperationJson::of(operation)),
                 ReadResponseFormat::Events => {
                     let id = id::of_operation(&message.resume_token, operation);
                     for part in ["id: ", &id, "\ndata: "] {
                         text.extend_from_slice(part.as_bytes());
                     }
-                    json::write_line(&mut text, &LoggedOperationJson(operation));
+                    json::write_line(&mut text, &LoggedOperationJson::of(operation));
                     text.push(b'\n');
                 }
                 ReadResponseFormat::Page => {
                     text.push(b',');
-                    json::write(&mut text, &LoggedOperationJson(operation));
+                    json::write(&mut text, &LoggedOperationJson::of(operation));
                 }
                 ReadResponseFormat::Data => text.extend_from_slice(&operation.data),
             }
@@ -168,6 +157,8 @@ impl HttpEncodedBatch {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_proto::v1::LoggedOperation;
+
     use super::*;
     use crate::metrics::HttpApiMetrics;
 

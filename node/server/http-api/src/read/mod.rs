@@ -33,7 +33,11 @@ use raftlog_proto::{reason, v1};
 use tonic::Status;
 
 use crate::json;
-use crate::parameters::{self, QueryParameters};
+use crate::model::endpoints::{
+    ERASED_HEADER, READ_OPERATION, READ_OPERATIONS, SEARCHED_THROUGH_HEADER, SUBMISSION_CONTINUES_HEADER,
+};
+use crate::model::operations::OperationPageJson;
+use crate::model::parameters;
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
 use batch::{HttpEncodedBatch, ReadResponseFormat};
@@ -45,13 +49,8 @@ pub(crate) use selection::request_kind;
 use upstream::{UpstreamReadCalls, UpstreamReader};
 use writer::{ResponseStopReason, respond, write_budgeted};
 
-const READ: &str = "/raftlog.v1.OperationLog/Read";
+/// A read that follows the log needs the permission of this gRPC method.
 const WATCH: &str = "/raftlog.v1.OperationLog/Watch";
-const SEARCHED_THROUGH: &str = "raftlog-searched-through";
-pub(crate) const PARAMETERS: &[&str] = &[
-    "from", "to", "limit", "last", "subject", "prefix", "follow", "stale", "page", "since",
-];
-pub(crate) const SINGLE_PARAMETERS: &[&str] = &["stale"];
 
 pub(crate) async fn operations(
     State(shared): State<Arc<HttpApiState>>,
@@ -60,7 +59,8 @@ pub(crate) async fn operations(
 ) -> Result<Response, HttpProblem> {
     let selection = HttpReadSelection::of(&request);
     let follows = selection.as_ref().is_ok_and(|selection| selection.follows);
-    let pass = shared.admit(if follows { WATCH } else { READ }, &request).await?;
+    let rpc = if follows { WATCH } else { READ_OPERATIONS.route.rpc };
+    let pass = shared.admit(rpc, &request).await?;
     let mut selection = selection?;
     let kind = if follows {
         StreamSlotKind::Following
@@ -116,7 +116,9 @@ pub(crate) async fn operations(
     let mut response = respond(format, &calls.slot, pass, move |writer| {
         Box::pin(send(first, upstream, due, writer))
     });
-    response.headers_mut().insert(SEARCHED_THROUGH, through.into());
+    response
+        .headers_mut()
+        .insert(SEARCHED_THROUGH_HEADER, through.into());
     Ok(response)
 }
 
@@ -124,14 +126,13 @@ pub(crate) async fn operation(
     State(shared): State<Arc<HttpApiState>>,
     request: Parts,
 ) -> Result<Response, HttpProblem> {
-    let pass = shared.admit(READ, &request).await?;
-    let index = request.uri.path().rsplit('/').next().and_then(parameters::number);
-    let index = index.filter(|index| *index > 0);
-    let index = index.ok_or_else(|| parameters::invalid_parameter("INDEX", "a whole number from 1 on"))?;
+    let pass = shared.admit(READ_OPERATION.route.rpc, &request).await?;
+    let index = parameters::INDEX.get(&request.uri, "a whole number from 1 on")?;
+    let query = READ_OPERATION.route.query(&request.uri)?;
     let mut read = v1::ReadRequest {
         from_index: index,
         to_index: index,
-        allow_stale: QueryParameters::of(&request.uri, SINGLE_PARAMETERS)?.flag("stale")?,
+        allow_stale: parameters::STALE.get(&query)?,
         ..Default::default()
     };
     let calls = calls(
@@ -163,10 +164,10 @@ pub(crate) async fn operation(
     let headers = response.headers_mut();
     headers.insert(CONTENT_LENGTH, length.into());
     if is_erased {
-        headers.insert("raftlog-erased", HeaderValue::from_static("true"));
+        headers.insert(ERASED_HEADER, HeaderValue::from_static("true"));
     }
     if continues {
-        headers.insert("raftlog-submission-continues", HeaderValue::from_static("true"));
+        headers.insert(SUBMISSION_CONTINUES_HEADER, HeaderValue::from_static("true"));
     }
     Ok(response)
 }
@@ -174,11 +175,15 @@ pub(crate) async fn operation(
 /// The empty response to a read whose `since` lies after the operation at its index `to`.
 fn nothing_through(to: u64, format: ReadResponseFormat) -> Response {
     if format == ReadResponseFormat::Page {
-        let page = serde_json::json!({"operations": [], "next": null, "searched_through": to});
-        return json::response(StatusCode::OK, &page);
+        let page = OperationPageJson {
+            searched_through: to,
+            ..Default::default()
+        };
+        // This page has its members sorted by name, as released.
+        return json::response(StatusCode::OK, &serde_json::json!(page));
     }
     let mut response = json::typed(format.content_type(), "");
-    response.headers_mut().insert(SEARCHED_THROUGH, to.into());
+    response.headers_mut().insert(SEARCHED_THROUGH_HEADER, to.into());
     response
 }
 

@@ -7,8 +7,9 @@ use super::batch::HttpEncodedBatch;
 use super::selection::HttpReadSelection;
 use super::upstream::UpstreamReader;
 use super::writer::{ResponseStopReason, write_budgeted};
+use crate::json::JsonPageEnvelope;
+use crate::model::operations::{OperationPageJson, PAGE_OPERATIONS_MAX};
 
-const OPERATIONS_MAX: u64 = 1_000;
 /// Maximum bytes of JSON of the operations, unless the first alone has more.
 const BYTES_MAX: usize = 4 << 20;
 
@@ -26,7 +27,7 @@ impl ReadPageWriter {
     /// An empty page for the selection. This sets the selection's limit to one operation more than the page takes, which shows whether
     /// another page follows.
     pub(super) fn of(selection: &mut HttpReadSelection) -> Self {
-        let remaining = selection.limit.unwrap_or(u64::MAX).min(OPERATIONS_MAX);
+        let remaining = selection.limit.unwrap_or(u64::MAX).min(PAGE_OPERATIONS_MAX);
         selection.limit = selection.last.is_none().then_some(remaining + 1);
         Self {
             remaining,
@@ -42,7 +43,7 @@ impl ReadPageWriter {
         mut upstream: UpstreamReader,
         writer: &mut PacedBodyWriter,
     ) -> Result<(), ResponseStopReason> {
-        writer.write(br#"{"operations":["#).await;
+        writer.write(&self.envelope().start).await;
         while let Some(batch) = received {
             write_budgeted(writer, self.take(&batch), &batch.share).await?;
             if self.next.is_some() {
@@ -52,11 +53,16 @@ impl ReadPageWriter {
             writer.ready().await;
             received = upstream.next().await?;
         }
-        let next = serde_json::Value::from(self.next);
-        let through = self.searched_through;
-        let end = format!("],\"next\":{next},\"searched_through\":{through}}}\n");
-        writer.write(end.as_bytes()).await;
+        writer.write(&self.envelope().end).await;
         Ok(())
+    }
+
+    fn envelope(&self) -> JsonPageEnvelope {
+        JsonPageEnvelope::of(&OperationPageJson {
+            operations: &[],
+            next: self.next,
+            searched_through: self.searched_through,
+        })
     }
 
     /// The text of the operations that fit.

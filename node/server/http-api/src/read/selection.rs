@@ -6,10 +6,12 @@ use raftlog_access::{ReadAuthorizer, ReadVisibility};
 use raftlog_proto::{FILTERS_MAX, v1};
 use tonic::Status;
 
+use super::accept;
 use super::batch::ReadResponseFormat;
 use super::id::SseResumePosition;
-use super::{PARAMETERS, accept};
 use crate::json::UserTimestamp;
+use crate::model::endpoints::READ_OPERATIONS;
+use crate::model::parameters;
 use crate::parameters::{QueryParameters, invalid_parameter};
 use crate::problem::{HttpProblem, HttpRequestKind};
 
@@ -47,15 +49,14 @@ pub(super) struct FilteredLogView {
 
 impl HttpReadSelection {
     pub(super) fn of(request: &Parts) -> Result<Self, HttpProblem> {
-        let (parameters, format) = parameters_and_format(&request.uri, &request.headers)?;
-        let follows = parameters.flag("follow")? || format == ReadResponseFormat::Events;
+        let (query, format) = parameters_and_format(&request.uri, &request.headers)?;
+        let follows = parameters::FOLLOW.get(&query)? || format == ReadResponseFormat::Events;
         if follows && format == ReadResponseFormat::Page {
             return Err(HttpProblem::invalid("give page or follow, not both"));
         }
-        let [subjects, prefixes] = ["subject", "prefix"].map(|name| parameters.all(name).map(str::to_owned));
         let view = FilteredLogView {
-            subjects: subjects.collect(),
-            prefixes: prefixes.collect(),
+            subjects: parameters::READ_SUBJECTS.get(&query),
+            prefixes: parameters::READ_PREFIXES.get(&query),
             format,
             visibility: ReadVisibility::Limited,
         };
@@ -69,17 +70,17 @@ impl HttpReadSelection {
                 "give at most {FILTERS_MAX} subjects and prefixes"
             )));
         }
-        let resumed = (format == ReadResponseFormat::Events).then(|| resumed(&parameters, &request.headers));
+        let resumed = (format == ReadResponseFormat::Events).then(|| resumed(&query, &request.headers));
         let last_min = u64::from(!follows);
         let selection = Self {
             view,
-            from: parameters.number("from", 0)?.unwrap_or_default().max(1),
-            since: since(&parameters)?,
-            to: parameters.number("to", 1)?,
-            limit: parameters.number("limit", 1)?,
-            last: parameters.number("last", last_min)?,
+            from: parameters::READ_FROM.get(&query)?.unwrap_or_default().max(1),
+            since: since(&query)?,
+            to: parameters::READ_TO.get(&query)?,
+            limit: parameters::READ_LIMIT.get(&query)?,
+            last: parameters::READ_LAST.get_at_least(&query, last_min)?,
             follows,
-            stale: parameters.flag("stale")?,
+            stale: parameters::STALE.get(&query)?,
             resumed: resumed.transpose()?.flatten(),
         };
         if selection.limit.is_some() && selection.last.is_some() {
@@ -134,14 +135,8 @@ impl HttpReadSelection {
 }
 
 /// The parameter `since` in microseconds. It is `None` if it is missing, and also for a time up to 1970, which precedes all operations.
-fn since(parameters: &QueryParameters<'_>) -> Result<Option<u64>, HttpProblem> {
-    let expected = "a time of RFC 3339, such as 2026-01-31T12:00:00Z, with %2B for +";
-    let parse = |text| {
-        UserTimestamp::parse(text)
-            .map(UserTimestamp::start_micros)
-            .ok_or_else(|| invalid_parameter("since", expected))
-    };
-    let since = parameters.text("since")?.map(parse).transpose()?;
+fn since(query: &QueryParameters<'_>) -> Result<Option<u64>, HttpProblem> {
+    let since = parameters::SINCE.get(query)?.map(UserTimestamp::start_micros);
     Ok(since.filter(|micros| *micros > 0))
 }
 
@@ -149,32 +144,32 @@ fn parameters_and_format<'a>(
     uri: &'a Uri,
     headers: &HeaderMap,
 ) -> Result<(QueryParameters<'a>, ReadResponseFormat), HttpProblem> {
-    let (parameters, format) = if accept::prefers_events(headers) {
-        let known = [PARAMETERS, &POLYFILL_PARAMETERS].concat();
+    let (query, format) = if accept::prefers_events(headers) {
+        let known = READ_OPERATIONS.route.query_names().chain(POLYFILL_PARAMETERS);
         (QueryParameters::of(uri, &known)?, ReadResponseFormat::Events)
     } else {
-        (QueryParameters::of(uri, PARAMETERS)?, ReadResponseFormat::Lines)
+        (READ_OPERATIONS.route.query(uri)?, ReadResponseFormat::Lines)
     };
-    if !parameters.flag("page")? {
-        return Ok((parameters, format));
+    if !parameters::PAGE.get(&query)? {
+        return Ok((query, format));
     }
     // A page cannot resume, so the parameters of polyfills are rejected instead of ignored.
-    Ok((QueryParameters::of(uri, PARAMETERS)?, ReadResponseFormat::Page))
+    Ok((READ_OPERATIONS.route.query(uri)?, ReadResponseFormat::Page))
 }
 
 /// Where an event stream resumes. The header comes first: a client that reconnects sets it, and keeps the URL with which it began.
 fn resumed(
-    parameters: &QueryParameters<'_>,
+    query: &QueryParameters<'_>,
     headers: &HeaderMap,
 ) -> Result<Option<SseResumePosition>, HttpProblem> {
     let [first, second, _] = POLYFILL_PARAMETERS;
     let header = headers
-        .get("last-event-id")
+        .get(parameters::LAST_EVENT_ID.name)
         .map(|id| String::from_utf8_lossy(id.as_bytes()));
     let given = [
-        ("Last-Event-ID", header.as_deref()),
-        (first, parameters.text(first)?),
-        (second, parameters.text(second)?),
+        (parameters::LAST_EVENT_ID.name, header.as_deref()),
+        (first, query.text(first)?),
+        (second, query.text(second)?),
     ];
     let Some((name, Some(id))) = given
         .into_iter()
@@ -189,8 +184,8 @@ fn resumed(
 /// The kind of a read request, which determines how its errors are reported.
 pub(crate) fn request_kind(uri: &Uri, headers: &HeaderMap) -> HttpRequestKind {
     match parameters_and_format(uri, headers) {
-        Ok((parameters, ReadResponseFormat::Events)) => HttpRequestKind::EventStream {
-            last_id: resumed(&parameters, headers)
+        Ok((query, ReadResponseFormat::Events)) => HttpRequestKind::EventStream {
+            last_id: resumed(&query, headers)
                 .ok()
                 .flatten()
                 .as_ref()

@@ -7,35 +7,25 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use raftlog_net::streams::StreamSlotKind;
 use raftlog_proto::{SUBJECTS_PAGE_BYTES_MAX, v1};
-use serde::Serialize;
 
-use super::batch::{LoggedOperationJson, ReadResponseFormat};
+use super::batch::ReadResponseFormat;
 use super::calls;
 use super::writer::{respond, write_budgeted};
-use crate::json::{self, TimestampJson};
-use crate::parameters::QueryParameters;
+use crate::json::{self, JsonPageEnvelope, TimestampJson};
+use crate::model::endpoints::LIST_SUBJECTS;
+use crate::model::operations::{ListedSubjectJson, LoggedOperationJson, SubjectPageJson};
+use crate::model::parameters;
 use crate::problem::HttpProblem;
 use crate::shared::HttpApiState;
 
-const RPC: &str = "/raftlog.v1.OperationLog/ListSubjects";
-pub(crate) const PARAMETERS: &[&str] = &["prefix", "after", "limit", "from", "to", "data"];
 /// The maximum length of the text that follows the subjects in a page.
 const END_BYTES_MAX: usize = 1 << 10;
-
-#[derive(Serialize)]
-struct ListedSubjectJson<'a> {
-    subject: &'a str,
-    index: u64,
-    time: TimestampJson,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<LoggedOperationJson<'a>>,
-}
 
 pub(crate) async fn list(
     State(shared): State<Arc<HttpApiState>>,
     request: Parts,
 ) -> Result<Response, HttpProblem> {
-    let pass = shared.admit(RPC, &request).await?;
+    let pass = shared.admit(LIST_SUBJECTS.route.rpc, &request).await?;
     let list = list_request(&request)?;
     let calls = calls(
         &shared,
@@ -56,20 +46,26 @@ pub(crate) async fn list(
 }
 
 pub(super) fn list_request(request: &Parts) -> Result<v1::ListSubjectsRequest, HttpProblem> {
-    let parameters = QueryParameters::of(&request.uri, PARAMETERS)?;
+    let query = LIST_SUBJECTS.route.query(&request.uri)?;
     Ok(v1::ListSubjectsRequest {
-        prefix: parameters.text("prefix")?.unwrap_or_default().to_owned(),
-        after: parameters.text("after")?.unwrap_or_default().to_owned(),
-        limit: u32::try_from(parameters.int64("limit", 1)?.unwrap_or(0)).unwrap_or(u32::MAX),
-        from_index: parameters.int64("from", 0)?.unwrap_or(0),
-        to_index: parameters.int64("to", 1)?.unwrap_or(0),
-        with_operations: parameters.flag("data")?,
+        prefix: parameters::SUBJECTS_PREFIX
+            .get(&query)?
+            .unwrap_or_default()
+            .to_owned(),
+        after: parameters::SUBJECTS_AFTER
+            .get(&query)?
+            .unwrap_or_default()
+            .to_owned(),
+        limit: parameters::SUBJECTS_LIMIT.get_count(&query)?,
+        from_index: parameters::SUBJECTS_FROM.get(&query)?.unwrap_or(0),
+        to_index: parameters::SUBJECTS_TO.get(&query)?.unwrap_or(0),
+        with_operations: parameters::SUBJECTS_DATA.get(&query)?,
     })
 }
 
 /// JSON is longer than the replicator's encoding, so the page may end earlier. Its first subject always fits.
 fn encode(page: &v1::ListSubjectsResponse) -> Vec<u8> {
-    let mut text = br#"{"subjects":["#.to_vec();
+    let mut text = JsonPageEnvelope::of(&SubjectPageJson::default()).start;
     let mut next = Some(&page.next).filter(|next| !next.is_empty());
     let mut last = None;
     for listed in &page.subjects {
@@ -79,7 +75,7 @@ fn encode(page: &v1::ListSubjectsResponse) -> Vec<u8> {
             subject: &listed.subject,
             index: listed.index,
             time: TimestampJson(listed.time_micros),
-            operation: listed.operation.as_ref().map(LoggedOperationJson),
+            operation: listed.operation.as_ref().map(LoggedOperationJson::of),
         };
         json::write(&mut text, &entry);
         if last.is_some() && text.len() + END_BYTES_MAX > SUBJECTS_PAGE_BYTES_MAX {
@@ -89,9 +85,12 @@ fn encode(page: &v1::ListSubjectsResponse) -> Vec<u8> {
         }
         last = Some(&listed.subject);
     }
-    text.extend_from_slice(br#"],"next":"#);
-    json::write(&mut text, &next);
-    text.extend(format!(",\"searched_through\":{}}}\n", page.searched_through).bytes());
+    let envelope = JsonPageEnvelope::of(&SubjectPageJson {
+        subjects: &[],
+        next: next.map(String::as_str),
+        searched_through: page.searched_through,
+    });
+    text.extend(envelope.end);
     text.shrink_to_fit();
     text
 }

@@ -13,9 +13,11 @@ use raftlog_trace::{TRACEPARENT, TRACESTATE};
 use ring::digest::{Context, SHA256};
 use serde_json::value::RawValue;
 
+use crate::model::endpoints::APPEND_CLOUD_EVENT;
+use crate::model::submissions::CloudEventBody;
 use crate::parameters::percent_decoded;
 use crate::problem::{HttpProblem, quoted};
-use crate::strict::{self, BoundedJsonMap};
+use crate::strict::BoundedJsonMap;
 
 /// The media types of structured mode and of batches begin with this.
 const EVENT_TYPES: &str = "application/cloudevents";
@@ -40,8 +42,6 @@ const DEAD_LETTER_PREFIX: &str = "knativeerror";
 const NO_DATA: &str = "null";
 /// This header tells `raftctl deliver` that an event really has those bytes as its data. No attribute has a hyphen in its name.
 const LITERAL_NULL: &str = "literal-null";
-/// Maximum number of members of a structured event. It is more than the subject, the headers and the data of an operation can take.
-const MEMBERS_MAX: usize = 64;
 
 type CloudEventAttributes = BTreeMap<String, String>;
 
@@ -203,9 +203,8 @@ fn quoted_content(value: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn structured(body: Bytes) -> Result<(CloudEventAttributes, Bytes), HttpProblem> {
-    // The values stay text, so that the data keep their bytes.
-    let BoundedJsonMap::<Box<RawValue>, MEMBERS_MAX>(mut members) =
-        strict::parse(body, "a CloudEvent in JSON")?;
+    let CloudEventBody(BoundedJsonMap(mut members)) =
+        APPEND_CLOUD_EVENT.parse_body(body, "a CloudEvent in JSON")?;
     members.retain(|_, value| value.get() != "null");
     let text = |value: &RawValue| serde_json::from_str::<String>(value.get()).ok();
     let given = ["data", "data_base64"].map(|name| members.remove(name));

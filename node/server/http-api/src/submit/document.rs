@@ -4,42 +4,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raftlog_proto::v1;
-use serde::Deserialize;
 
+use crate::model::endpoints::APPEND_SUBMISSION;
 use crate::problem::HttpProblem;
-use crate::strict::{self, BoundedJsonArray, BoundedJsonMap, StrictJsonObject};
-
-const OPERATIONS_MAX: usize = 1_024;
-const CONDITIONS_MAX: usize = 64;
-const HEADERS_MAX: usize = 32;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SubmissionRequestBody {
-    operations: BoundedJsonArray<StrictJsonObject<NewOperationJson>, OPERATIONS_MAX>,
-    conditions: Option<BoundedJsonArray<StrictJsonObject<AppendConditionJson>, CONDITIONS_MAX>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewOperationJson {
-    data: Option<String>,
-    data_base64: Option<String>,
-    subject: Option<String>,
-    headers: Option<BoundedJsonMap<String, HEADERS_MAX>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct AppendConditionJson {
-    subject: String,
-    unchanged_since: u64,
-}
+use crate::strict::{BoundedJsonArray, StrictJsonObject};
 
 /// Takes the document, so that its memory is free while the submission waits.
 pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::Condition>), HttpProblem> {
     let example = r#"a submission such as {"operations": [{"data": "hello"}]}"#;
-    let submission: SubmissionRequestBody = strict::parse(document, example)?;
+    let submission = APPEND_SUBMISSION.parse_body(document, example)?;
     let BoundedJsonArray(operations) = submission.operations;
     let operations = operations
         .into_iter()
@@ -77,6 +50,7 @@ pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::C
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::submissions::{HEADERS_MAX, OPERATIONS_MAX};
 
     #[test]
     fn document_is_understood_completely_or_refused() {

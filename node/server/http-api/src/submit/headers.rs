@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderName};
 
+use crate::model::parameters::IDEMPOTENCY_KEY;
 use crate::parameters::percent_decoded;
 use crate::problem::{HttpProblem, quoted};
 
-static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-
 /// The key; empty without the header.
 pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<String, HttpProblem> {
-    let mut values = headers.get_all(&IDEMPOTENCY_KEY).iter();
+    let mut values = headers.get_all(IDEMPOTENCY_KEY.name).iter();
     let Some(value) = values.next() else {
         return Ok(String::new());
     };

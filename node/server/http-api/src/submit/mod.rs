@@ -13,30 +13,15 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use raftlog_proto::{MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, reason, v1};
+use raftlog_proto::{OPERATION_BYTES_MAX, reason, v1};
 
 use crate::backend::HttpCaller;
 use crate::body;
+use crate::model::{endpoints, parameters};
 use crate::parameters::{QueryParameters, invalid_parameter};
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
 pub use cloud_event::{CloudEventError, cloud_event_operation};
-
-const RPC: &str = "/raftlog.v1.Operations/Append";
-/// The OpenAPI document mentions this parameter only in a description. Generated clients always send the same content type, and a declared
-/// parameter would change the signature of their method.
-pub(crate) const KEEP_CONTENT_TYPE: &str = "keep_content_type";
-/// This parameter is not declared either, so that the methods of generated clients keep their signatures.
-pub(crate) const KEEP_TRACE_CONTEXT: &str = "keep_trace_context";
-pub(crate) const OPERATION_PARAMETERS: &[&str] = &[
-    "subject",
-    "unchanged_since",
-    "wait",
-    "timeout",
-    KEEP_CONTENT_TYPE,
-    KEEP_TRACE_CONTEXT,
-];
-pub(crate) const SUBMISSION_PARAMETERS: &[&str] = &["wait", "timeout", KEEP_TRACE_CONTEXT];
 
 /// The form of a request's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,20 +61,18 @@ async fn submit(
     form: SubmitBodyFormat,
 ) -> Result<Response, HttpProblem> {
     let (request, body) = request.into_parts();
-    let pass = shared.admit(RPC, &request).await?;
-    // A body in JSON may be longer than its operations, because a byte takes up to six there.
-    let (known, body_max) = match form {
-        SubmitBodyFormat::Operation => (OPERATION_PARAMETERS, OPERATION_BYTES_MAX),
-        SubmitBodyFormat::Document | SubmitBodyFormat::CloudEvent => {
-            (SUBMISSION_PARAMETERS, MESSAGE_BYTES_MAX)
-        }
+    let route = match form {
+        SubmitBodyFormat::Operation => &endpoints::APPEND_OPERATION.route,
+        SubmitBodyFormat::Document => &endpoints::APPEND_SUBMISSION.route,
+        SubmitBodyFormat::CloudEvent => &endpoints::APPEND_CLOUD_EVENT.route,
     };
-    let parameters = QueryParameters::of(&request.uri, known)?;
-    let wait_for = wait_for(&parameters)?;
-    let timeout = parameters.timeout()?;
-    let keeps_trace_context = parameters.flag(KEEP_TRACE_CONTEXT)?;
-    let subject = parameters.text("subject")?.unwrap_or_default();
-    let condition = condition(&parameters, subject)?;
+    let pass = shared.admit(route.rpc, &request).await?;
+    let query = route.query(&request.uri)?;
+    let wait_for = parameters::WAIT_FOR.get(&query)?;
+    let timeout = parameters::TIMEOUT.get(&query)?;
+    let keeps_trace_context = parameters::KEEP_TRACE_CONTEXT.get(&query)?;
+    let subject = parameters::NEW_SUBJECT.get(&query)?.unwrap_or_default();
+    let condition = condition(&query, subject)?;
     // The key and the headers of an event come from its attributes. The HTTP headers for them are ignored, which a request from `raftctl
     // deliver` has too.
     let (mut idempotency_key, mut headers) = match form {
@@ -99,7 +82,7 @@ async fn submit(
             headers::of_operation(&request.headers)?,
         ),
     };
-    if parameters.flag(KEEP_CONTENT_TYPE)? {
+    if parameters::KEEP_CONTENT_TYPE.get(&query)? {
         headers::keep_content_type(&request.headers, &mut headers)?;
     }
     if form == SubmitBodyFormat::Document && !headers.is_empty() {
@@ -115,7 +98,7 @@ async fn submit(
         route: request.uri.path(),
     };
     let appending = async {
-        let data = body::receive(&request.headers, body, body_max, &shared.body_budget).await?;
+        let data = body::receive(&request.headers, body, route.body_max, &shared.body_budget).await?;
         let (mut operations, conditions) = match form {
             SubmitBodyFormat::Operation => {
                 let subject = subject.to_owned();
@@ -166,23 +149,15 @@ async fn submit(
     )
     .await?;
     if form == SubmitBodyFormat::CloudEvent && cloud_event::expects_reply(&request.headers) {
-        return Ok((response.status(), [("raftlog-index", index)]).into_response());
+        return Ok((response.status(), [(endpoints::INDEX_HEADER, index)]).into_response());
     }
     Ok(response)
 }
 
-fn wait_for(parameters: &QueryParameters<'_>) -> Result<v1::WaitFor, HttpProblem> {
-    match parameters.text("wait")? {
-        None | Some("committed") => Ok(v1::WaitFor::Committed),
-        Some("executed") => Ok(v1::WaitFor::Executed),
-        Some(_) => Err(invalid_parameter("wait", "committed or executed")),
-    }
-}
-
-fn condition(parameters: &QueryParameters<'_>, subject: &str) -> Result<Option<v1::Condition>, HttpProblem> {
-    match parameters.number("unchanged_since", 0)? {
+fn condition(query: &QueryParameters<'_>, subject: &str) -> Result<Option<v1::Condition>, HttpProblem> {
+    match parameters::UNCHANGED_SINCE.get(query)? {
         Some(_) if subject.is_empty() => Err(invalid_parameter(
-            "unchanged_since",
+            parameters::UNCHANGED_SINCE.name,
             "given together with subject",
         )),
         given => Ok(given.map(|unchanged_since| v1::Condition {
@@ -218,11 +193,14 @@ fn check_size(operations: &[v1::NewOperation]) -> Result<(), HttpProblem> {
 /// Whether the parameters, the key, the headers, the document and the event are valid.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn fuzz(request: &axum::http::request::Parts, body: bytes::Bytes) -> [bool; 5] {
-    let parameters = QueryParameters::of(&request.uri, OPERATION_PARAMETERS).and_then(|parameters| {
-        wait_for(&parameters)?;
-        parameters.timeout()?;
-        condition(&parameters, parameters.text("subject")?.unwrap_or_default())
-    });
+    let parameters = endpoints::APPEND_OPERATION
+        .route
+        .query(&request.uri)
+        .and_then(|query| {
+            parameters::WAIT_FOR.get(&query)?;
+            parameters::TIMEOUT.get(&query)?;
+            condition(&query, parameters::NEW_SUBJECT.get(&query)?.unwrap_or_default())
+        });
     [
         parameters.is_ok(),
         headers::idempotency_key(&request.headers).is_ok(),

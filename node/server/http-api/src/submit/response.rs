@@ -4,34 +4,16 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_proto::v1;
-use serde::ser::SerializeMap;
-use serde::{Serialize, Serializer};
 
 use super::SubmitBodyFormat;
 use crate::json::{self, TimestampJson};
+use crate::model::endpoints::{APPEND_CLOUD_EVENT, APPEND_OPERATION, APPEND_SUBMISSION};
+use crate::model::submissions::{
+    AppendedOperationJson, AppendedSubmissionJson, ExecutionStatusJson, OperationResultJson,
+};
 use crate::problem::HttpProblem;
 use crate::read::buffered_response;
 use crate::shared::ResponseMemoryBudgets;
-
-const RESULT: [&str; 2] = ["result", "result_base64"];
-
-/// A submission that is committed.
-struct CommittedSubmissionJson<'a> {
-    outcome: &'a v1::SubmissionOutcome,
-    form: SubmitBodyFormat,
-    count: usize,
-    execution: SubmissionExecutionStatus<'a>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SubmissionExecutionStatus<'a> {
-    NotAwaited,
-    Executed,
-    NotExecuted { cause: &'a str, detail: &'a str },
-}
-
-/// The result of an operation, as an element of `results`.
-struct OperationResultJson<'a>(&'a [u8]);
 
 pub(super) async fn response(
     budgets: &ResponseMemoryBudgets,
@@ -49,25 +31,26 @@ pub(super) async fn response(
         ));
     }
     let execution = match wait_for {
-        v1::WaitFor::Committed => SubmissionExecutionStatus::NotAwaited,
-        v1::WaitFor::Executed => execution(&outcome),
+        v1::WaitFor::Committed => None,
+        v1::WaitFor::Executed => Some(execution(&outcome)),
     };
     // A committed submission never gets a 5xx status, because clients and proxies would submit it again.
     let status = match execution {
-        SubmissionExecutionStatus::NotExecuted { .. } => StatusCode::ACCEPTED,
+        Some(ExecutionStatusJson { executed: false, .. }) => StatusCode::ACCEPTED,
         _ => StatusCode::OK,
     };
-    let committed = CommittedSubmissionJson {
-        outcome: &outcome,
-        form,
-        count,
-        execution,
+    let encode = || match form {
+        SubmitBodyFormat::Operation => APPEND_OPERATION.response(status, &operation(&outcome, execution)),
+        SubmitBodyFormat::CloudEvent => APPEND_CLOUD_EVENT.response(status, &operation(&outcome, execution)),
+        SubmitBodyFormat::Document => {
+            APPEND_SUBMISSION.response(status, &submission(&outcome, count, execution))
+        }
     };
     let bytes = outcome.results.iter().map(|it| it.result.len()).sum();
-    Ok(buffered_response(budgets, client, bytes, || json::response(status, &committed)).await)
+    Ok(buffered_response(budgets, client, bytes, encode).await)
 }
 
-fn execution(outcome: &v1::SubmissionOutcome) -> SubmissionExecutionStatus<'_> {
+fn execution(outcome: &v1::SubmissionOutcome) -> ExecutionStatusJson<'_> {
     let any = |test: fn(&v1::ExecutionResult) -> bool| outcome.results.iter().any(test);
     let (cause, detail) = if !outcome.error_reason.is_empty() {
         // The service gives no cause if it has merely stopped waiting.
@@ -84,61 +67,60 @@ fn execution(outcome: &v1::SubmissionOutcome) -> SubmissionExecutionStatus<'_> {
             "it is committed, but the leader does not know whether it was executed or given up",
         )
     } else {
-        return SubmissionExecutionStatus::Executed;
+        return ExecutionStatusJson {
+            executed: true,
+            cause: None,
+            detail: None,
+        };
     };
-    SubmissionExecutionStatus::NotExecuted { cause, detail }
-}
-
-impl CommittedSubmissionJson<'_> {
-    fn result(&self, position: usize) -> Option<&[u8]> {
-        let result = self.outcome.results.get(position);
-        result.filter(|it| it.result_available).map(|it| &it.result[..])
+    ExecutionStatusJson {
+        executed: false,
+        cause: Some(cause),
+        detail: Some(detail),
     }
 }
 
-impl Serialize for CommittedSubmissionJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut object = serializer.serialize_map(None)?;
-        if self.form == SubmitBodyFormat::Document {
-            object.serialize_entry("first_index", &self.outcome.first_index)?;
-            object.serialize_entry("count", &self.count)?;
-        } else {
-            object.serialize_entry("index", &self.outcome.first_index)?;
-        }
-        object.serialize_entry("time", &TimestampJson(self.outcome.time_micros))?;
-        if self.execution == SubmissionExecutionStatus::NotAwaited {
-            return object.end();
-        }
-        object.serialize_entry(
-            "executed",
-            &(self.execution == SubmissionExecutionStatus::Executed),
-        )?;
-        if let SubmissionExecutionStatus::NotExecuted { cause, detail } = self.execution {
-            object.serialize_entry("cause", cause)?;
-            object.serialize_entry("detail", detail)?;
-        }
-        match (self.form, self.result(0)) {
-            (SubmitBodyFormat::Operation | SubmitBodyFormat::CloudEvent, Some(result)) => {
-                json::add_bytes(&mut object, RESULT, result)?;
-            }
-            (SubmitBodyFormat::Operation | SubmitBodyFormat::CloudEvent, None) => {
-                object.serialize_entry("result", &())?
-            }
-            (SubmitBodyFormat::Document, _) => {
-                let results = (0..self.count).map(|position| self.result(position).map(OperationResultJson));
-                object.serialize_entry("results", &results.collect::<Vec<_>>())?;
-            }
-        }
-        object.end()
+/// `execution` is `None` if the client has not waited for it.
+fn operation<'a>(
+    outcome: &'a v1::SubmissionOutcome,
+    execution: Option<ExecutionStatusJson<'a>>,
+) -> AppendedOperationJson<'a> {
+    let (result, result_base64) = match (&execution, known_result(outcome, 0)) {
+        (None, _) => (None, None),
+        (Some(_), None) => (Some(None), None),
+        (Some(_), Some(known)) => (known.result.map(Some), known.result_base64),
+    };
+    AppendedOperationJson {
+        index: outcome.first_index,
+        time: TimestampJson(outcome.time_micros),
+        execution,
+        result,
+        result_base64,
     }
 }
 
-impl Serialize for OperationResultJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut object = serializer.serialize_map(None)?;
-        json::add_bytes(&mut object, RESULT, self.0)?;
-        object.end()
+fn submission<'a>(
+    outcome: &'a v1::SubmissionOutcome,
+    count: usize,
+    execution: Option<ExecutionStatusJson<'a>>,
+) -> AppendedSubmissionJson<'a> {
+    let results = (0..count).map(|position| known_result(outcome, position));
+    AppendedSubmissionJson {
+        first_index: outcome.first_index,
+        count,
+        time: TimestampJson(outcome.time_micros),
+        results: execution.is_some().then(|| results.collect()),
+        execution,
     }
+}
+
+fn known_result(outcome: &v1::SubmissionOutcome, position: usize) -> Option<OperationResultJson<'_>> {
+    let known = outcome.results.get(position).filter(|it| it.result_available)?;
+    let (result, result_base64) = json::text_or_base64(&known.result);
+    Some(OperationResultJson {
+        result,
+        result_base64,
+    })
 }
 
 #[cfg(test)]
@@ -190,11 +172,9 @@ mod tests {
                 }],
                 ..Default::default()
             };
-            let cause = match execution(&outcome) {
-                SubmissionExecutionStatus::NotExecuted { cause, .. } => Some(cause),
-                _ => None,
-            };
-            assert_eq!(cause, expected);
+            let status = execution(&outcome);
+            assert_eq!(status.cause, expected);
+            assert_eq!(status.executed, expected.is_none());
         }
     }
 }

@@ -15,11 +15,11 @@ public class Generated {
             .addOperationsItem(new SubmittedOperation().subject("a").data("é"))
             .addOperationsItem(new SubmittedOperation().subject("a").dataBase64("/w=="))
             .addConditionsItem(new Condition().subject("a").unchangedSince(0L));
-        var appended = api.appendSubmission(submission, "executed", null, null);
+        var appended = api.appendSubmission(submission, "executed", null, null, null);
         System.out.printf("appended %d %d %d%n", appended.getFirstIndex(), appended.getCount(), appended.getResults().size());
 
         try {
-            api.appendSubmission(submission, null, null, null);
+            api.appendSubmission(submission, null, null, null, null);
         } catch (ApiException refusal) {
             var problem = Problem.fromJson(refusal.getResponseBody());
             System.out.printf("%s %d%n", problem.getReason(), problem.getIndex());

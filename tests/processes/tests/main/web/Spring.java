@@ -19,17 +19,17 @@ public class Spring {
             .addOperationsItem(new SubmittedOperation().subject("a/1").data("x"))
             .addOperationsItem(new SubmittedOperation().subject("a/1").dataBase64("/w=="))
             .addConditionsItem(new Condition().subject("a/1").unchangedSince(0L));
-        var appended = api.appendSubmission(submission, null, null, null);
+        var appended = api.appendSubmission(submission, null, null, null, null);
         System.out.printf("appended %d %d%n", appended.getFirstIndex(), appended.getCount());
         try {
-            api.appendSubmission(submission, null, null, null);
+            api.appendSubmission(submission, null, null, null, null);
         } catch (RestClientResponseException refusal) {
             System.out.printf("refused %d%n", refusal.getStatusCode().value());
         }
 
         var event = new CloudEvent().specversion(CloudEvent.SpecversionEnum._1_0).id("1").source("/shop").type("paid");
         event.putAdditionalProperty("data", Map.of("total", 7));
-        System.out.printf("event %d%n", api.appendCloudEvent(event, null, null).getIndex());
+        System.out.printf("event %d%n", api.appendCloudEvent(event, null, null, null).getIndex());
 
         var page = api.readOperations(null, null, null, null, null, null, null, null, true, null, null);
         System.out.printf("read %d%n", page.getOperations().size());

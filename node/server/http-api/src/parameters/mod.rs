@@ -1,29 +1,29 @@
 //! The parameters of a request. Whatever is not understood is rejected, because a typo could append without a condition.
 
+pub(crate) mod typed;
+
 use std::borrow::Cow;
-use std::time::Duration;
 
 use axum::http::Uri;
 use percent_encoding::percent_decode;
 
 use crate::problem::{HttpProblem, quoted};
 
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// A shorter timeout is raised to this, which leaves a forwarding node time for the leader's response.
-const TIMEOUT_MIN: Duration = Duration::from_millis(100);
-const TIMEOUT_DIGITS_MAX: usize = 6;
-
 /// The decoded parameters, in their order.
 pub(crate) struct QueryParameters<'a>(Vec<(&'static str, Cow<'a, str>)>);
 
 impl<'a> QueryParameters<'a> {
     /// Rejects other names than the `known`.
-    pub(crate) fn of(uri: &'a Uri, known: &[&'static str]) -> Result<Self, HttpProblem> {
+    pub(crate) fn of(
+        uri: &'a Uri,
+        known: &(impl Iterator<Item = &'static str> + Clone),
+    ) -> Result<Self, HttpProblem> {
         let pairs = uri.query().unwrap_or_default().split('&');
         let pairs = pairs.filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let decoded = form_decoded(name);
-            let Some(&name) = known.iter().find(|known| decoded.as_deref() == Some(**known)) else {
+            let Some(name) = known.clone().find(|known| decoded.as_deref() == Some(*known)) else {
+                let known: Vec<_> = known.clone().collect();
                 let known = if known.is_empty() {
                     "none".to_owned()
                 } else {
@@ -42,7 +42,7 @@ impl<'a> QueryParameters<'a> {
     }
 
     /// The values of a parameter that may be repeated.
-    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         let named = self.0.iter().filter(move |(given, _)| *given == name);
         named.map(|(_, value)| &**value)
     }
@@ -53,46 +53,6 @@ impl<'a> QueryParameters<'a> {
             (first, None) => Ok(first.map(|(_, value)| &**value)),
             _ => Err(invalid_parameter(name, "given once")),
         }
-    }
-
-    /// A number that is at least `min`.
-    pub(crate) fn number(&self, name: &str, min: u64) -> Result<Option<u64>, HttpProblem> {
-        let parse = |text| {
-            let valid = number(text).filter(|number| *number >= min);
-            valid.ok_or_else(|| invalid_parameter(name, &format!("a whole number from {min} on")))
-        };
-        self.text(name)?.map(parse).transpose()
-    }
-
-    /// As [`Self::number`], within the format `int64` that the OpenAPI document declares.
-    pub(crate) fn int64(&self, name: &str, min: u64) -> Result<Option<u64>, HttpProblem> {
-        match self.number(name, min)? {
-            Some(number) if i64::try_from(number).is_err() => Err(invalid_parameter(name, "below 2^63")),
-            number => Ok(number),
-        }
-    }
-
-    pub(crate) fn flag(&self, name: &str) -> Result<bool, HttpProblem> {
-        match self.text(name)? {
-            Some("true") => Ok(true),
-            Some("false") | None => Ok(false),
-            Some(_) => Err(invalid_parameter(name, "true or false")),
-        }
-    }
-
-    pub(crate) fn timeout(&self) -> Result<Duration, HttpProblem> {
-        let Some(text) = self.text("timeout")? else {
-            return Ok(TIMEOUT_DEFAULT);
-        };
-        let mut units = [("ms", 1), ("s", 1_000), ("m", 60_000)].into_iter();
-        let millis = units.find_map(|(unit, millis)| {
-            let digits = text.strip_suffix(unit)?;
-            let is_valid = digits.len() <= TIMEOUT_DIGITS_MAX && !digits.starts_with('0');
-            Some(number(digits).filter(|_| is_valid)? * millis)
-        });
-        let millis =
-            millis.ok_or_else(|| invalid_parameter("timeout", "a duration such as 500ms, 10s or 2m"))?;
-        Ok(Duration::from_millis(millis).max(TIMEOUT_MIN))
     }
 }
 
@@ -125,11 +85,15 @@ pub(crate) fn percent_decoded(bytes: &[u8]) -> Option<Cow<'_, str>> {
 
 #[cfg(test)]
 mod tests {
+    use super::typed::{ApiParameter, NumberParameter};
     use super::*;
+    use crate::model::parameters::TIMEOUT;
+
+    const NUMBER: ApiParameter<NumberParameter> = ApiParameter::query("a", NumberParameter::at_least(1), "");
 
     fn parse<T>(query: &str, get: fn(&QueryParameters<'_>) -> Result<T, HttpProblem>) -> Option<T> {
         let uri = format!("/?{query}").parse().unwrap();
-        get(&QueryParameters::of(&uri, &["a", "timeout"]).ok()?).ok()
+        get(&QueryParameters::of(&uri, &["a", "timeout"].into_iter()).ok()?).ok()
     }
 
     #[test]
@@ -151,15 +115,11 @@ mod tests {
 
     #[test]
     fn numbers_and_timeouts_have_one_form() {
-        assert_eq!(parse("a=7", |it| it.number("a", 1)), Some(Some(7)));
+        assert_eq!(parse("a=7", |it| NUMBER.get(it)), Some(Some(7)));
         for value in ["", "0", "-1", "%2B1", "1.0", "18446744073709551616"] {
-            assert_eq!(
-                parse(&format!("a={value}"), |it| it.number("a", 1)),
-                None,
-                "{value}"
-            );
+            assert_eq!(parse(&format!("a={value}"), |it| NUMBER.get(it)), None, "{value}");
         }
-        let millis = |value| parse(&format!("timeout={value}"), |it| Ok(it.timeout()?.as_millis()));
+        let millis = |value| parse(&format!("timeout={value}"), |it| Ok(TIMEOUT.get(it)?.as_millis()));
         assert_eq!(
             ["1ms", "250ms", "3s", "2m"].map(millis),
             [100, 250, 3_000, 120_000].map(Some)

@@ -11,7 +11,7 @@ use crate::json::{TimestampJson, UserTimestamp};
 use crate::parameters::number;
 
 /// The required form of a duration, for messages.
-pub(super) const DURATION: &str = "a duration such as 500ms, 30s, 5m or 1h";
+pub(crate) const DURATION: &str = "a duration such as 500ms, 30s, 5m or 1h";
 /// The units with their milliseconds, the longest first.
 const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 /// Only requests have days, because released clients expect `24h` in responses.
@@ -21,10 +21,10 @@ const DIGITS_MAX: usize = 11;
 
 /// A duration in milliseconds. It appears as a whole number of the longest unit that allows one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct DurationJson(pub(super) u64);
+pub(crate) struct DurationJson(pub(crate) u64);
 
 impl DurationJson {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         UNITS.into_iter().chain([DAYS]).find_map(|(unit, millis)| {
             let digits = text.strip_suffix(unit)?;
             let is_valid = digits.len() <= DIGITS_MAX && (digits == "0" || !digits.starts_with('0'));
@@ -53,7 +53,7 @@ impl<'de> Deserialize<'de> for DurationJson {
 /// `"first"`, `"new"`, `{"index": N}` or `{"time": T}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum ConsumerStartJson {
+pub(crate) enum ConsumerStartJson {
     First,
     New,
     Index(u64),
@@ -61,7 +61,7 @@ pub(super) enum ConsumerStartJson {
 }
 
 impl ConsumerStartJson {
-    pub(super) fn of(start: ConsumerStart) -> Option<Self> {
+    pub(crate) fn of(start: ConsumerStart) -> Option<Self> {
         Some(match start.at? {
             At::First(_) => Self::First,
             At::New(_) => Self::New,
@@ -70,7 +70,7 @@ impl ConsumerStartJson {
         })
     }
 
-    pub(super) fn to_wire(self) -> ConsumerStart {
+    pub(crate) fn to_wire(self) -> ConsumerStart {
         let at = match self {
             Self::First => At::First(true),
             Self::New => At::New(true),
@@ -124,7 +124,7 @@ impl<'de> Visitor<'de> for ConsumerStartVisitor {
 
 /// Unix time in microseconds, as RFC 3339. A time before 1970 counts as its beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct StartTimeJson(u64);
+pub(crate) struct StartTimeJson(u64);
 
 impl Serialize for StartTimeJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -8,7 +8,7 @@ use crate::strict::BoundedJsonArray;
 
 /// The field `subjects` or `prefixes`.
 #[derive(Default)]
-pub(super) enum FilterList {
+pub(crate) enum FilterList {
     #[default]
     Absent,
     Null,
@@ -35,7 +35,7 @@ impl<'de> Deserialize<'de> for FilterList {
 ///
 /// A client that writes unset fields as null does so for both lists. A single null without any subject or prefix is more likely a
 /// variable that lacks its value.
-pub(super) fn of(
+pub(crate) fn of(
     subjects: FilterList,
     prefixes: FilterList,
 ) -> Result<Option<v1::ConsumerFilter>, HttpProblem> {

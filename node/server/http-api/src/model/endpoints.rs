@@ -1,0 +1,293 @@
+//! All endpoints. A new parameter goes last, because generated clients take their arguments in this order.
+
+use axum::http::Method;
+use raftlog_proto::{MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, QUERY_BYTES_MAX};
+
+use super::consumer_requests::{
+    AckRequestBody, DeclareConsumerBody, DropRequestBody, PullRequestBody, RedeliverRequestBody,
+    ResetRequestBody, RetryRequestBody,
+};
+use super::consumer_responses::{
+    ConsumerJson, ConsumerListJson, LeaseListJson, LostTokensJson, QueueCountJson, QueueListJson,
+};
+use super::erasures::{CommittedErasureJson, EraseRequestBody, ErasureProgressJson};
+use super::operations::{OperationPageJson, SubjectPageJson};
+use super::parameters;
+use super::route::{ApiEndpoint, ApiRoute, OpenApiDocumentBody, RawBytesBody};
+use super::status::NodeStatusJson;
+use super::submissions::{
+    AppendedOperationJson, AppendedSubmissionJson, CloudEventBody, SubmissionRequestBody,
+};
+
+/// Maximum size of a body that has no tokens, errors or subjects to retry.
+const SHORT_BYTES_MAX: usize = 256 << 10;
+
+// The headers of responses.
+pub(crate) const INDEX_HEADER: &str = "raftlog-index";
+pub(crate) const SEARCHED_THROUGH_HEADER: &str = "raftlog-searched-through";
+pub(crate) const ERASED_HEADER: &str = "raftlog-erased";
+pub(crate) const SUBMISSION_CONTINUES_HEADER: &str = "raftlog-submission-continues";
+
+pub(crate) static APPEND_OPERATION: ApiEndpoint<RawBytesBody, AppendedOperationJson<'static>> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/operations",
+        rpc: "/raftlog.v1.Operations/Append",
+        parameters: &[
+            &parameters::NEW_SUBJECT,
+            &parameters::UNCHANGED_SINCE,
+            &parameters::WAIT_FOR,
+            &parameters::TIMEOUT,
+            &parameters::IDEMPOTENCY_KEY,
+            &parameters::KEEP_CONTENT_TYPE,
+            &parameters::KEEP_TRACE_CONTEXT,
+        ],
+        body_max: OPERATION_BYTES_MAX,
+    });
+
+pub(crate) static READ_OPERATIONS: ApiEndpoint<(), OperationPageJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/v1/operations",
+    rpc: "/raftlog.v1.OperationLog/Read",
+    parameters: &[
+        &parameters::READ_FROM,
+        &parameters::READ_TO,
+        &parameters::READ_LIMIT,
+        &parameters::READ_LAST,
+        &parameters::READ_SUBJECTS,
+        &parameters::READ_PREFIXES,
+        &parameters::FOLLOW,
+        &parameters::STALE,
+        &parameters::PAGE,
+        &parameters::SINCE,
+        &parameters::LAST_EVENT_ID,
+    ],
+    body_max: 0,
+});
+
+pub(crate) static READ_OPERATION: ApiEndpoint<(), RawBytesBody> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/v1/operations/{index}",
+    rpc: "/raftlog.v1.OperationLog/Read",
+    parameters: &[&parameters::INDEX, &parameters::STALE],
+    body_max: 0,
+});
+
+pub(crate) static APPEND_SUBMISSION: ApiEndpoint<SubmissionRequestBody, AppendedSubmissionJson<'static>> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/submissions",
+        rpc: "/raftlog.v1.Operations/Append",
+        parameters: &[
+            &parameters::WAIT_FOR,
+            &parameters::TIMEOUT,
+            &parameters::IDEMPOTENCY_KEY,
+            &parameters::KEEP_TRACE_CONTEXT,
+        ],
+        // A body in JSON may be longer than its operations, because a byte takes up to six there.
+        body_max: MESSAGE_BYTES_MAX,
+    });
+
+pub(crate) static APPEND_CLOUD_EVENT: ApiEndpoint<CloudEventBody, AppendedOperationJson<'static>> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/cloudevents",
+        rpc: "/raftlog.v1.Operations/Append",
+        parameters: &[
+            &parameters::WAIT_FOR,
+            &parameters::TIMEOUT,
+            &parameters::KEEP_TRACE_CONTEXT,
+        ],
+        body_max: MESSAGE_BYTES_MAX,
+    });
+
+pub(crate) static LIST_SUBJECTS: ApiEndpoint<(), SubjectPageJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/v1/subjects",
+    rpc: "/raftlog.v1.OperationLog/ListSubjects",
+    parameters: &[
+        &parameters::SUBJECTS_PREFIX,
+        &parameters::SUBJECTS_AFTER,
+        &parameters::SUBJECTS_LIMIT,
+        &parameters::SUBJECTS_FROM,
+        &parameters::SUBJECTS_TO,
+        &parameters::SUBJECTS_DATA,
+    ],
+    body_max: 0,
+});
+
+pub(crate) static QUERY: ApiEndpoint<RawBytesBody, RawBytesBody> = ApiEndpoint::new(ApiRoute {
+    method: Method::POST,
+    path: "/v1/query",
+    rpc: "/raftlog.v1.Operations/Query",
+    parameters: &[&parameters::STALE, &parameters::TIMEOUT],
+    body_max: QUERY_BYTES_MAX,
+});
+
+pub(crate) static LIST_CONSUMERS: ApiEndpoint<(), ConsumerListJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/v1/consumers",
+    rpc: "/raftlog.v1.Consumers/ListConsumers",
+    parameters: &[&parameters::TIMEOUT, &parameters::CONSUMED_SUBJECT],
+    body_max: 0,
+});
+
+pub(crate) static DECLARE_CONSUMER: ApiEndpoint<DeclareConsumerBody, ConsumerJson<'static>> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::PUT,
+        path: "/v1/consumers/{name}",
+        rpc: "/raftlog.v1.Consumers/DeclareConsumer",
+        parameters: &[
+            &parameters::CONSUMER_NAME,
+            &parameters::UPDATE,
+            &parameters::TIMEOUT,
+            &parameters::WORKER,
+        ],
+        body_max: SHORT_BYTES_MAX,
+    });
+
+pub(crate) static GET_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/v1/consumers/{name}",
+    rpc: "/raftlog.v1.Consumers/GetConsumer",
+    parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+    body_max: 0,
+});
+
+pub(crate) static DELETE_CONSUMER: ApiEndpoint<(), ()> = ApiEndpoint::new(ApiRoute {
+    method: Method::DELETE,
+    path: "/v1/consumers/{name}",
+    rpc: "/raftlog.v1.Consumers/DeleteConsumer",
+    parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+    body_max: 0,
+});
+
+pub(crate) static PULL_LEASES: ApiEndpoint<PullRequestBody, LeaseListJson<'static>> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/pull",
+        rpc: "/raftlog.v1.Consumers/Pull",
+        parameters: &[
+            &parameters::CONSUMER_NAME,
+            &parameters::PULL_LEASES,
+            &parameters::PULL_OPERATIONS,
+            &parameters::PULL_WAIT,
+            &parameters::WORKER,
+        ],
+        body_max: SHORT_BYTES_MAX,
+    });
+
+pub(crate) static ACKNOWLEDGE_LEASES: ApiEndpoint<AckRequestBody, LostTokensJson<'static>> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/ack",
+        rpc: "/raftlog.v1.Consumers/Acknowledge",
+        parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+        body_max: MESSAGE_BYTES_MAX,
+    });
+
+pub(crate) static LIST_QUEUES: ApiEndpoint<(), QueueListJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/v1/consumers/{name}/queues",
+    rpc: "/raftlog.v1.Consumers/ListQueues",
+    parameters: &[
+        &parameters::CONSUMER_NAME,
+        &parameters::QUEUES_STATE,
+        &parameters::QUEUES_FAILING,
+        &parameters::QUEUES_AFTER,
+        &parameters::QUEUES_LIMIT,
+        &parameters::TIMEOUT,
+    ],
+    body_max: 0,
+});
+
+pub(crate) static RETRY_QUEUES: ApiEndpoint<RetryRequestBody, QueueCountJson> = ApiEndpoint::new(ApiRoute {
+    method: Method::POST,
+    path: "/v1/consumers/{name}/retry",
+    rpc: "/raftlog.v1.Consumers/RetryQueues",
+    parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+    body_max: MESSAGE_BYTES_MAX,
+});
+
+pub(crate) static DROP_OPERATIONS: ApiEndpoint<DropRequestBody, QueueCountJson> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/drop",
+        rpc: "/raftlog.v1.Consumers/DropOperations",
+        parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+        body_max: SHORT_BYTES_MAX,
+    });
+
+pub(crate) static RESET_CONSUMER: ApiEndpoint<ResetRequestBody, ConsumerJson<'static>> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/reset",
+        rpc: "/raftlog.v1.Consumers/ResetConsumer",
+        parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+        body_max: SHORT_BYTES_MAX,
+    });
+
+pub(crate) static PAUSE_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::POST,
+    path: "/v1/consumers/{name}/pause",
+    rpc: "/raftlog.v1.Consumers/PauseConsumer",
+    parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+    body_max: SHORT_BYTES_MAX,
+});
+
+pub(crate) static RESUME_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::POST,
+    path: "/v1/consumers/{name}/resume",
+    rpc: "/raftlog.v1.Consumers/ResumeConsumer",
+    parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+    body_max: SHORT_BYTES_MAX,
+});
+
+pub(crate) static REDELIVER: ApiEndpoint<RedeliverRequestBody, QueueCountJson> = ApiEndpoint::new(ApiRoute {
+    method: Method::POST,
+    path: "/v1/consumers/{name}/redeliver",
+    rpc: "/raftlog.v1.Consumers/Redeliver",
+    parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+    body_max: SHORT_BYTES_MAX,
+});
+
+pub(crate) static ERASE_OPERATIONS: ApiEndpoint<EraseRequestBody, CommittedErasureJson> =
+    ApiEndpoint::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/erasures",
+        rpc: "/raftlog.v1.Erasures/Erase",
+        parameters: &[&parameters::TIMEOUT],
+        body_max: OPERATION_BYTES_MAX,
+    });
+
+pub(crate) static GET_ERASURE: ApiEndpoint<(), ErasureProgressJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/v1/erasures/{index}",
+    rpc: "/raftlog.v1.Erasures/GetErasure",
+    parameters: &[&parameters::INDEX, &parameters::HURRY, &parameters::TIMEOUT],
+    body_max: 0,
+});
+
+pub(crate) static GET_STATUS: ApiEndpoint<(), NodeStatusJson<'static>> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/v1/status",
+    rpc: "/raftlog.v1.Operations/GetStatus",
+    parameters: &[],
+    body_max: 0,
+});
+
+pub(crate) static GET_OPEN_API: ApiEndpoint<(), OpenApiDocumentBody> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/openapi.json",
+    rpc: "/raftlog.v1.Operations/GetStatus",
+    parameters: &[],
+    body_max: 0,
+});
+
+pub(crate) static LIST_REQUESTS: ApiEndpoint<(), String> = ApiEndpoint::new(ApiRoute {
+    method: Method::GET,
+    path: "/",
+    rpc: "/raftlog.v1.Operations/GetStatus",
+    parameters: &[],
+    body_max: 0,
+});

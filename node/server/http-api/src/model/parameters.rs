@@ -1,0 +1,252 @@
+//! The parameters of all endpoints.
+
+use raftlog_proto::v1;
+
+use crate::parameters::typed::{
+    ApiParameter, ChoiceParameter, FilterParameter, FlagParameter, IndexParameter, NamedChoices,
+    NumberParameter, PullWaitParameter, TextParameter, TimeParameter, TimeoutParameter,
+};
+
+const WAIT_STAGES: NamedChoices<v1::WaitFor> = NamedChoices(&[
+    ("committed", v1::WaitFor::Committed),
+    ("executed", v1::WaitFor::Executed),
+]);
+const QUEUE_STATES: NamedChoices<v1::QueueState> = NamedChoices(&[
+    ("ready", v1::QueueState::Ready),
+    ("leased", v1::QueueState::Leased),
+    ("waiting", v1::QueueState::Waiting),
+    ("parked", v1::QueueState::Parked),
+]);
+
+pub(crate) const TIMEOUT: ApiParameter<TimeoutParameter> = ApiParameter::query(
+    "timeout",
+    TimeoutParameter,
+    "How long the node waits, such as 500ms, 10s or 2m. Less than 100ms counts as 100ms.",
+);
+
+pub(crate) const STALE: ApiParameter<FlagParameter> = ApiParameter::query(
+    "stale",
+    FlagParameter,
+    "Respond from what this node has, without asking the leader.",
+);
+
+pub(crate) const INDEX: ApiParameter<IndexParameter> =
+    ApiParameter::path("index", IndexParameter, "The index of the operation.");
+
+pub(crate) const NEW_SUBJECT: ApiParameter<TextParameter> = ApiParameter::query(
+    "subject",
+    TextParameter::NewSubject,
+    "The subject of the operation.",
+);
+
+pub(crate) const UNCHANGED_SINCE: ApiParameter<NumberParameter> = ApiParameter::query(
+    "unchanged_since",
+    NumberParameter::at_least(0),
+    "Append only if no operation with the subject has a higher index; 0: if the subject was never \
+     used. Needs subject.",
+);
+
+pub(crate) const WAIT_FOR: ApiParameter<ChoiceParameter<v1::WaitFor>> = ApiParameter::query(
+    "wait",
+    ChoiceParameter {
+        choices: WAIT_STAGES,
+        default: v1::WaitFor::Committed,
+    },
+    "Respond once the operations are committed, or executed.",
+);
+
+pub(crate) const IDEMPOTENCY_KEY: ApiParameter<TextParameter> = ApiParameter::header(
+    "Idempotency-Key",
+    TextParameter::IdempotencyKey,
+    "A repeated key of the same client appends nothing, and gets the first response. Up to 256 \
+     bytes, with or without double quotes.",
+);
+
+pub(crate) const KEEP_CONTENT_TYPE: ApiParameter<FlagParameter> = ApiParameter::query(
+    "keep_content_type",
+    FlagParameter,
+    "Store Content-Type as the header content-type of the operation, with which webhooks get it.",
+);
+
+pub(crate) const KEEP_TRACE_CONTEXT: ApiParameter<FlagParameter> = ApiParameter::query(
+    "keep_trace_context",
+    FlagParameter,
+    "Store the request headers traceparent and tracestate in each operation without a traceparent of \
+     its own.",
+);
+
+pub(crate) const READ_FROM: ApiParameter<NumberParameter> = ApiParameter::query(
+    "from",
+    NumberParameter::at_least(0),
+    "The first index; 0 means 1.",
+);
+
+pub(crate) const READ_TO: ApiParameter<NumberParameter> = ApiParameter::query(
+    "to",
+    NumberParameter::at_least(1),
+    "The last index; at least from.",
+);
+
+pub(crate) const READ_LIMIT: ApiParameter<NumberParameter> = ApiParameter::query(
+    "limit",
+    NumberParameter::at_least(1),
+    "Only the first so many operations. Not together with last.",
+);
+
+pub(crate) const READ_LAST: ApiParameter<NumberParameter> = ApiParameter::query(
+    "last",
+    NumberParameter::at_least(0),
+    "Only the last so many operations. 0 only with follow: only new operations.",
+);
+
+pub(crate) const READ_SUBJECTS: ApiParameter<FilterParameter> = ApiParameter::query(
+    "subject",
+    FilterParameter,
+    "Only operations with one of these subjects, or with one of the prefixes. Up to 64 of both \
+     together.",
+);
+
+pub(crate) const READ_PREFIXES: ApiParameter<FilterParameter> = ApiParameter::query(
+    "prefix",
+    FilterParameter,
+    "Only operations whose subject begins with one of these, or is one of the subjects.",
+);
+
+pub(crate) const FOLLOW: ApiParameter<FlagParameter> = ApiParameter::query(
+    "follow",
+    FlagParameter,
+    "Continue with new operations as they are committed.",
+);
+
+pub(crate) const PAGE: ApiParameter<FlagParameter> = ApiParameter::query(
+    "page",
+    FlagParameter,
+    "Respond with one JSON document of at most 1,000 operations and about 4 MiB, whatever Accept \
+     says. Not together with follow.",
+);
+
+pub(crate) const SINCE: ApiParameter<TimeParameter> = ApiParameter::query(
+    "since",
+    TimeParameter,
+    "Begin with the first operation at or after this time, but not before from. If there is none \
+     yet, begin with the next operation.",
+);
+
+pub(crate) const LAST_EVENT_ID: ApiParameter<TextParameter> = ApiParameter::header(
+    "Last-Event-ID",
+    TextParameter::EventId,
+    "For server-sent events: continue after the event with this id, at any node. Overrides from, \
+     since and last. Polyfills of EventSource may send it as the parameter lastEventId or \
+     evs_last_event_id instead.",
+);
+
+pub(crate) const SUBJECTS_PREFIX: ApiParameter<TextParameter> = ApiParameter::query(
+    "prefix",
+    TextParameter::Subject,
+    "Only subjects that begin with this text.",
+);
+
+pub(crate) const SUBJECTS_AFTER: ApiParameter<TextParameter> = ApiParameter::query(
+    "after",
+    TextParameter::Subject,
+    "Only subjects after this text: next of the previous page.",
+);
+
+pub(crate) const SUBJECTS_LIMIT: ApiParameter<NumberParameter> = ApiParameter::query(
+    "limit",
+    NumberParameter::at_least(1).within_int64().service_default(100),
+    "The maximum number of subjects. More than 1,000 means 1,000.",
+);
+
+pub(crate) const SUBJECTS_FROM: ApiParameter<NumberParameter> = ApiParameter::query(
+    "from",
+    NumberParameter::at_least(0).within_int64(),
+    "Only operations from this index on count; 0 means 1. A log that has dropped operations needs \
+     it.",
+);
+
+pub(crate) const SUBJECTS_TO: ApiParameter<NumberParameter> = ApiParameter::query(
+    "to",
+    NumberParameter::at_least(1).within_int64(),
+    "Only operations up to this index count: searched_through of the first page, so that all pages \
+     show one moment.",
+);
+
+pub(crate) const SUBJECTS_DATA: ApiParameter<FlagParameter> =
+    ApiParameter::query("data", FlagParameter, "Add the latest operation of each subject.");
+
+pub(crate) const CONSUMER_NAME: ApiParameter<TextParameter> =
+    ApiParameter::path("name", TextParameter::ConsumerName, "The name of the consumer.");
+
+pub(crate) const CONSUMED_SUBJECT: ApiParameter<TextParameter> = ApiParameter::query(
+    "subject",
+    TextParameter::Subject,
+    "Only the consumers whose filter has this subject, each with its queue.",
+);
+
+pub(crate) const UPDATE: ApiParameter<FlagParameter> = ApiParameter::query(
+    "update",
+    FlagParameter,
+    "Permits another filter, from the position on. That of a named worker adds its entries, and \
+     those that it lacks are removed once no worker has had them for ten minutes. Otherwise, and \
+     with the order log, it replaces the filter at once.",
+);
+
+pub(crate) const WORKER: ApiParameter<TextParameter> = ApiParameter::header(
+    "Raftlog-Worker",
+    TextParameter::WorkerName,
+    "The name of the worker, which no other worker of the consumer has. Empty: none.",
+);
+
+pub(crate) const PULL_LEASES: ApiParameter<NumberParameter> = ApiParameter::query(
+    "leases",
+    NumberParameter::at_least(1).service_max(1_024).service_default(1),
+    "The maximum number of leases.",
+);
+
+pub(crate) const PULL_OPERATIONS: ApiParameter<NumberParameter> = ApiParameter::query(
+    "max",
+    NumberParameter::at_least(1).service_max(1_024).service_default(1),
+    "The maximum number of operations in each lease.",
+);
+
+pub(crate) const PULL_WAIT: ApiParameter<PullWaitParameter> = ApiParameter::query(
+    "wait",
+    PullWaitParameter,
+    "How long to wait for a lease, at most a minute. 0s responds at once.",
+);
+
+pub(crate) const QUEUES_STATE: ApiParameter<ChoiceParameter<v1::QueueState>> = ApiParameter::query(
+    "state",
+    ChoiceParameter {
+        choices: QUEUE_STATES,
+        default: v1::QueueState::Unspecified,
+    },
+    "Only queues in this state.",
+);
+
+pub(crate) const QUEUES_FAILING: ApiParameter<FlagParameter> = ApiParameter::query(
+    "failing",
+    FlagParameter,
+    "Only queues that are not parked, and have attempts, an error or waits_for.",
+);
+
+pub(crate) const QUEUES_AFTER: ApiParameter<NumberParameter> = ApiParameter::query(
+    "after",
+    NumberParameter::at_least(0).within_int64(),
+    "Only queues with a higher next index.",
+);
+
+pub(crate) const QUEUES_LIMIT: ApiParameter<NumberParameter> = ApiParameter::query(
+    "limit",
+    NumberParameter::at_least(1)
+        .service_max(10_000)
+        .service_default(1_000),
+    "The maximum number of queues.",
+);
+
+pub(crate) const HURRY: ApiParameter<FlagParameter> = ApiParameter::query(
+    "hurry",
+    FlagParameter,
+    "Remove the data now, instead of within ten minutes.",
+);

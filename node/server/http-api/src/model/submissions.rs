@@ -1,0 +1,119 @@
+//! The requests that append, and their responses.
+
+#[cfg(test)]
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::json::{Base64Json, TimestampJson};
+#[cfg(test)]
+use crate::openapi::schemas;
+use crate::strict::{BoundedJsonArray, BoundedJsonMap, StrictJsonObject};
+
+pub(crate) const OPERATIONS_MAX: usize = 1_024;
+const CONDITIONS_MAX: usize = 64;
+pub(crate) const HEADERS_MAX: usize = 32;
+/// Maximum number of members of a structured event. It is more than the subject, the headers and the data of an operation can take.
+const EVENT_MEMBERS_MAX: usize = 64;
+
+/// Operations that are appended atomically, if all conditions hold.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(JsonSchema), schemars(rename = "Submission"))]
+pub(crate) struct SubmissionRequestBody {
+    #[cfg_attr(test, schemars(length(min = 1)))]
+    pub(crate) operations: BoundedJsonArray<StrictJsonObject<NewOperationJson>, OPERATIONS_MAX>,
+    pub(crate) conditions: Option<BoundedJsonArray<StrictJsonObject<AppendConditionJson>, CONDITIONS_MAX>>,
+}
+
+/// An operation to append. Has either data or `data_base64`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(JsonSchema), schemars(rename = "SubmittedOperation"))]
+pub(crate) struct NewOperationJson {
+    #[cfg_attr(test, schemars(length(min = 1)))]
+    pub(crate) data: Option<String>,
+    #[cfg_attr(test, schemars(pattern(schemas::BASE64)))]
+    pub(crate) data_base64: Option<String>,
+    #[cfg_attr(test, schemars(with = "Option<schemas::NewSubjectSchema>"))]
+    pub(crate) subject: Option<String>,
+    #[cfg_attr(test, schemars(with = "Option<schemas::HeadersSchema>"))]
+    pub(crate) headers: Option<BoundedJsonMap<String, HEADERS_MAX>>,
+}
+
+/// Holds if no operation with the subject has an index above `unchanged_since`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(JsonSchema), schemars(rename = "Condition"))]
+pub(crate) struct AppendConditionJson {
+    #[cfg_attr(test, schemars(with = "schemas::SubjectTextSchema", length(min = 1)))]
+    pub(crate) subject: String,
+    pub(crate) unchanged_since: u64,
+}
+
+/// A CloudEvent in structured mode, whose members may have any names. The values stay text, so that the data keep their bytes.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(crate) struct CloudEventBody(pub(crate) BoundedJsonMap<Box<RawValue>, EVENT_MEMBERS_MAX>);
+
+/// An operation that is committed.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(JsonSchema), schemars(rename = "AppendedOperation"))]
+pub(crate) struct AppendedOperationJson<'a> {
+    #[cfg_attr(test, schemars(range(min = 1)))]
+    pub(crate) index: u64,
+    pub(crate) time: TimestampJson,
+    #[serde(flatten)]
+    pub(crate) execution: Option<ExecutionStatusJson<'a>>,
+    /// With wait=executed; null without a known result.
+    #[expect(clippy::option_option, reason = "null differs from an absent field")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(transform = schemas::keep_null))]
+    pub(crate) result: Option<Option<&'a str>>,
+    /// Instead of result, if that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) result_base64: Option<Base64Json<'a>>,
+}
+
+/// A submission that is committed.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(JsonSchema), schemars(rename = "AppendedSubmission"))]
+pub(crate) struct AppendedSubmissionJson<'a> {
+    #[cfg_attr(test, schemars(range(min = 1)))]
+    pub(crate) first_index: u64,
+    #[cfg_attr(test, schemars(range(min = 1, max = OPERATIONS_MAX)))]
+    pub(crate) count: usize,
+    pub(crate) time: TimestampJson,
+    #[serde(flatten)]
+    pub(crate) execution: Option<ExecutionStatusJson<'a>>,
+    /// With wait=executed, one for each operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Vec<OperationResultJson<'a>>"))]
+    pub(crate) results: Option<Vec<Option<OperationResultJson<'a>>>>,
+}
+
+/// The outcome of waiting for the executor.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(JsonSchema))]
+pub(crate) struct ExecutionStatusJson<'a> {
+    /// With wait=executed.
+    pub(crate) executed: bool,
+    /// Why it is not executed: timeout, parked, dropped, skipped or unknown. Expect further values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<&'a str>,
+    /// With cause: one line for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) detail: Option<&'a str>,
+}
+
+/// The result of an operation; null without a known result.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(JsonSchema), schemars(rename = "Result"))]
+#[cfg_attr(test, schemars(extend("type" = ["object", "null"])))]
+pub(crate) struct OperationResultJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) result: Option<&'a str>,
+    /// Instead of result, if that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) result_base64: Option<Base64Json<'a>>,
+}
