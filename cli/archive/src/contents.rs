@@ -122,7 +122,7 @@ impl ArchiveContents {
                 Some(ParsedObjectName::RetainAll) => contents.retains_all = true,
                 Some(ParsedObjectName::Table(name, 0)) => contents.tables.push(name),
                 Some(ParsedObjectName::TimeRecord(table, sighting)) => {
-                    _ = contents.time_records.insert(table, sighting)
+                    _ = contents.time_records.insert(table, sighting);
                 }
                 Some(ParsedObjectName::Progress(record)) => {
                     contents.progress = contents

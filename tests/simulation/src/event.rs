@@ -337,7 +337,7 @@ fn hash_body(body: &ReplicaMessageBody, trace: &mut impl Hasher) {
     std::mem::discriminant(body).hash(trace);
     match body {
         ReplicaMessageBody::RequestVote(request) => {
-            (request.pre_vote, request.last.index, request.last.term).hash(trace)
+            (request.pre_vote, request.last.index, request.last.term).hash(trace);
         }
         ReplicaMessageBody::Vote {
             pre_vote,

@@ -158,7 +158,7 @@ impl ReplicatorCore {
             }
             ReplicatorCoreEvent::ReadIndex { id } => {
                 self.read_indexes
-                    .request(id, self.link.started(), &mut self.effects)
+                    .request(id, self.link.started(), &mut self.effects);
             }
             ReplicatorCoreEvent::ReadIndexAbandoned { id } => {
                 self.read_indexes.abandon(id, &mut self.effects);

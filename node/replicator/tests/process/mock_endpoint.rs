@@ -193,7 +193,7 @@ impl MockExecutorEndpoint {
             let out = stream.get_mut();
             match act {
                 MockEndpointAction::Respond(status, headers, body) => {
-                    respond(out, status, headers, &body).await?
+                    respond(out, status, headers, &body).await?;
                 }
                 MockEndpointAction::Slow(time) => {
                     tokio::time::sleep(time).await;

@@ -193,7 +193,7 @@ impl NodeCore {
             NodeInput::Submit(request) => member.raft_mut().submit(now, request),
             NodeInput::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),
             NodeInput::VolumeMeasured { bytes, free_bytes } => {
-                member.volume_measured(bytes, free_bytes, store)
+                member.volume_measured(bytes, free_bytes, store);
             }
             NodeInput::HistoryCopied { id, operations } => member.history_copied(id, operations, store),
             NodeInput::AcceptHistoryLoss => member.accept_history_loss(store, outputs),
@@ -222,7 +222,7 @@ impl NodeCore {
             NodeInput::RequestCommitIndex { id } => member.request_commit_index(now, id, outputs),
             NodeInput::Stopping => member.prepare_stop(),
             NodeInput::TransferLeadership { id, target } => {
-                member.transfer_leadership(now, id, target, outputs)
+                member.transfer_leadership(now, id, target, outputs);
             }
             NodeInput::ChangeMembership(change) => member.raft_mut().change_membership(now, &change),
             NodeInput::AddressesChanged {
@@ -304,7 +304,7 @@ impl NodeCore {
             (NodeMembershipPhase::Member(member), Some(_)) => member.removal_not_stored(now),
             (NodeMembershipPhase::Joining(_), None) => self.joined(now),
             (NodeMembershipPhase::Joining(_), Some(error)) => {
-                self.identity_write_failed(now, &error.to_string())
+                self.identity_write_failed(now, &error.to_string());
             }
         }
     }

@@ -120,7 +120,7 @@ impl<V: MetadataFileValue> MetadataFile<V> {
                 self.change = None;
             }
             Err(error) if error.kind == DiskErrorKind::Full => {
-                self.change = Some(MetadataWriteState::DiskFull)
+                self.change = Some(MetadataWriteState::DiskFull);
             }
             Err(error) => return Err(error),
         }

@@ -303,7 +303,7 @@ impl NodeCoreTask {
                 self.node.handle(now, NodeInput::Message(message));
             }
             NodeCoreCommand::AppendStreamOpened { member, responses } => {
-                self.responses.open(member, responses)
+                self.responses.open(member, responses);
             }
             NodeCoreCommand::SnapshotStreamOpened { member, responses } => {
                 self.snapshot_responses.open(member, responses);

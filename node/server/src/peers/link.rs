@@ -201,7 +201,7 @@ impl PeerLinkTask {
                     }
                 }
                 Some(OutgoingRaftRequest::InstallSnapshot(request)) => {
-                    self.send_snapshot(&mut snapshots, request)
+                    self.send_snapshot(&mut snapshots, request);
                 }
                 Some(call) => self.start_call(&mut calls, client.clone(), &call),
                 None => {}

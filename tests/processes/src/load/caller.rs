@@ -53,7 +53,7 @@ pub(super) async fn run(
                     outcomes.indeterminate.push(IndeterminateOperation {
                         data,
                         submitted_micros,
-                    })
+                    });
                 }
                 Ok(Err(_)) => {}
             }

@@ -443,7 +443,9 @@ impl NemesisRun {
             NemesisFault::FreezeReplicators(group) => signal(self.replicators(group), Signal::CONT),
             NemesisFault::FreezeMachines(group) => signal(self.machines(group), Signal::CONT),
             NemesisFault::FullDisks(group) => {
-                group.iter().for_each(|&node| self.network.free_disk_space(node))
+                for &node in group {
+                    self.network.free_disk_space(node);
+                }
             }
             _ => {}
         }

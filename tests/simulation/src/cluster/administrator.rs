@@ -54,7 +54,7 @@ impl SimCluster {
                 self.admin_phase = AdminScenarioPhase::CatchingUp;
             }
             AdminScenarioPhase::CatchingUp if self.numbers().all(|number| self.has_caught_up(number)) => {
-                self.prepare(course)
+                self.prepare(course);
             }
             AdminScenarioPhase::Writing | AdminScenarioPhase::CatchingUp => {}
             AdminScenarioPhase::Faults => self.step_admin_scenario(course),
@@ -112,7 +112,7 @@ impl SimCluster {
         match course {
             AdminScenario::Raise => self.continue_raise(),
             AdminScenario::Replace | AdminScenario::BeginLater | AdminScenario::AcceptLoss => {
-                self.continue_replacement()
+                self.continue_replacement();
             }
             AdminScenario::Empty if self.one_in(FILL_ONE_IN) => {
                 let number = self.any_pod();

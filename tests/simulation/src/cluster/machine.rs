@@ -307,10 +307,10 @@ impl SimCluster {
                 });
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreChunk(data)) => {
-                self.send_piece(number, data)
+                self.send_piece(number, data);
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreAbort(restore)) => {
-                self.abort_restore(number, restore)
+                self.abort_restore(number, restore);
             }
             _ => {}
         }

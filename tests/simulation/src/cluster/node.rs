@@ -238,7 +238,7 @@ impl SimCluster {
             NodeOutput::Disk(id, op) => {
                 match &op {
                     DiskIoOp::Read { .. } | DiskIoOp::Scan { .. } => {
-                        self.count(CoveragePoint::EntriesReadBack)
+                        self.count(CoveragePoint::EntriesReadBack);
                     }
                     DiskIoOp::Create { file, .. } if !file.to_string().starts_with("map-") => {
                         self.count(CoveragePoint::SegmentBegun);
@@ -444,7 +444,7 @@ impl SimCluster {
                 self.count(CoveragePoint::Conflicted);
             }
             ReplicaMessageBody::AppendEntriesResponse(response) if response.full.log => {
-                self.count(CoveragePoint::LogFull)
+                self.count(CoveragePoint::LogFull);
             }
             _ => {}
         }
@@ -610,7 +610,7 @@ impl SimCluster {
                 self.leader_elected(number);
             }
             NodeLogNotice::Consensus(RaftNotice::CampaignStarted { .. }) => {
-                self.count(CoveragePoint::Campaigned)
+                self.count(CoveragePoint::Campaigned);
             }
             NodeLogNotice::Consensus(RaftNotice::SteppedDown { why, .. }) => {
                 self.count(CoveragePoint::SteppedDown);
@@ -630,7 +630,7 @@ impl SimCluster {
                 }
             }
             NodeLogNotice::Consensus(RaftNotice::DiskStalled { .. }) => {
-                self.count(CoveragePoint::StallNoticed)
+                self.count(CoveragePoint::StallNoticed);
             }
             NodeLogNotice::Consensus(RaftNotice::FeatureLevelRaised { .. }) => self.raised_level(number),
             NodeLogNotice::Consensus(RaftNotice::FeatureLevelUnsupported { .. }) => {

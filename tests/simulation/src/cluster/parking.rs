@@ -91,10 +91,10 @@ impl SimCluster {
                 }
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::Loaded(operations)) => {
-                self.retry(number, operations)
+                self.retry(number, operations);
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::Command { id, command }) => {
-                self.apply_command(number, id, &command)
+                self.apply_command(number, id, &command);
             }
             ReplicatorCoreEffect::Executor(ExecutorRequest::Decided(decided)) => {
                 if let Some(term) = self.pod(number).parking_executor.as_ref().map(|turn| turn.term) {

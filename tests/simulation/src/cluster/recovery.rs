@@ -304,10 +304,10 @@ impl SimRecoveredMember {
                 ReplicatorCoreEffect::Snapshot(stream, snapshot) => self.send_snapshot(stream, snapshot),
                 ReplicatorCoreEffect::WakeIn(_) => self.replicator.handle(ReplicatorCoreEvent::Wake),
                 ReplicatorCoreEffect::Position(stream, position) => {
-                    self.send_to_node(stream, FromReplicator::Position(position))
+                    self.send_to_node(stream, FromReplicator::Position(position));
                 }
                 ReplicatorCoreEffect::Progress(stream, progress) => {
-                    self.send_to_node(stream, FromReplicator::Progress(progress))
+                    self.send_to_node(stream, FromReplicator::Progress(progress));
                 }
                 ReplicatorCoreEffect::Quarantine { fork, .. } => return self.quarantine(fork),
                 ReplicatorCoreEffect::Close(_, rejection) => {

@@ -208,7 +208,7 @@ impl SimCluster {
             }
             // Only copies of disks are recovered, so nothing is quarantined here.
             ReplicatorCoreEffect::Fatal(why) | ReplicatorCoreEffect::Quarantine { why, .. } => {
-                self.replicator_stops(number, &why)
+                self.replicator_stops(number, &why);
             }
             ReplicatorCoreEffect::Snapshot(stream, snapshot) => {
                 self.check_snapshot(snapshot.position);

@@ -543,7 +543,7 @@ impl CheckedConsumerCore {
                     self.reads.push(read);
                 }
                 ConsumerEffect::CancelReads(generation) => {
-                    self.reads.retain(|read| read.generation != generation)
+                    self.reads.retain(|read| read.generation != generation);
                 }
                 ConsumerEffect::Checkpoint(checkpoint) => {
                     world.trace_line(now, || format!("{checkpoint:?}"));
@@ -775,7 +775,7 @@ impl CheckedConsumerCore {
             }
             (Ok(Response::List(response)), ..) => self.check_subject(moment, response, &asked, world)?,
             (Err(ConsumerRejection::Busy(_)), Request::List(_), _) => {
-                world.coverage.count(CoveragePoint::SubjectUnread)
+                world.coverage.count(CoveragePoint::SubjectUnread);
             }
             (Ok(Response::Pause(_)), ..) => world.coverage.count(CoveragePoint::ConsumerPaused),
             (
@@ -811,7 +811,7 @@ impl CheckedConsumerCore {
                 world.coverage.count(CoveragePoint::SettingUnavailable);
             }
             (Err(ConsumerRejection::LeadershipLost), ..) => {
-                world.coverage.count(CoveragePoint::CommandInterrupted)
+                world.coverage.count(CoveragePoint::CommandInterrupted);
             }
             (Err(ConsumerRejection::NotLeading | ConsumerRejection::NoSuchConsumer(_)) | Ok(_), ..) => {}
             (Err(rejection), ..) => check_invariant(false, "a valid call is served", || {

@@ -258,7 +258,7 @@ impl SimWorkerService {
             errands.extend(self.acknowledge(now, &mut pod, clients));
             match pod.phase {
                 WorkerPodPhase::Declaring if pod.call_at <= now => {
-                    errands.push(self.declare(now, &mut pod, clients))
+                    errands.push(self.declare(now, &mut pod, clients));
                 }
                 WorkerPodPhase::Pulling if pod.call_at <= now => {
                     errands.extend(self.pull(now, wait_milliseconds, &mut pod, clients));

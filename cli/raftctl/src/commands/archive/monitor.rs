@@ -121,7 +121,7 @@ impl ArchiverMonitor {
             | ArchiverEvent::ErasureStored(_)
             | ArchiverEvent::ErasureApplied(_) => {}
             ArchiverEvent::ErasureProblem(error) => {
-                state.erasure_problem = error.as_ref().map(ToString::to_string)
+                state.erasure_problem = error.as_ref().map(ToString::to_string);
             }
             ArchiverEvent::Size(bytes) => {
                 state.bytes = Some(*bytes);

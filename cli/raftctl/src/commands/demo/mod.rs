@@ -411,7 +411,7 @@ impl DemoRunner {
     async fn next_event(&mut self) {
         match self.events.recv().await {
             Some(ChildProcessEvent::Line { child, line, stream }) => {
-                self.handle_line(child, line, stream).await
+                self.handle_line(child, line, stream).await;
             }
             Some(ChildProcessEvent::Ended { child, .. }) => {
                 self.supervisor.ended(child);

@@ -117,7 +117,7 @@ impl ConsumerReadState {
             ) => {}
             (_, ConsumerReadResult::Damaged) => self.damage = Some((read.from, now)),
             (_, ConsumerReadResult::Operations { .. }) => {
-                _ = self.damage.take_if(|(from, _)| *from == read.from)
+                _ = self.damage.take_if(|(from, _)| *from == read.from);
             }
             _ => {}
         }
@@ -418,7 +418,7 @@ impl Consumer {
             ConsumerReadPurpose::RefillAll => self.refilled_all(read.from, found),
             ConsumerReadPurpose::Erasures => self.erasures_read(now, found),
             ConsumerReadPurpose::Count(number) | ConsumerReadPurpose::CountDue(number, _) => {
-                self.counted(*number, read, &found)
+                self.counted(*number, read, &found);
             }
             ConsumerReadPurpose::Subject(_) => unreachable!("the epoch passes it to its viewer"),
         }

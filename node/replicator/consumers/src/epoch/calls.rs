@@ -124,14 +124,14 @@ impl ConsumerEpoch {
         match next {
             Ok(CallContinuation::AwaitLease) => {}
             Ok(CallContinuation::Acknowledged(response)) => {
-                context.respond(id, Ok(Response::Acknowledge(response)))
+                context.respond(id, Ok(Response::Acknowledge(response)));
             }
             Ok(CallContinuation::AwaitCommit(response)) => self.respond_after_commit(id, kind, Ok(*response)),
             Ok(CallContinuation::AwaitView(view)) => self.view(now, id, kind, view, call),
             Ok(CallContinuation::LookUpStart) => return CallAdmission::StartNeeded(Box::new(call)),
             // These rejections reveal no uncommitted command, so they need not wait.
             Err(rejection @ (ConsumerRejection::Invalid(_) | ConsumerRejection::Busy(_))) => {
-                context.respond(id, Err(rejection))
+                context.respond(id, Err(rejection));
             }
             // The rejection of a worker's call would have to wait, and there is no room for that.
             Err(_) if is_busy => context.respond(id, Err(busy)),

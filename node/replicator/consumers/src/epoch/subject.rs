@@ -67,7 +67,7 @@ impl SubjectProgressQuery {
             self.read = None;
             match search {
                 Some(SubjectProgressStep::Ended(progress)) => {
-                    _ = self.responses.insert(Arc::clone(name), progress)
+                    _ = self.responses.insert(Arc::clone(name), progress);
                 }
                 Some(SubjectProgressStep::NeedsRead(read)) => {
                     context.effects.push(ConsumerEffect::Read(read.clone()));

@@ -248,7 +248,7 @@ impl ConsumerFixture {
             for effect in self.core.poll(self.now, self.commit()) {
                 match effect {
                     ConsumerEffect::Respond(id, answer) => {
-                        assert!(self.responses.insert(id, answer).is_none())
+                        assert!(self.responses.insert(id, answer).is_none());
                     }
                     ConsumerEffect::Read(new) => {
                         let replaces = |old: &ConsumerReadRequest| {
@@ -260,7 +260,7 @@ impl ConsumerFixture {
                         self.cost.reads += 1;
                     }
                     ConsumerEffect::CancelReads(generation) => {
-                        self.reads.retain(|read| read.generation != generation)
+                        self.reads.retain(|read| read.generation != generation);
                     }
                     ConsumerEffect::FilterNarrowed { queues, .. } => self.discarded_queues.push(queues),
                     ConsumerEffect::Checkpoint(checkpoint) => {

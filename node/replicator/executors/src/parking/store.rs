@@ -241,7 +241,7 @@ impl ParkingStore {
         match (&self.job, &mut self.incoming) {
             (Some(ParkingStoreJob::Save { .. }), _) => self.copy_from_log(log),
             (Some(ParkingStoreJob::Receive), Some(incoming)) => {
-                self.unwritten = std::mem::take(&mut incoming.unwritten)
+                self.unwritten = std::mem::take(&mut incoming.unwritten);
             }
             _ => {}
         }

@@ -144,7 +144,7 @@ impl DeliveryTable {
         };
         match (delivery.phase, delivery.role) {
             (DeliveryPhase::Due(due), DeliveryRole::Suspect) => {
-                set(&mut self.due_suspects, (due, id), listing)
+                set(&mut self.due_suspects, (due, id), listing);
             }
             (DeliveryPhase::Due(due), _) => set(&mut self.due, (due, id), listing),
             (DeliveryPhase::Running, _) => count(&mut self.running),

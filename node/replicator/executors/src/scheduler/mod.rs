@@ -117,7 +117,7 @@ impl DeliveryScheduler {
         match event {
             SchedulerEvent::Committed(operations) => self.window.extend(operations),
             SchedulerEvent::AttemptFinished { id, outcomes, random } => {
-                self.attempt_finished(now, id, outcomes, random)
+                self.attempt_finished(now, id, outcomes, random);
             }
             SchedulerEvent::Loaded(operations) => self.loaded(now, &operations),
             SchedulerEvent::LookedAhead(operations) => {

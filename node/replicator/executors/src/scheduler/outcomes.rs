@@ -208,7 +208,7 @@ impl DeliveryScheduler {
                 self.requeue(delivery);
             }
             DeliveryRetryDecision::RetryIn(wait) if !is_too_often => {
-                self.retry(delivery, failing, DeliveryPhase::Due(now + wait))
+                self.retry(delivery, failing, DeliveryPhase::Due(now + wait));
             }
             _ => {
                 let mut second = delivery.claims.split_off(delivery.claims.len().div_ceil(2));

@@ -100,7 +100,7 @@ impl SchedulerFixture {
             match change {
                 SchedulerParkingChange::Parked { operation, .. } => self.parked.push(operation.index.0),
                 SchedulerParkingChange::Executed(index) | SchedulerParkingChange::Dropped(index) => {
-                    self.parked.retain(|it| *it != index.0)
+                    self.parked.retain(|it| *it != index.0);
                 }
                 SchedulerParkingChange::Status { .. } | SchedulerParkingChange::Skipped(_) => {}
             }

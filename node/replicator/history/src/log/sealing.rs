@@ -261,7 +261,7 @@ impl ReplicatorLog {
                 self.sealed.as_mut().expect("sealing is permitted").last = chunk.last;
             }
             Err(error) if error.kind == DiskErrorKind::Full => {
-                self.sealing = ChunkSealingState::LacksSpace(chunk)
+                self.sealing = ChunkSealingState::LacksSpace(chunk);
             }
             Err(error) => return Err(error),
         }

@@ -61,7 +61,7 @@ pub(super) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
                     .extension()
                     .is_some_and(|extension| extension == INCOMPLETE_EXTENSION) =>
                 {
-                    remove(&path)
+                    remove(&path);
                 }
                 path => paths.push(path),
             }

@@ -303,7 +303,7 @@ impl ReplicatorDriver {
                 self.core.handle(ReplicatorCoreEvent::ReadIndex { id });
             }
             ReplicatorCoreRequest::EraseNow(erasure) => {
-                self.core.handle(ReplicatorCoreEvent::EraseNow(erasure))
+                self.core.handle(ReplicatorCoreEvent::EraseNow(erasure));
             }
             ReplicatorCoreRequest::Scrub { response } => {
                 self.core.handle(ReplicatorCoreEvent::Scrub);
@@ -329,7 +329,7 @@ impl ReplicatorDriver {
                 ));
             }
             ReplicatorCoreRequest::Command { command, response } => {
-                self.executor.command(command, response, &mut self.core)
+                self.executor.command(command, response, &mut self.core);
             }
             ReplicatorCoreRequest::RetentionUsed { operations, response } => {
                 let used = |(index, age)| self.core.retention_used(index, age);
@@ -492,7 +492,7 @@ impl ReplicatorDriver {
                 query,
             } => self.query_executor(stream, id, executed, query),
             ReplicatorCoreEffect::Close(stream, rejection) => {
-                self.end_stream(stream, wire::rejected(&rejection))
+                self.end_stream(stream, wire::rejected(&rejection));
             }
 
             ReplicatorCoreEffect::Trace(core::ReplicatorTraceLine::Replicated { from }) => {

@@ -24,7 +24,7 @@ pub(super) fn log(notice: &ReplicatorNotice) {
             info!(term = term.0, index = after.0, "{notice}");
         }
         ReplicatorNotice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => {
-            warn!(index = last.0, "{notice}")
+            warn!(index = last.0, "{notice}");
         }
         ReplicatorNotice::Rejected(ref error) => warn!(%error, "{notice}"),
         ReplicatorNotice::Log(LogNotice::Damaged { .. }) => error!("{notice}"),

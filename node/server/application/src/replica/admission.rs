@@ -107,7 +107,7 @@ impl RaftReplica {
                     self.respond_to_duplicate(id, used.first, |committed| committed.time = used.time);
                 }
                 Ok(AdmissionDecision::PossibleDuplicateKey(used)) => {
-                    self.compare_with_key_use(now, proposal, stream, used)
+                    self.compare_with_key_use(now, proposal, stream, used);
                 }
                 Ok(AdmissionDecision::RejectPermanently(rejected)) => {
                     has_final_rejection = true;

@@ -225,7 +225,7 @@ impl RaftReplica {
         let stream = stream.filter(|_| held_back.is_some());
         match (key, is_same) {
             _ if !self.is_leader() || self.term() != term => {
-                self.reject(id, stream, ProposalRejection::LeadershipLost)
+                self.reject(id, stream, ProposalRejection::LeadershipLost);
             }
             (Some(used), Some(true)) => {
                 self.respond_to_duplicate(id, first, |committed| committed.time = used.time);

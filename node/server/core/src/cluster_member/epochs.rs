@@ -183,7 +183,7 @@ impl ConsumerEpochManager {
                 bail!("the replicator sends a checkpoint after its last")
             }
             (EpochHandoverPhase::Serving, true) if epoch.time_sent_at.is_some() => {
-                epoch.phase = EpochHandoverPhase::ReplicatorStops
+                epoch.phase = EpochHandoverPhase::ReplicatorStops;
             }
             (EpochHandoverPhase::Serving, true) => {
                 bail!("the replicator sends its last checkpoint without a handover")

@@ -277,7 +277,7 @@ impl ClusterMember {
                 }
             }
             Some(WalReadPurpose::CompareOperations(id)) => {
-                self.raft.first_copy_read(now, id, entries.first())
+                self.raft.first_copy_read(now, id, entries.first());
             }
             Some(WalReadPurpose::CheckSnapshot(base)) => {
                 self.log_retention.snapshot_check.finish(base, entries.first());
@@ -417,7 +417,7 @@ impl ClusterMember {
             }),
             ReplicaEffect::SendSnapshot { member } => self.send_snapshot(now, member, store, outputs),
             ReplicaEffect::Notice(notice) => {
-                outputs.push(NodeOutput::Notice(NodeLogNotice::Consensus(notice)))
+                outputs.push(NodeOutput::Notice(NodeLogNotice::Consensus(notice)));
             }
         }
         false

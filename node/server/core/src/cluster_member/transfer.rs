@@ -221,7 +221,7 @@ impl ClusterMember {
     ) -> anyhow::Result<()> {
         match step {
             SnapshotReceiverEffect::Respond(to, id, status) => {
-                outputs.push(self.install_snapshot_response(to, id, status))
+                outputs.push(self.install_snapshot_response(to, id, status));
             }
             SnapshotReceiverEffect::Install(from, manifest, replicated_state) => {
                 self.install(now, from, &manifest, *replicated_state, store, outputs)?;

@@ -164,7 +164,7 @@ impl TestNode {
             NodeOutput::Replicator(message) => self.to_replicator.push(message),
             // These replicators keep no history.
             NodeOutput::HashOperation { id, .. } => {
-                self.handle(NodeInput::OperationHashed { id, hash: None })
+                self.handle(NodeInput::OperationHashed { id, hash: None });
             }
             NodeOutput::EndReplicatorStream(end) => self.stream_ends.push(end),
             NodeOutput::ProposalResponse { id, result } => {

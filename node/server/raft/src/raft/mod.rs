@@ -407,7 +407,7 @@ impl<A: RaftApplication> Raft<A> {
             RaftMessageBody::TimeoutNow => self.handle_timeout_now(now, from, term),
             RaftMessageBody::CompareHash(theirs) => self.comparer().handle_compare_hash(now, from, theirs),
             RaftMessageBody::CompareHashResponse(theirs) => {
-                self.comparer().handle_compare_hash_response(from, theirs)
+                self.comparer().handle_compare_hash_response(from, theirs);
             }
         }
     }

@@ -42,7 +42,7 @@ impl<A: RaftApplication> Raft<A> {
         self.expire(now);
         match self.choose_target(node) {
             Ok(target) if target == self.config.id => {
-                self.effects.push(RaftEffect::Transferred(id, Ok(target)))
+                self.effects.push(RaftEffect::Transferred(id, Ok(target)));
             }
             Ok(target) => self.start_transfer(now, Some(id), target, None),
             Err(rejection) => self.effects.push(RaftEffect::Transferred(id, Err(rejection))),

@@ -304,13 +304,13 @@ impl RaftTestCluster {
                 }
                 ReplicaEffect::Application(effect) => execute_effect(self, n, effect),
                 ReplicaEffect::Transferred(id, result) => {
-                    assert_eq!(self.transferred.insert(id, result), None)
+                    assert_eq!(self.transferred.insert(id, result), None);
                 }
                 ReplicaEffect::MembershipChanged(id, result) => {
                     assert_eq!(self.changed.insert(id, result), None, "answered twice");
                 }
                 ReplicaEffect::ReadReady(id, index) => {
-                    assert_eq!(self.reads.insert(id, index.map(u64::from)), None)
+                    assert_eq!(self.reads.insert(id, index.map(u64::from)), None);
                 }
                 ReplicaEffect::ReadEntries {
                     member,

@@ -47,7 +47,7 @@ pub(super) fn open(
                 kept.insert(index, manifest);
             }
             Err(_) if !kept.is_empty() && Some(&index) != first => {
-                files.remove(DataFileName::snapshot(index))?
+                files.remove(DataFileName::snapshot(index))?;
             }
             Err(corruption) => corruptions.push(corruption),
         }

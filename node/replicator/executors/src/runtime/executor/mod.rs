@@ -281,20 +281,20 @@ impl ExecutorRuntime {
             }
             ExecutorRequest::CopyState => self.give_to_machine(StateMachineWork::Copy)?,
             ExecutorRequest::FetchOutputs { after } => {
-                self.give_to_machine(StateMachineWork::Outputs(after))?
+                self.give_to_machine(StateMachineWork::Outputs(after))?;
             }
             ExecutorRequest::Reattach => self.send_to_machine(StateMachineTaskRequest::Reattach)?,
             ExecutorRequest::RefuseExecutor(why) => {
-                self.send_to_machine(StateMachineTaskRequest::Reject(why))?
+                self.send_to_machine(StateMachineTaskRequest::Reject(why))?;
             }
             ExecutorRequest::RestoreBegin(restore) => {
-                self.send_to_machine(StateMachineTaskRequest::RestoreBegin(restore))?
+                self.send_to_machine(StateMachineTaskRequest::RestoreBegin(restore))?;
             }
             ExecutorRequest::RestoreChunk(data) => {
-                self.send_to_machine(StateMachineTaskRequest::RestorePiece(data))?
+                self.send_to_machine(StateMachineTaskRequest::RestorePiece(data))?;
             }
             ExecutorRequest::RestoreAbort(restore) => {
-                self.send_to_machine(StateMachineTaskRequest::RestoreAbort(restore))?
+                self.send_to_machine(StateMachineTaskRequest::RestoreAbort(restore))?;
             }
         }
         Ok(())

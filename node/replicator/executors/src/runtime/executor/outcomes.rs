@@ -45,14 +45,14 @@ impl ExecutorRuntime {
         for change in changes {
             match *change {
                 SchedulerParkingChange::Parked { ref operation, .. } => {
-                    self.note_cause(operation.index, NotExecutedReason::Parked, core)
+                    self.note_cause(operation.index, NotExecutedReason::Parked, core);
                 }
                 SchedulerParkingChange::Executed(index) => {
-                    self.outcomes.record(index, ExecutionOutcome::Executed)
+                    self.outcomes.record(index, ExecutionOutcome::Executed);
                 }
                 // The executed index may pass it before it is decided.
                 SchedulerParkingChange::Skipped(index) => {
-                    self.outcomes.record(index, ExecutionOutcome::Unspecified)
+                    self.outcomes.record(index, ExecutionOutcome::Unspecified);
                 }
                 SchedulerParkingChange::Status { .. } | SchedulerParkingChange::Dropped(_) => {}
             }

@@ -344,7 +344,7 @@ impl SnapshotBuilder {
         } = chunk;
         match (&self.state, snapshot) {
             (SnapshotBuilderState::Requested(_), Some(state)) => {
-                self.begin(id, state, health, snapshots, now)?
+                self.begin(id, state, health, snapshots, now)?;
             }
             (SnapshotBuilderState::Writing(_), None) => {}
             (_, None) => {

@@ -176,7 +176,7 @@ impl SnapshotCrashTest {
                 self.reads.insert(self.read_ids, (index, offset));
             }
             rejected => {
-                assert!(rejected == Err(SnapshotStoreRejection::Busy) && self.reads.len() == READS_MAX)
+                assert!(rejected == Err(SnapshotStoreRejection::Busy) && self.reads.len() == READS_MAX);
             }
         }
     }
@@ -280,7 +280,7 @@ impl SnapshotCrashTest {
             (ProcessFailureKind::Power, _) => drop(self.disk.power_failure(&in_flight, &mut self.random)),
             (ProcessFailureKind::Failure, Some(op)) => self.disk.fail(op, &mut self.random),
             (ProcessFailureKind::Failure | ProcessFailureKind::Kill, _) => {
-                self.disk.kill(&in_flight, &mut self.random)
+                self.disk.kill(&in_flight, &mut self.random);
             }
         }
         while self.random.random_bool(0.4) {
