@@ -76,9 +76,14 @@ export class Limit {
     return this;
   }
 
-  readonly end = (): void => {
+  /** For a request that is complete. An abort would build an exception with a stack, and run the listeners of `fetch`. */
+  release(): void {
     this.#cancelTimer?.();
     this.outer?.removeEventListener("abort", this.end);
+  }
+
+  readonly end = (): void => {
+    this.release();
     this.#controller.abort();
   };
 }
@@ -192,8 +197,9 @@ export class Cluster {
       } catch (error) {
         failure = toFailure(address, error);
         if (limit.signal.aborted) attemptLimit *= 2;
-      } finally {
         limit.end();
+      } finally {
+        limit.release();
       }
       attempts.isUncertain ||= failure.isUncertain;
       if (signal?.aborted) break;
