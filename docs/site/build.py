@@ -13,6 +13,8 @@ from links import broken_links
 
 ROOT = Path(__file__).resolve().parents[2]
 SUMMARY = ROOT / "docs/SUMMARY.md"
+# Released operators print this path. In the site, book.toml redirects it.
+MOVED = ROOT / "docs/kubernetes.md"
 SITE = ROOT / "target/site"
 STAGE = SITE / "src"
 # Code is matched too, so that nothing in it is taken for a link.
@@ -25,7 +27,7 @@ def listed_pages() -> set[Path]:
     paths = [link["path"] for link in CODE_OR_LINK.finditer(SUMMARY.read_text()) if link["path"]]
     pages = {(SUMMARY.parent / path).resolve() for path in paths}
     for page in (ROOT / "docs").rglob("*.md"):
-        if page != SUMMARY and page not in pages:
+        if page not in (SUMMARY, MOVED) and page not in pages:
             sys.exit(f"{page.relative_to(ROOT)} is not in the navigation: add it to docs/SUMMARY.md")
     return pages
 

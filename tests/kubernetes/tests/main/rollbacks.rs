@@ -154,7 +154,7 @@ pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &I
     until_deliveries_stop_unnoticed(&cluster, &team);
     append(&cluster, "held-up");
 
-    // As the chart's README says, Helm may reject the first rollback to a CRD that it has kept.
+    // As the page on upgrades says, Helm may reject the first rollback to a CRD that it has kept.
     if let Err(rejection) = rollback(&installed, of_current) {
         assert!(
             rejection.contains("no CustomResourceDefinition with the name"),
@@ -170,7 +170,7 @@ pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &I
     until_delivered(&team, "held-up");
 }
 
-/// The effect of 0.2.0 of which the chart's README warns.
+/// The effect of 0.2.0 of which the page on upgrades warns.
 fn until_deliveries_stop_unnoticed(cluster: &RaftClusterHandle<'_>, team: &TeamNamespace) {
     until_pruned(cluster, "/access/prefixRules");
     until_pruned(cluster, "/bootstrap/archive/erase");
