@@ -9,12 +9,14 @@ use processes::namespace::LinuxNamespace;
 use processes::python::PythonInterpreter;
 use processes::reaper::ReaperRegistration;
 use processes::{manual, network};
-use regex::Regex;
+use regex::{Captures, Regex};
 use test_support::process::{Signal, signal_group};
 use test_support::{cargo, requirements};
 
 /// The command that keeps the first terminal busy.
 const DEMO: &str = "cargo run -- demo\n";
+/// The longest wait for output that a page announces "after a moment".
+const MOMENT_SECONDS_MAX: u32 = 60;
 
 #[test_support::test]
 fn commands_of_the_readme_pass() {
@@ -36,24 +38,26 @@ fn commands_of_the_readme_pass() {
 fn commands_of_the_quickstart_pass() {
     requirements::binary("curl");
     let _network = network();
-    let blocks = blocks("docs/start/quickstart.md");
+    let page = "docs/start/quickstart.md";
+    let blocks = checked_blocks(page);
     assert_eq!(blocks[0], DEMO);
     let demo = QuickstartDemoProcess::start(DEMO);
     network::runtime().block_on(manual::follow(&blocks[1], "hello"));
-    let output = run("docs/start/quickstart.md", &blocks[2..5].concat());
-    for shipped in ["orders/1 placed", "orders/1 paid", "orders/2 placed"] {
-        assert!(output.lines().any(|line| line == shipped), "{output}");
-    }
+    let by_hand = blocks
+        .iter()
+        .position(|block| block.starts_with("cargo build "))
+        .unwrap();
+    run(page, &blocks[2..by_hand].concat());
     demo.stop();
     // In one shell, as functions and variables are used again.
-    run("docs/start/quickstart.md", &blocks[5..].concat());
+    run(page, &blocks[by_hand..].concat());
 }
 
 #[test_support::test]
 fn commands_of_the_event_store_guide_pass() {
     let _network = network();
     let page = "docs/guides/event-store.md";
-    let blocks = blocks(page);
+    let blocks = checked_blocks(page);
     let demo = QuickstartDemoProcess::start(&blocks[0]);
     run(page, &blocks[1..].concat());
     demo.stop();
@@ -65,7 +69,7 @@ fn commands_of_the_consume_guide_pass() {
     let python = PythonInterpreter::find().launcher().join("' '");
     let _network = network();
     let page = "docs/guides/consume.md";
-    let mut blocks = blocks(page);
+    let mut blocks = checked_blocks(page);
     assert!(blocks[2].contains("pip install"), "{}", blocks[2]);
     blocks[2] = format!("python3() {{ exec '{python}' \"$@\"; }}\n");
     let directory = tempfile::tempdir().unwrap();
@@ -78,20 +82,48 @@ fn commands_of_the_consume_guide_pass() {
     demo.stop();
 }
 
-/// The `sh` blocks of a page as one script. It checks the output of each block that is followed by "This prints:".
+/// The `sh` blocks of a page as one script, with the checks of [`checked_blocks`].
 pub(crate) fn script_with_checks(page: &str) -> String {
+    checked_blocks(page).concat()
+}
+
+/// The `sh` blocks of a page. A block that is followed by "This prints:" also checks its output.
+///
+/// With "After a moment, this prints:", the block is repeated until its output is right. With "prints, with another index:", a number at the
+/// beginning of a line may differ.
+fn checked_blocks(page: &str) -> Vec<String> {
     let text = fs::read_to_string(root().join(page)).unwrap();
-    let block = Regex::new(r"(?s)```sh\n(.*?)```(?:\n\nThis prints:\n\n```text\n(.*?)\n```)?").unwrap();
+    let block = Regex::new(concat!(
+        r"(?s)```sh\n(?<commands>.*?)```",
+        r"(?:\n\n(?:This|(?<later>After a moment, this)) prints(?<any_index>, with another index)?:",
+        r"\n\n```text\n(?<output>.*?)\n```)?"
+    ))
+    .unwrap();
     let blocks: Vec<_> = block.captures_iter(&text).collect();
     assert!(
-        blocks.iter().any(|found| found.get(2).is_some()),
+        blocks.iter().any(|found| found.name("output").is_some()),
         "{page} announces no output"
     );
-    let commands = blocks.iter().map(|found| match found.get(2) {
-        Some(output) => format!("test \"$({})\" = '{}'\n", &found[1], output.as_str()),
-        None => found[1].to_owned(),
-    });
-    commands.collect()
+    blocks.iter().map(with_check).collect()
+}
+
+fn with_check(block: &Captures<'_>) -> String {
+    let commands = &block["commands"];
+    let Some(output) = block.name("output") else {
+        return commands.to_owned();
+    };
+    let output = output.as_str().replace('\'', r"'\''");
+    let filter = match block.name("any_index") {
+        Some(_) => "sed -E 's/^[0-9]+ +/INDEX /'",
+        None => "cat",
+    };
+    let check = format!("test \"$({{ {commands}}} | {filter})\" = \"$({filter} <<< '{output}')\"");
+    match block.name("later") {
+        Some(_) => format!(
+            "deadline=$((SECONDS + {MOMENT_SECONDS_MAX}))\nuntil {check}; do test $SECONDS -lt $deadline; sleep 0.1; done\n"
+        ),
+        None => format!("{check}\n"),
+    }
 }
 
 #[test_support::test]
@@ -134,16 +166,34 @@ fn commands_of_the_http_guide_pass() {
             let strict =
                 r#"curl() { command curl --no-progress-meter -w '%{stderr}\nstatus %{http_code}\n' "$@"; }"#;
             let output = run(page, &format!("{strict}\n{block}"));
-            let mut statuses = output.lines().filter_map(|line| line.strip_prefix("status "));
-            let is_expected =
-                |status| status == "200" || (status == "412" && block.contains("CONDITION_FAILED"));
-            assert!(
-                statuses.clone().count() > 0 && statuses.all(is_expected),
-                "{output}"
-            );
+            check_responses(block, &output);
         }
     }
     demo.stop();
+}
+
+/// Checks what the HTTP guide says about the responses to the requests of a block.
+fn check_responses(block: &str, output: &str) {
+    let statuses: Vec<_> = output
+        .lines()
+        .filter_map(|line| line.strip_prefix("status "))
+        .collect();
+    let bodies: Vec<_> = output.lines().filter(|line| line.starts_with('{')).collect();
+    if block.contains("unchanged_since=") {
+        assert_eq!(statuses, ["200", "412"], "{output}");
+        assert!(bodies[1].contains("CONDITION_FAILED"), "{output}");
+        return;
+    }
+    assert!(
+        !statuses.is_empty() && statuses.iter().all(|status| *status == "200"),
+        "{output}"
+    );
+    if block.contains("Idempotency-Key") {
+        assert_eq!(bodies[0], bodies[1], "{output}");
+    }
+    if block.contains("/v1/cloudevents") {
+        assert!(bodies[1].contains("parcel.sent"), "{output}");
+    }
 }
 
 /// A network for this thread and its child processes, so that the default ports are free.

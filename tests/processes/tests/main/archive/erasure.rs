@@ -1,4 +1,4 @@
-//! The page "Personal data and leaked secrets": its commands erase a secret from every byte, and its programs work.
+//! The pages on erasure and crypto-shredding: their commands erase a secret from every byte, and a projection can forget it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,29 +20,69 @@ const SECRET: &str = "hunter2-4711";
 /// The subject and the index that the page erases.
 const SUBJECT: &str = "customers/42";
 const INDEX: u64 = 7;
+/// A projection that follows `$erase` as the page says. Each run catches up, and prints its table.
+const PROJECTION: &str = r#"
+import json
+import sqlite3
+
+import raftlog
+
+db = sqlite3.connect("notes.db")
+db.executescript("""
+    PRAGMA secure_delete = ON;  -- Overwrites deleted rows.
+    CREATE TABLE IF NOT EXISTS notes (position INTEGER PRIMARY KEY, subject TEXT, note TEXT);
+    CREATE TABLE IF NOT EXISTS progress AS SELECT NULL AS token;
+""")
+
+
+def forget(erasure: dict) -> None:
+    delete = "DELETE FROM notes WHERE position BETWEEN ? AND ? AND "
+    for field, match in [("subjects", "subject = ?"), ("prefixes", "instr(subject, ?) = 1"), ("indexes", "position = ?")]:
+        db.executemany(delete + match, [(erasure["from"], erasure["through"], value) for value in erasure[field]])
+
+
+def apply(operation: raftlog.Operation) -> None:
+    if operation.erased:  # A restore that undoes an erasure leaves a stub with the subject $erase.
+        return
+    if operation.subject == "$erase":
+        forget(json.loads(operation.data))
+    else:
+        db.execute("INSERT INTO notes VALUES (?, ?, ?)", (operation.index, operation.subject, operation.data.decode()))
+
+
+(token,) = db.execute("SELECT token FROM progress").fetchone()
+with raftlog.Client("127.0.0.1:5001") as client:
+    with client.watch("$erase", prefixes="customers/", resume_token=token, follow=False) as watch:
+        for operation in watch:
+            with db:  # One transaction stores the change and the token.
+                apply(operation)
+                db.execute("UPDATE progress SET token = ?", (operation.resume_token,))
+print([note for (note,) in db.execute("SELECT note FROM notes ORDER BY position")])
+"#;
 
 /// Runs the command of the page that has these words, with the directories of this test.
-async fn run_documented_command(cluster: &TestCluster, words: &str, data_directory: &str) -> FinishedProcess {
+async fn run_documented_command(
+    cluster: &TestCluster,
+    words: &str,
+    directories: &[(&str, &str)],
+) -> FinishedProcess {
     let blocks = manual::blocks(PAGE, "shell").concat().replace("\\\n", "");
     let line = blocks.lines().find(|line| line.contains(words)).expect(words);
-    let line = line
+    let mut line = line
         .replace("s3://backups/raftlog", &url(cluster))
         .replace("s3://backups/old", &url(cluster))
-        .replace("s3://backups/new", &format!("{}-new", url(cluster)))
-        .replace("new/node1", data_directory);
+        .replace("s3://backups/new", &format!("{}-new", url(cluster)));
+    for (in_page, in_test) in directories {
+        line = line.replace(in_page, in_test);
+    }
     cluster
         .raftctl(&line.split_whitespace().skip(1).collect::<Vec<_>>())
         .await
 }
 
-/// The program of the page that has this database, with the address and the directory of this test.
-fn program(cluster: &TestCluster, database: &str) -> String {
-    let blocks = manual::blocks(PAGE, "python");
-    let block = blocks
-        .iter()
-        .find(|block| block.contains(database))
-        .expect(database);
-    block
+/// A program that has this database, with the address and the directory of this test.
+fn program(cluster: &TestCluster, source: &str, database: &str) -> String {
+    source
         .replace("127.0.0.1:5001", &cluster.address(1).to_string())
         .replace(
             database,
@@ -154,10 +194,10 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     let original = watched(&cluster).await;
     let logged = events::log(cluster.replicator_address(1)).await;
     let old = cluster.status(1).await.unwrap();
-    run_documented_command(&cluster, "--to s3://backups/old", "")
+    run_documented_command(&cluster, "--to s3://backups/old", &[])
         .await
         .expect(0, &["up to 8"]);
-    run_documented_command(&cluster, "verify --from s3://backups/old", "")
+    run_documented_command(&cluster, "verify --from s3://backups/old", &[])
         .await
         .expect(0, &[]);
     cluster.kill_all().await;
@@ -193,11 +233,21 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     }
     let traces = [secret, hashes].concat();
 
-    let directory = lose_all_data(&mut cluster).await;
-    run_documented_command(&cluster, "new/node1 --id 1 --dry-run", &directory)
+    let node = lose_all_data(&mut cluster).await;
+    let replicator = cluster.replicator(1).directory().display().to_string();
+    let directories = [
+        ("new/node1", node.as_str()),
+        ("new/replicator1", replicator.as_str()),
+    ];
+    run_documented_command(&cluster, "new/node1 --id 1 --dry-run", &directories)
         .await
         .expect(0, &["Erased: the data and headers of 3 operations"]);
-    run_documented_command(&cluster, "new/node1 --id 1 --yes", &directory)
+    // With that flag the history would be compressed, which could hide the secret from the search below.
+    let uncompressed = [
+        ("new/node1", node.as_str()),
+        ("--replicator-data-dir new/replicator1", ""),
+    ];
+    run_documented_command(&cluster, "new/node1 --id 1 --yes", &uncompressed)
         .await
         .expect(0, &[]);
     cluster.start_all();
@@ -222,7 +272,7 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     assert_eq!(lease["operations"][0]["id"], id);
     assert_eq!(lease["operations"][0]["data"], "erased");
 
-    run_documented_command(&cluster, "--to s3://backups/new", "")
+    run_documented_command(&cluster, "--to s3://backups/new", &[])
         .await
         .expect(0, &["up to 8"]);
     let new_url = format!("{}-new", url(&cluster));
@@ -306,7 +356,7 @@ async fn a_projection_forgets_what_the_running_cluster_erases() {
         .with_node_flags(&["--retain-all", "--allow-erasure"]);
     options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
     let cluster = TestCluster::start(options).await;
-    command.extend(["-c".to_owned(), program(&cluster, "notes.db")]);
+    command.extend(["-c".to_owned(), program(&cluster, PROJECTION, "notes.db")]);
     let expect_notes = async |notes: &str| {
         let ran = process::run("/usr/bin/env".as_ref(), &command, b"").await;
         assert_eq!(ran.expect(0, &[]).text().trim_end(), notes);
@@ -328,7 +378,7 @@ async fn a_projection_forgets_what_the_running_cluster_erases() {
     let erased = ["Lovelace", "Hopper", "Liskov"].map(|note| note.as_bytes().to_vec());
     assert!(!files_containing(&database, &erased).is_empty());
 
-    run_documented_command(&cluster, "--to s3://backups/old", "")
+    run_documented_command(&cluster, "--to s3://backups/old", &[])
         .await
         .expect(0, &["up to 5"]);
     for (words, output) in [
@@ -337,11 +387,11 @@ async fn a_projection_forgets_what_the_running_cluster_erases() {
         ("erase status --wait", "up to 6 are done"),
         ("--before 30d", "matches nothing"),
     ] {
-        run_documented_command(&cluster, words, "")
+        run_documented_command(&cluster, words, &[])
             .await
             .expect(0, &[output]);
     }
-    run_documented_command(&cluster, "erase status --archive", "")
+    run_documented_command(&cluster, "erase status --archive", &[])
         .await
         .expect(1, &["not done in archive"]);
     cluster
@@ -367,7 +417,8 @@ async fn events_of_a_customer_are_unreadable_once_the_key_is_destroyed() {
     }
     let mut cluster = TestCluster::start(TestClusterConfig::quick().of(1)).await;
     let keys = cluster.directory().join("keys.db");
-    let script = program(&cluster, "keys.db");
+    let source = manual::blocks("docs/guides/encryption.md", "python").concat();
+    let script = program(&cluster, &source, "keys.db");
     let mut command = python.launcher();
     command.extend(["-c".to_owned(), script.clone()]);
     let ran = process::run("/usr/bin/env".as_ref(), &command, b"").await;
