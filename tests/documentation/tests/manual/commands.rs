@@ -22,15 +22,14 @@ const MOMENT_SECONDS_MAX: u32 = 60;
 fn commands_of_the_readme_pass() {
     requirements::binary("curl");
     let _network = network();
-    let blocks = blocks("README.md");
-    assert_eq!(blocks[0], DEMO);
-    assert!(
-        blocks[2].starts_with("cargo test "),
-        "this test runs by {}",
-        blocks[2]
-    );
+    let [start, ship, look, curl, tests] = &checked_blocks("README.md")[..] else {
+        panic!("expected five blocks of commands");
+    };
+    assert_eq!(start, DEMO);
+    assert!(tests.starts_with("cargo test "), "this test runs by {tests}");
     let demo = QuickstartDemoProcess::start(DEMO);
-    network::runtime().block_on(manual::follow(&blocks[1], "hello"));
+    run("README.md", &format!("{ship}{look}kill %1; wait"));
+    network::runtime().block_on(manual::follow(curl, "hello"));
     demo.stop();
 }
 

@@ -181,7 +181,7 @@ async fn the_demo_prints_commands_that_work_and_admits_listed_origins() {
             let node = format!("localhost:{}", demo.ports.at(1));
             assert_eq!(
                 commands.replace(&node, "localhost:5001"),
-                manual::blocks("README.md", "sh")[1]
+                manual::blocks("README.md", "sh")[3]
             );
             let flags = [
                 "--fail",
