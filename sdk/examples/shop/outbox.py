@@ -19,7 +19,7 @@ def place(db: Database, number: str, customer: str) -> None:
 
 
 MARKER = "relays/outbox"
-BATCH_ROWS = 200  # So many of the largest rows fit into the 1 MiB of an append.
+BATCH_ROWS = 200  # Even if all rows have the maximum size, a batch stays below the 1 MiB limit of an append.
 
 
 def relay(client: raftlog.Client, db: Database) -> bool:
