@@ -81,6 +81,22 @@ fn commands_of_the_consume_guide_pass() {
     demo.stop();
 }
 
+/// The programs use different subjects, so they share a cluster.
+#[test_support::test]
+fn programs_of_the_modelling_guides_print_what_they_say() {
+    let python = PythonInterpreter::find().launcher().join("' '");
+    let _network = network();
+    let demo = QuickstartDemoProcess::start("cargo run -- dev");
+    for guide in ["uniqueness", "snapshots", "schemas"] {
+        let page = format!("docs/guides/{guide}.md");
+        let program = manual::blocks(&page, "python").concat();
+        let output = run(&page, &format!("'{python}' - <<'END'\n{program}END\n"));
+        let promised = &manual::blocks(&page, "text")[0];
+        assert!(output.contains(promised), "{page} prints:\n{output}");
+    }
+    demo.stop();
+}
+
 /// The `sh` blocks of a page as one script, with the checks of [`checked_blocks`].
 pub(crate) fn script_with_checks(page: &str) -> String {
     checked_blocks(page).concat()

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
 
+mod api_references;
 mod commands;
 mod go_guide;
 mod monitoring;
@@ -89,6 +90,21 @@ fn every_link_leads_to_a_file_and_a_heading() {
         "these links lead nowhere:\n{}",
         broken.join("\n")
     );
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// The first group of each match. There has to be one, so that an outdated pattern fails its test.
+fn captures(pattern: &str, text: &str) -> Vec<String> {
+    let regex = Regex::new(pattern).unwrap();
+    let groups: Vec<_> = regex
+        .captures_iter(text)
+        .map(|found| found[1].to_owned())
+        .collect();
+    assert!(!groups.is_empty(), "nothing matches {pattern}");
+    groups
 }
 
 /// The anchors of a page, as GitHub makes them from its headings.
