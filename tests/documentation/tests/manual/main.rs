@@ -6,11 +6,13 @@ mod api_references;
 mod commands;
 mod go_guide;
 mod monitoring;
+mod printed_addresses;
 mod publishing;
 mod python_guide;
 mod rust_guide;
 mod shell_blocks;
 mod shop_guides;
+mod wording;
 
 use std::collections::BTreeSet;
 use std::fs;
