@@ -52,6 +52,7 @@ pub use api::{
     CallAdmission, ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, changed_consumer,
     start_of,
 };
+use consumer::views::stored::StoredConsumerView;
 pub use effect::ConsumerEffect;
 use epoch::ConsumerEpoch;
 pub use filter::matches;
@@ -239,7 +240,8 @@ impl ConsumerCore {
 
     /// Returns a consumer as a checkpoint would store it now, including uncommitted commands. The simulator checks the invariant with it.
     pub fn uncommitted(&self, name: &str) -> Option<stored::StoredConsumer> {
-        Some(self.epoch.as_ref()?.consumer(name)?.to_stored(&self.context))
+        let consumer = self.epoch.as_ref()?.consumer(name)?;
+        Some(StoredConsumerView::of(consumer).to_stored(&self.context))
     }
 
     /// Takes the call of a client.

@@ -24,7 +24,7 @@ pub(super) const ONE_QUEUE_DIVISOR: usize = 32;
 /// A refill of all queues reads half as much as a scan. Some of its operations belong to no queue that needs them.
 pub(super) const REFILL_ALL_DIVISOR: usize = 16;
 
-/// While a consumer [prefetches](super::prefetch), pulls wait for scans until the matches after the position take a tenth of the budget.
+/// While a consumer [prefetches](super::parts::prefetch), pulls wait for scans until the matches after the position take a tenth of the budget.
 /// That is less than its look-ahead, so that scans and leases overlap afterwards.
 pub(super) const PREFETCHED_DIVISOR: usize = 10;
 
@@ -33,3 +33,6 @@ pub(super) const LOW_WATERMARK_DIVISOR: usize = NEXT_SCAN_DIVISOR;
 
 /// A consumer keeps this much of its scheduled matches, however many there are, so that one scan serves many due times.
 pub(super) const SCHEDULED_BYTES: usize = 64 << 10;
+
+/// A read ends once it has its size, so a read of this size returns one operation.
+pub(super) const ONE_OPERATION_BYTES: usize = 1;

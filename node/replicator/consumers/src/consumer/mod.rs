@@ -1,128 +1,69 @@
-//! One consumer. `reading` brings operations from the log and moves the position. `pulls` queues the calls of workers, `dispatch` leases
-//! queues to them, and `acks` ends the leases. `commands` changes the consumer for its owner, and `deployment` for workers with other
-//! filters. `delay` holds operations back. `status` and `subject` describe the consumer, `checkpoint` stores it, and `loading` restores it.
+//! One consumer. Its state is divided into [`parts`], each of which keeps its own rules. An event that changes several parts has one of the
+//! [`handlers`], which borrows only those. [`views`] read parts, and change none. [`Consumer`] owns the parts, and orders the steps of a poll.
 //!
-//! An operation moves from the log into `read_ahead`, from there into the cache of its `queue` when the position passes it, and then into a
-//! lease.
+//! An operation moves from the log into the read-ahead buffer, from there into the cache of its queue when the position passes it, and then
+//! into a lease.
 
-mod acks;
 mod budget;
-mod checkpoint;
-mod commands;
 mod delay;
-mod deployment;
-mod dispatch;
-mod erasure;
-mod exclusions;
-mod lease;
-mod loading;
-mod pending_count;
-mod prefetch;
-mod pulls;
-mod queue;
-mod queues;
-mod read_ahead;
-mod reading;
-mod redelivery;
-mod status;
-mod subject;
-mod suspects;
-mod tokens;
-mod workers;
+pub(crate) mod handlers;
+mod parts;
+pub(crate) mod views;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
-use raftlog_proto::v1::ConsumerFilter;
+use raftlog_application::table::TableGroupChange;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{MonotonicTime, UnixMicros};
+use raftlog_time::MonotonicTime;
 
-use crate::api::{ConsumerCallId, ConsumerRejection};
-use crate::effect::ConsumerEffect;
-use crate::read::{ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, SubjectSelection};
+use crate::api::ConsumerCallId;
+use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
 use crate::settings::ValidatedConsumerSettings;
-use crate::stored::{PendingDelayReduction, PendingFilterUpdate, StoredConsumer};
+use crate::stored::StoredConsumer;
 use crate::{AT_ONCE, ConsumerContext};
-use budget::READ_BYTES_MAX;
-use checkpoint::{ConsumerDirtyFlags, LeaseHandoverState};
-use dispatch::RetryTimeBudget;
-use erasure::ConsumerErasureState;
-use exclusions::WorkerExclusions;
-use pending_count::PendingCount;
-use prefetch::PrefetchState;
-use pulls::WaitingPull;
-use queue::OpenQueue;
-use queues::{OpenQueueTable, QueueListKind};
-use read_ahead::ReadAheadBuffer;
-use reading::{CacheFullPolicy, ConsumerReadState};
-pub(crate) use status::check_listing;
-pub(crate) use subject::SubjectProgressStep;
-use suspects::WorkerReservation;
-use tokens::LeaseTokenIssuer;
-use workers::WorkerRegistry;
-
-/// A consumer is **active** for this long after the last call of a worker, or after a retry or a drop. Only an active consumer caches
-/// operations.
-const ACTIVE_FOR: Duration = Duration::from_secs(10);
+use handlers::acks::AckHandler;
+use handlers::deployment::DeploymentHandler;
+use handlers::dispatch::LeaseDispatcher;
+use handlers::erasure::ErasureHandler;
+use handlers::loading::QueueLoader;
+use handlers::refill::RefillHandler;
+use handlers::scan::ScanHandler;
+use parts::backlog::{CacheFullPolicy, DeliveryBacklog};
+use parts::checkpoints::CheckpointTracker;
+use parts::erasures::ConsumerErasureState;
+use parts::exclusions::WorkerExclusions;
+use parts::fairness::DispatchFairness;
+use parts::pending_count::PendingCounter;
+use parts::prefetch::PrefetchPolicy;
+use parts::pulls::{WaitingPull, WaitingPulls};
+use parts::reads::ConsumerReadState;
+use parts::reservations::WorkerReservations;
+use parts::schedule::PollSchedule;
+use parts::tokens::LeaseTokenIssuer;
+use parts::updates::PendingSettingsUpdates;
+use parts::workers::WorkerRegistry;
+use views::stored::StoredConsumerView;
 
 #[derive(Debug)]
 pub(crate) struct Consumer {
-    name: Arc<str>,
-    pub(crate) settings: ValidatedConsumerSettings,
-    generation: ConsumerGeneration,
-    /// The matches after the position, which also determine the position.
-    read_ahead: ReadAheadBuffer,
-    queues: OpenQueueTable,
-    reads: ConsumerReadState,
-    /// The pulls that wait, in the order of their arrival.
-    pulls: VecDeque<WaitingPull>,
-    tokens: LeaseTokenIssuer,
-    workers: WorkerRegistry,
-    /// The filters of the present workers at the last review. Empty if there is no worker, or one that takes everything.
-    served_filters: Vec<Arc<ConsumerFilter>>,
-    /// The next poll has to review the workers.
-    is_review_due: bool,
-    /// The latest update, if it lacks entries that the filter still has.
-    update: Option<PendingFilterUpdate>,
-    /// The latest update or rollback, if it has a shorter delay than the settings.
-    delay_reduction: Option<PendingDelayReduction>,
-    exclusions: WorkerExclusions,
-    erasures: ConsumerErasureState,
-    /// By the subject of the suspect.
-    reservations: BTreeMap<Arc<str>, WorkerReservation>,
-    /// It is the turn of a queue that is not open yet to get the next lease.
-    opens_next: bool,
-    retry_budget: RetryTimeBudget,
-    /// The number of the latest leases that were all [thin](prefetch).
-    thin_leases: usize,
-    prefetch: PrefetchState,
-    /// The number of operations that were done since the consumer was created, loaded or reset. A new filter does not restart it. A drop
-    /// counts as one operation for each queue, even if it skips several that are gone.
-    done: u64,
-    /// The count of pending operations, once a client has asked for the status.
-    pending_count: Option<PendingCount>,
-    /// The sequence number of the latest pending count.
-    last_pending_count_number: u64,
-    /// The consumer gives no lease until the command with this number is committed.
-    held_by: Option<u64>,
-    pub(crate) dirty: ConsumerDirtyFlags,
-    handover: LeaseHandoverState,
-    /// While the stored position is before this operation, each move of the position is stored.
-    store_through: OperationIndex,
-    /// The state after the checkpoints so far, including one that is not committed yet. If it is `None`, the next checkpoint replaces the
-    /// whole consumer.
-    stored: Option<StoredConsumer>,
-    /// When a checkpoint last took a change of this consumer. Before the first, it is the time when the consumer was created, loaded or
-    /// reset.
-    pub(crate) stored_at: MonotonicTime,
+    /// When this epoch began to serve the consumer.
     served_since: MonotonicTime,
-    /// When the latest pull arrived, or 0 if none has in this epoch. Only the status uses it.
-    last_pull: UnixMicros,
-    /// `None` if the consumer is not active.
-    active_until: Option<MonotonicTime>,
-    /// When the consumer has to be polled. Every event sets it to [`AT_ONCE`].
-    pub(crate) deadline: MonotonicTime,
+    name: Arc<str>,
+    settings: ValidatedConsumerSettings,
+    backlog: DeliveryBacklog,
+    reads: ConsumerReadState,
+    prefetch: PrefetchPolicy,
+    pending: PendingCounter,
+    pulls: WaitingPulls,
+    tokens: LeaseTokenIssuer,
+    fairness: DispatchFairness,
+    workers: WorkerRegistry,
+    exclusions: WorkerExclusions,
+    reservations: WorkerReservations,
+    updates: PendingSettingsUpdates,
+    erasures: ConsumerErasureState,
+    checkpoints: CheckpointTracker,
+    schedule: PollSchedule,
 }
 
 impl Consumer {
@@ -134,167 +75,225 @@ impl Consumer {
         position: OperationIndex,
         context: &mut ConsumerContext,
     ) -> Self {
+        let backlog = DeliveryBacklog::new(settings.order, position);
+        let reads = ConsumerReadState::new(Arc::clone(&name), context);
         Self {
+            served_since: now,
             name,
             settings,
-            generation: context.next_generation(),
-            read_ahead: ReadAheadBuffer::after(position),
-            queues: OpenQueueTable::default(),
-            reads: ConsumerReadState::default(),
-            pulls: VecDeque::new(),
+            backlog,
+            reads,
+            prefetch: PrefetchPolicy::default(),
+            pending: PendingCounter::default(),
+            pulls: WaitingPulls::default(),
             tokens: LeaseTokenIssuer::new(context.token_prefix()),
+            fairness: DispatchFairness::new(),
             workers: WorkerRegistry::default(),
-            served_filters: Vec::new(),
-            is_review_due: false,
-            update: None,
-            delay_reduction: None,
             exclusions: WorkerExclusions::default(),
-            erasures: ConsumerErasureState {
-                applied_through: context.last_erasure,
-                ..ConsumerErasureState::default()
-            },
-            reservations: BTreeMap::new(),
-            opens_next: true,
-            retry_budget: RetryTimeBudget::default(),
-            thin_leases: 0,
-            prefetch: PrefetchState::Off,
-            done: 0,
-            pending_count: None,
-            last_pending_count_number: 0,
-            held_by: None,
-            dirty: ConsumerDirtyFlags::default(),
-            handover: LeaseHandoverState::NotBegun,
-            store_through: OperationIndex(0),
-            stored: None,
-            stored_at: now,
-            served_since: now,
-            last_pull: UnixMicros::default(),
-            active_until: None,
-            deadline: AT_ONCE,
+            reservations: WorkerReservations::default(),
+            updates: PendingSettingsUpdates::default(),
+            erasures: ConsumerErasureState::new(context.last_erasure),
+            checkpoints: CheckpointTracker::new(now),
+            schedule: PollSchedule::new(),
         }
     }
 
-    pub(crate) fn is_active(&self) -> bool {
-        self.active_until.is_some()
+    /// Restores a consumer from the committed table.
+    pub(crate) fn load(
+        now: MonotonicTime,
+        name: Arc<str>,
+        stored: StoredConsumer,
+        context: &mut ConsumerContext,
+    ) -> Self {
+        let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
+        QueueLoader::of(&mut consumer).load(now, &stored, context);
+        consumer.updates = PendingSettingsUpdates::load(&stored);
+        consumer.checkpoints = CheckpointTracker::load(now, stored);
+        consumer
     }
 
-    pub(crate) fn has_pulls(&self) -> bool {
-        !self.pulls.is_empty()
-    }
-
-    fn gives_leases(&self) -> bool {
-        self.held_by.is_none() && !self.settings.is_paused
-    }
-
-    pub(crate) fn cached_bytes(&self) -> usize {
-        self.read_ahead.bytes + self.read_ahead.scheduled_bytes + self.queues.cached_bytes()
-    }
-
-    /// Discards the matches that an inactive consumer has scanned. The log may have dropped them since, and only a new scan can tell.
-    fn forget_idle_scan(&mut self) {
-        if !self.is_active() {
-            self.read_ahead.clear();
-        }
-    }
-
-    fn empty_caches_of_queues(&mut self) {
-        if self.queues.cached_bytes() > 0 {
-            for subject in self.queues.select(|_, queue| !queue.cached.is_empty()) {
-                self.queues.edit(&subject, OpenQueue::rewind);
-            }
-        }
-    }
-
-    fn activate(&mut self, now: MonotonicTime) {
-        self.forget_idle_scan();
-        self.active_until = Some(now + ACTIVE_FOR);
-        self.deadline = AT_ONCE;
-    }
-
-    pub(crate) fn cancel(&mut self, id: ConsumerCallId) {
-        self.pulls.retain(|pull| pull.id != id);
+    /// Forgets all queues and leases, and begins again after `position`. The pulls that wait go on waiting.
+    pub(crate) fn reset(
+        &mut self,
+        now: MonotonicTime,
+        settings: ValidatedConsumerSettings,
+        position: OperationIndex,
+        context: &mut ConsumerContext,
+    ) {
+        self.reads.cancel(context);
+        self.workers.request_review();
+        *self = Self {
+            pulls: std::mem::take(&mut self.pulls),
+            workers: std::mem::take(&mut self.workers),
+            updates: std::mem::take(&mut self.updates),
+            served_since: self.served_since,
+            ..Self::new(now, self.name.clone(), settings, position, context)
+        };
     }
 
     /// Abandons the consumer's reads. Returns the waiting pulls, to which the caller has to respond.
     pub(crate) fn end(self, context: &mut ConsumerContext) -> impl Iterator<Item = ConsumerCallId> + use<> {
-        context.effects.push(ConsumerEffect::CancelReads(self.generation));
-        self.pulls.into_iter().map(|pull| pull.id)
+        self.reads.cancel(context);
+        self.pulls.into_calls()
     }
 
-    /// Rejects the pulls that wait.
-    pub(crate) fn reject_pulls(&mut self, rejection: &ConsumerRejection, context: &mut ConsumerContext) {
-        let responses = self
-            .pulls
-            .drain(..)
-            .map(|pull| ConsumerEffect::Respond(pull.id, Err(rejection.clone())));
-        context.effects.extend(responses);
+    pub(crate) fn settings(&self) -> &ValidatedConsumerSettings {
+        &self.settings
+    }
+
+    pub(crate) fn checkpoints(&self) -> &CheckpointTracker {
+        &self.checkpoints
+    }
+
+    pub(crate) fn deadline(&self) -> MonotonicTime {
+        self.schedule.deadline()
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.schedule.is_active()
+    }
+
+    pub(crate) fn is_prefetching(&self) -> bool {
+        self.prefetch.is_prefetching()
+    }
+
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.backlog.cached_bytes()
+    }
+
+    pub(crate) fn has_applied_erasures(&self, context: &ConsumerContext) -> bool {
+        self.erasures.has_applied_all(context)
+    }
+
+    fn gives_leases(&self) -> bool {
+        !self.checkpoints.is_held() && !self.settings.is_paused
+    }
+
+    /// See [`CheckpointTracker::may_have_changed`].
+    pub(crate) fn may_have_changed(&self) -> bool {
+        self.checkpoints.may_have_changed(&self.backlog)
+    }
+
+    /// See [`CheckpointTracker::take_change`].
+    pub(crate) fn checkpoint(
+        &mut self,
+        now: MonotonicTime,
+        bytes_left: usize,
+        context: &ConsumerContext,
+    ) -> Option<TableGroupChange> {
+        let current = StoredConsumerView::of(self).to_stored(context);
+        self.checkpoints
+            .take_change(now, &self.name, current, bytes_left, &mut self.backlog)
+    }
+
+    /// Has the next poll begin the reads for a status that covers the operations up to `commit`.
+    pub(crate) fn prepare_status(&mut self, commit: OperationIndex) {
+        self.backlog.want_through(commit);
+        self.reads.set_next_idle_scan(AT_ONCE);
+        self.schedule.wake();
+        self.schedule.forget_idle_scan(&mut self.backlog);
+        self.pending.request(commit, &self.settings, &mut self.backlog);
+    }
+
+    /// Asks for a poll if the node's latest report may have made an operation due.
+    pub(crate) fn log_time_reported(&mut self, context: &ConsumerContext) {
+        let has_own_delay = |pull: &WaitingPull| pull.has_own_delay(&self.settings);
+        if self.backlog.has_due(&self.settings, context) || self.pulls.iter().any(has_own_delay) {
+            self.schedule.wake();
+        }
+    }
+
+    /// Takes the result of a read. The consumer may have changed since the read began, but the result is still true of its part of the log.
+    pub(crate) fn read_completed(
+        &mut self,
+        now: MonotonicTime,
+        read: &ConsumerReadRequest,
+        found: ConsumerReadResult,
+        context: &ConsumerContext,
+    ) {
+        if !self.reads.awaits(read) {
+            return;
+        }
+        self.schedule.wake();
+        self.reads.note_result(now, read, &found);
+        match &read.purpose {
+            ConsumerReadPurpose::Scan => ScanHandler::of(self).read_completed(now, read, found, context),
+            ConsumerReadPurpose::Refill(subject) => {
+                RefillHandler::of(self).refilled(now, subject, read.from, found);
+            }
+            ConsumerReadPurpose::RefillAll => RefillHandler::of(self).refilled_all(read.from, found),
+            ConsumerReadPurpose::Erasures => ErasureHandler::of(self).read_completed(now, found),
+            ConsumerReadPurpose::Count(number) | ConsumerReadPurpose::CountDue(number, _) => {
+                self.pending
+                    .read_completed(*number, read, &found, &mut self.backlog);
+            }
+            ConsumerReadPurpose::Subject(_) => unreachable!("the epoch passes it to its viewer"),
+        }
     }
 
     /// Does everything that is due. If the consumer is active, it may cache operations with a weight of `budget`.
     pub(crate) fn poll(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
-        if self.has_pulls() {
-            self.activate(now);
-        } else if self.active_until.take_if(|until| *until <= now).is_some() {
-            self.read_ahead.clear();
+        if self.pulls.is_empty() {
+            self.schedule.deactivate_if_idle(now, &mut self.backlog);
+        } else {
+            self.schedule.activate(now, &mut self.backlog);
         }
         let budget = if self.is_active() { budget } else { 0 };
-        if !self.is_active() {
-            self.empty_caches_of_queues();
-        } else if budget < self.reads.budget && self.cached_bytes() / 2 > budget {
-            // Other consumers need the memory that this one has borrowed.
-            self.read_ahead.clear();
-            self.empty_caches_of_queues();
+        self.free_memory(budget);
+        self.backlog.release_due(&self.settings, context);
+        self.prefetch.review(&self.backlog, &self.schedule, context);
+        if self.workers.is_review_due() {
+            DeploymentHandler::of(self).review_workers(now);
         }
-        self.release_due(context);
-        self.review_prefetch(context);
-        if self.is_review_due {
-            self.review_workers(now);
-        }
-        self.account_retries(now, context);
+        self.fairness.account_retries(now, &self.backlog, context);
         // During a handover, workers cannot extend their leases.
-        if self.handover == LeaseHandoverState::NotBegun {
-            self.expire(now, context);
+        if !self.checkpoints.has_begun_handover() {
+            AckHandler::of(self).expire(now, context);
         }
-        self.disregard_erased_leases();
-        self.pass_open_queues(budget, CacheFullPolicy::Wait);
-        self.prefetch(budget, context);
-        self.end_needless_reservations();
-        self.serve_pulls(now, budget, context);
+        ErasureHandler::of(self).disregard_erased_leases();
+        self.backlog.pass_open_queues(budget, CacheFullPolicy::Wait);
+        self.prefetch
+            .open_recurring_queues(&mut self.backlog, budget, context);
+        LeaseDispatcher::of(self).serve_pulls(now, budget, context);
         self.begin_reads(now, budget, context);
-        self.continue_pending_count(context);
-        let timers = [
-            QueueListKind::LeasedFirstAttempt,
-            QueueListKind::LeasedRetry,
-            QueueListKind::Waiting,
-        ]
-        .into_iter();
-        let timers = timers.filter_map(|list| Some(MonotonicTime(self.queues.list(list).first()?.0)));
-        let times = timers.chain(self.pulls.iter().flat_map(WaitingPull::deadlines));
-        let times = times.chain(self.reads.deadlines()).chain(self.active_until);
-        let times = times.chain(self.admission_times());
-        self.deadline = times
-            .filter(|time| *time > now)
-            .min()
-            .unwrap_or(MonotonicTime::NEVER);
+        self.sleep(now);
     }
 
-    fn read_of(
-        &self,
-        purpose: ConsumerReadPurpose,
-        selection: SubjectSelection,
-        from: OperationIndex,
-        to: Option<OperationIndex>,
-        bytes_max: usize,
-    ) -> ConsumerReadRequest {
-        assert!(to.is_none_or(|to| from <= to), "a read has a range");
-        ConsumerReadRequest {
-            consumer: Arc::clone(&self.name),
-            generation: self.generation,
-            purpose,
-            selection,
-            from,
-            to,
-            bytes_max: bytes_max.clamp(1, READ_BYTES_MAX),
+    fn free_memory(&mut self, budget: usize) {
+        if !self.is_active() {
+            self.backlog.empty_caches_of_queues();
+        } else if budget < self.reads.budget() && self.cached_bytes() / 2 > budget {
+            // Other consumers need the memory that this one has borrowed.
+            self.backlog.read_ahead.clear();
+            self.backlog.empty_caches_of_queues();
         }
+    }
+
+    fn begin_reads(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
+        self.reads.set_budget(budget);
+        if !self.reads.is_backing_off(now) {
+            ErasureHandler::of(self).begin_read(context);
+            ScanHandler::of(self).begin_read(now, budget, context);
+            if self.is_active() {
+                RefillHandler::of(self).begin_reads(budget, context);
+            }
+        }
+        self.pending
+            .begin_read(&self.settings, &self.backlog, &self.reads, context);
+    }
+
+    /// Schedules the next poll for the first timer of any part.
+    fn sleep(&mut self, now: MonotonicTime) {
+        let queues = &self.backlog.queues;
+        let admissions = self
+            .reservations
+            .admission_times(queues, &self.pulls, &self.workers);
+        let times = queues
+            .deadlines()
+            .chain(self.pulls.iter().flat_map(WaitingPull::deadlines))
+            .chain(self.reads.deadlines())
+            .chain(self.backlog.gap().map(|gap| gap.retry_at))
+            .chain(admissions);
+        self.schedule.sleep(now, times);
     }
 }

@@ -18,7 +18,14 @@ use crate::api::{
     CallAdmission, ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, changed_consumer,
     require, start_of,
 };
-use crate::consumer::{Consumer, check_listing};
+use crate::consumer::Consumer;
+use crate::consumer::handlers::acks::AckHandler;
+use crate::consumer::handlers::checkpoint::CheckpointHandler;
+use crate::consumer::handlers::commands::QueueCommandHandler;
+use crate::consumer::handlers::deployment::DeploymentHandler;
+use crate::consumer::handlers::pulls::PullHandler;
+use crate::consumer::handlers::settings::SettingsHandler;
+use crate::consumer::views::status::check_listing;
 use crate::owner;
 use crate::settings::{ValidatedConsumerSettings, check_name};
 use crate::worker_name::WorkerName;
@@ -54,7 +61,7 @@ fn authorized_consumer<'a>(
     let consumer = consumers
         .get_mut(name)
         .ok_or_else(|| ConsumerRejection::NoSuchConsumer(name.to_owned()))?;
-    access::may_use(caller, &consumer.settings)?;
+    access::may_use(caller, consumer.settings())?;
     Ok(consumer)
 }
 
@@ -150,7 +157,7 @@ impl ConsumerEpoch {
     ) -> Result<CallContinuation, ConsumerRejection> {
         if let Request::Acknowledge(request) = &mut call.request {
             let consumer = authorized_consumer(&mut self.consumers, &call.caller, &request.name)?;
-            return consumer
+            return AckHandler::of(consumer)
                 .acknowledge(now, std::mem::take(&mut request.acks), context)
                 .map(CallContinuation::Acknowledged);
         }
@@ -159,7 +166,7 @@ impl ConsumerEpoch {
         Ok(match &call.request {
             Request::Pull(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                consumer.pull(now, id, request, call.commit, call.time, context)?;
+                PullHandler::of(consumer).pull(now, id, request, call.commit, call.time, context)?;
                 CallContinuation::AwaitLease
             }
             Request::Declare(request) => self.declare(now, request, call, context)?,
@@ -201,12 +208,13 @@ impl ConsumerEpoch {
             }
             Request::Retry(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                let queues = consumer.retry(now, command?, request, context)?;
+                let queues = QueueCommandHandler::of(consumer).retry(now, command?, request, context)?;
                 self.queues_changed(queues, Response::Retry(v1::RetryQueuesResponse { queues }))
             }
             Request::Drop(request) => {
                 let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
-                let response = consumer.drop_operations(now, command?, request, context)?;
+                let response =
+                    QueueCommandHandler::of(consumer).drop_operations(now, command?, request, context)?;
                 self.queues_changed(response.queues, Response::Drop(response))
             }
             Request::Redeliver(request) => {
@@ -218,7 +226,7 @@ impl ConsumerEpoch {
                     }
                     _ => {}
                 }
-                let queues = consumer.redeliver(now, command?, request, context)?;
+                let queues = QueueCommandHandler::of(consumer).redeliver(now, command?, request, context)?;
                 self.queues_changed(queues, Response::Redeliver(v1::RedeliverResponse { queues }))
             }
             Request::Reset(request) => {
@@ -227,10 +235,10 @@ impl ConsumerEpoch {
                     return Ok(CallContinuation::LookUpStart);
                 };
                 self.last_command = command?;
-                let mut settings = consumer.settings.clone();
+                let mut settings = consumer.settings().clone();
                 settings.start = start_of(&call.request);
                 consumer.reset(now, settings, position, context);
-                consumer.hold(self.last_command);
+                CheckpointHandler::of(consumer).hold(self.last_command);
                 CallContinuation::AwaitView(ConsumerViewKind::Reset(request.name.clone()))
             }
             Request::Acknowledge(_) => unreachable!("it was handled above"),
@@ -256,13 +264,13 @@ impl ConsumerEpoch {
     ) -> Result<(), ConsumerRejection> {
         let command = self.next_command();
         let consumer = authorized_consumer(&mut self.consumers, caller, name)?;
-        let mut settings = consumer.settings.clone();
+        let mut settings = consumer.settings().clone();
         change(&mut settings);
         check_level(&settings, context)?;
-        if settings != consumer.settings {
+        if settings != *consumer.settings() {
             self.last_command = command?;
-            consumer.configure(now, settings, context);
-            consumer.hold(self.last_command);
+            SettingsHandler::of(consumer).configure(now, settings, context);
+            CheckpointHandler::of(consumer).hold(self.last_command);
         }
         Ok(())
     }
@@ -297,39 +305,42 @@ impl ConsumerEpoch {
             }
             existing => existing?,
         };
-        let mut settings = access::authorize_declaration(caller, &consumer.settings, &given)?;
+        let mut settings = access::authorize_declaration(caller, consumer.settings(), &given)?;
         plant!(DeclarationResumes, settings.is_paused = false);
         check_level(&settings, context)?;
-        if settings.order != consumer.settings.order {
+        if settings.order != consumer.settings().order {
             return Err(ConsumerRejection::OrderMismatch(name.clone()));
         }
         let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         settings.filter = match &declared_filter {
-            Some(declared) if request.update => consumer.filter_after_update(&worker, declared),
-            Some(declared) if !consumer.accepts_filter(declared) => {
+            Some(declared) if request.update => {
+                DeploymentHandler::of(consumer).filter_after_update(&worker, declared)
+            }
+            Some(declared) if !DeploymentHandler::of(consumer).accepts_filter(declared) => {
                 return Err(ConsumerRejection::FilterMismatch(name.clone()));
             }
-            _ => Arc::clone(&consumer.settings.filter),
+            _ => Arc::clone(&consumer.settings().filter),
         };
         let declared_delay = given.delay_milliseconds.map(Duration::from_millis);
         if let Some(declared) = declared_delay {
-            settings.delay = consumer.delay_after(request, &worker, declared)?;
+            settings.delay = DeploymentHandler::of(consumer).delay_after(request, &worker, declared)?;
         }
-        if settings != consumer.settings {
+        if settings != *consumer.settings() {
             self.last_command = command?;
-            if settings.owner != consumer.settings.owner || settings.filter != consumer.settings.filter {
+            if settings.owner != consumer.settings().owner || settings.filter != consumer.settings().filter {
                 // The permissions and filters of the waiting pulls were checked against the earlier settings.
-                consumer.end_pulls_without_leases(context);
+                PullHandler::of(consumer).end_all_without_leases(context);
             }
-            consumer.configure(now, settings, context);
-            consumer.hold(self.last_command);
+            SettingsHandler::of(consumer).configure(now, settings, context);
+            CheckpointHandler::of(consumer).hold(self.last_command);
         }
-        consumer.note_declaration(now, &worker, declared_filter.clone(), declared_delay);
+        let mut deployment = DeploymentHandler::of(consumer);
+        deployment.note_declaration(now, &worker, declared_filter.clone(), declared_delay);
         if let Some(declared) = declared_delay {
-            consumer.note_delay(request, worker.clone(), declared);
+            deployment.note_delay(request, worker.clone(), declared);
         }
         if let Some(declared) = declared_filter.filter(|_| request.update) {
-            consumer.note_update(worker, declared);
+            deployment.note_update(worker, declared);
         }
         Ok(CallContinuation::AwaitView(ConsumerViewKind::Declared {
             name: name.clone(),
@@ -360,7 +371,7 @@ impl ConsumerEpoch {
         let owned = self
             .consumers
             .values()
-            .filter(|consumer| owner::is(caller, &consumer.settings.owner));
+            .filter(|consumer| owner::is(caller, &consumer.settings().owner));
         if !caller.admin && owned.count() >= OWNED_MAX {
             return Err(ConsumerRejection::TooManyConsumers("this client", OWNED_MAX));
         }
@@ -369,8 +380,8 @@ impl ConsumerEpoch {
         let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         let mut consumer = Consumer::new(now, name.into(), settings, position, context);
         let declared_delay = given.delay_milliseconds.map(Duration::from_millis);
-        consumer.note_declaration(now, worker, declared_filter, declared_delay);
-        consumer.hold(self.last_command);
+        DeploymentHandler::of(&mut consumer).note_declaration(now, worker, declared_filter, declared_delay);
+        CheckpointHandler::of(&mut consumer).hold(self.last_command);
         self.consumers.insert(name.into(), consumer);
         Ok(CallContinuation::AwaitView(ConsumerViewKind::Declared {
             name: name.to_owned(),

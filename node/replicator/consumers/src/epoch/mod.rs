@@ -21,6 +21,11 @@ use raftlog_time::MonotonicTime;
 
 use crate::api::{ConsumerCallId, ConsumerRejection, Response};
 use crate::consumer::Consumer;
+use crate::consumer::handlers::checkpoint::CheckpointHandler;
+use crate::consumer::handlers::deployment::DeploymentHandler;
+use crate::consumer::handlers::erasure::ErasureHandler;
+use crate::consumer::handlers::pulls::PullHandler;
+use crate::consumer::handlers::settings::SettingsHandler;
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
 use crate::{AT_ONCE, CHECKPOINT_INTERVAL, ConsumerContext, POSITION_INTERVAL, stored};
@@ -151,7 +156,7 @@ impl ConsumerEpoch {
         self.uncommitted_commands
             .retain(|_, command| *command > self.committed_command);
         for consumer in self.consumers.values_mut() {
-            consumer.commands_committed(self.committed_command);
+            CheckpointHandler::of(consumer).commands_committed(self.committed_command);
         }
     }
 
@@ -167,7 +172,9 @@ impl ConsumerEpoch {
         }
         self.phase = EpochPhase::HandingOver;
         if context.has_log_clock() {
-            self.consumers.values_mut().for_each(Consumer::hand_over_leases);
+            for consumer in self.consumers.values_mut() {
+                CheckpointHandler::of(consumer).hand_over_leases();
+            }
         }
     }
 
@@ -209,7 +216,7 @@ impl ConsumerEpoch {
 
     pub(crate) fn forget_operations(&mut self, context: &mut ConsumerContext) {
         for consumer in self.consumers.values_mut() {
-            consumer.forget_operations(context);
+            ErasureHandler::of(consumer).forget_operations(context);
         }
         self.prepare_views_again();
     }
@@ -222,7 +229,7 @@ impl ConsumerEpoch {
 
     pub(crate) fn cancel(&mut self, id: ConsumerCallId) {
         for consumer in self.consumers.values_mut() {
-            consumer.cancel(id);
+            PullHandler::of(consumer).cancel(id);
         }
     }
 
@@ -247,8 +254,8 @@ impl ConsumerEpoch {
         if now >= self.next_positions {
             self.next_positions = now + POSITION_INTERVAL;
             for consumer in self.consumers.values_mut() {
-                consumer.follow_commit(now, commit);
-                consumer.review_workers(now);
+                CheckpointHandler::of(consumer).follow_commit(now, commit);
+                DeploymentHandler::of(consumer).review_workers(now);
             }
             if self.is_serving() && !self.is_full {
                 self.complete_updates(now, context);
@@ -257,10 +264,10 @@ impl ConsumerEpoch {
         let budgets = self.budgets(context);
         for consumer in self.consumers.values_mut() {
             if self.phase != EpochPhase::Serving {
-                consumer.reject_pulls(&ConsumerRejection::NotLeading, context);
+                PullHandler::of(consumer).reject_all(ConsumerRejection::NotLeading, context);
             }
-            consumer.store_position_through(self.store_through);
-            if now >= consumer.deadline {
+            CheckpointHandler::of(consumer).store_position_through(self.store_through);
+            if now >= consumer.deadline() {
                 let budget = if consumer.is_prefetching() {
                     budgets.prefetch
                 } else {
@@ -299,18 +306,18 @@ impl ConsumerEpoch {
     /// Removes the entries and delays that no worker has had for long. That is a command, like the update that has asked for it.
     fn complete_updates(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         for (name, consumer) in &mut self.consumers {
-            if let Some(settings) = consumer.settings_without_old_workers(now) {
+            if let Some(settings) = DeploymentHandler::of(consumer).settings_without_old_workers(now) {
                 self.last_command += 1;
                 self.uncommitted_commands
                     .insert(name.to_string(), self.last_command);
-                consumer.configure(now, settings, context);
-                consumer.hold(self.last_command);
+                SettingsHandler::of(consumer).configure(now, settings, context);
+                CheckpointHandler::of(consumer).hold(self.last_command);
             }
         }
     }
 
     pub(crate) fn deadline(&self) -> MonotonicTime {
-        let consumers = self.consumers.values().map(|consumer| consumer.deadline);
+        let consumers = self.consumers.values().map(Consumer::deadline);
         let viewers = self.view_requests.iter().map(|viewer| viewer.until);
         let positions = (!self.consumers.is_empty()).then_some(self.next_positions);
         consumers
@@ -346,7 +353,10 @@ impl ConsumerEpoch {
             .values_mut()
             .filter(|consumer| consumer.may_have_changed())
             .collect();
-        changed.sort_by_key(|consumer| (!consumer.dirty.has_command, consumer.stored_at));
+        changed.sort_by_key(|consumer| {
+            let checkpoints = consumer.checkpoints();
+            (!checkpoints.has_command(), checkpoints.stored_at())
+        });
         for consumer in changed {
             let change = consumer.checkpoint(now, CHANGES_BYTES_MAX.saturating_sub(bytes), context);
             if consumer.may_have_changed() {
@@ -358,12 +368,15 @@ impl ConsumerEpoch {
         }
         self.wants_checkpoint = self.consumers.values().any(Consumer::may_have_changed);
         self.next_checkpoint = now + CHECKPOINT_INTERVAL;
-        let is_last =
-            self.phase == EpochPhase::HandingOver && !self.consumers.values().any(Consumer::is_handover_due);
+        let is_handover_due = |consumer: &Consumer| consumer.checkpoints().is_handover_due();
+        let is_last = self.phase == EpochPhase::HandingOver && !self.consumers.values().any(is_handover_due);
         if changes.0.is_empty() && !is_last {
             return;
         }
-        let has_all_commands = !self.consumers.values().any(|consumer| consumer.dirty.has_command);
+        let has_all_commands = !self
+            .consumers
+            .values()
+            .any(|consumer| consumer.checkpoints().has_command());
         self.in_flight = Some(if has_all_commands {
             self.last_command
         } else {

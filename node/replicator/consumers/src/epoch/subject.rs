@@ -9,7 +9,8 @@ use raftlog_raft::ids::OperationIndex;
 
 use crate::ConsumerContext;
 use crate::api::{ConsumerCallId, ConsumerRejection};
-use crate::consumer::{Consumer, SubjectProgressStep};
+use crate::consumer::Consumer;
+use crate::consumer::views::subject::{SubjectProgressStep, SubjectProgressView};
 use crate::effect::ConsumerEffect;
 use crate::read::{ConsumerReadRequest, ConsumerReadResult};
 
@@ -59,15 +60,16 @@ impl SubjectProgressQuery {
             if !consumer.has_applied_erasures(context) {
                 return false;
             }
-            let search = match self.read.as_ref().filter(|(read, _)| consumer.awaits(read)) {
-                None => Some(consumer.search(call, &self.subject, commit)),
+            let view = SubjectProgressView::of(consumer);
+            let search = match self.read.as_ref().filter(|(read, _)| view.awaits(read)) {
+                None => Some(view.search(call, &self.subject, commit)),
                 Some((_, None)) => return false,
-                Some((read, Some(found))) => consumer.continue_search(&self.subject, read, found, context),
+                Some((read, Some(found))) => view.continue_search(&self.subject, read, found, context),
             };
             self.read = None;
             match search {
                 Some(SubjectProgressStep::Ended(progress)) => {
-                    _ = self.responses.insert(Arc::clone(name), progress);
+                    self.responses.insert(Arc::clone(name), progress);
                 }
                 Some(SubjectProgressStep::NeedsRead(read)) => {
                     context.effects.push(ConsumerEffect::Read(read.clone()));

@@ -11,6 +11,7 @@ use super::subject::SubjectProgressQuery;
 use super::{ConsumerEpoch, WaitingCallKind};
 use crate::api::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Response};
 use crate::consumer::Consumer;
+use crate::consumer::views::status::ConsumerStatusView;
 use crate::read::{ConsumerReadRequest, ConsumerReadResult};
 use crate::settings::check_name;
 use crate::{ConsumerContext, access, filter};
@@ -65,10 +66,10 @@ impl ConsumerViewRequest {
     /// Whether the response has the status of this consumer.
     fn shows(&self, name: &str, consumer: &Consumer) -> bool {
         let is_asked_for = match &self.view {
-            ConsumerViewKind::Subject(view) => filter::matches(&consumer.settings.filter, &view.subject),
+            ConsumerViewKind::Subject(view) => filter::matches(&consumer.settings().filter, &view.subject),
             _ => self.name().is_none_or(|own| own == name),
         };
-        is_asked_for && access::may_view(&self.caller, &consumer.settings).is_ok()
+        is_asked_for && access::may_view(&self.caller, consumer.settings()).is_ok()
     }
 }
 
@@ -138,7 +139,8 @@ impl ConsumerEpoch {
             .filter(|(name, consumer)| viewer.shows(name, consumer))
             .collect();
         let is_exact = |consumer: &Consumer| {
-            consumer.is_status_ready(viewer.commit, context) && consumer.has_applied_erasures(context)
+            ConsumerStatusView::of(consumer).is_ready(viewer.commit, context)
+                && consumer.has_applied_erasures(context)
         };
         if now < viewer.status_until && !shown.iter().all(|(_, consumer)| is_exact(consumer)) {
             return false;
@@ -188,9 +190,10 @@ impl ConsumerEpoch {
                 .consumers
                 .get(name)
                 .ok_or_else(|| ConsumerRejection::NoSuchConsumer(name.to_owned()))?;
-            access::may_view(&viewer.caller, &consumer.settings).map(|()| consumer)
+            access::may_view(&viewer.caller, consumer.settings()).map(|()| consumer)
         };
-        let describe = |consumer: &Consumer| consumer.describe(now, viewer.commit, context);
+        let describe =
+            |consumer: &Consumer| ConsumerStatusView::of(consumer).describe(now, viewer.commit, context);
         let one = |name| find(name).map(describe).map(Some);
         Ok(match &viewer.view {
             ConsumerViewKind::Declared { name, created } => Response::Declare(v1::DeclareConsumerResponse {
@@ -207,7 +210,10 @@ impl ConsumerEpoch {
                 Response::Resume(v1::ResumeConsumerResponse { consumer: one(name)? })
             }
             ConsumerViewKind::One(name) => Response::Get(v1::GetConsumerResponse { consumer: one(name)? }),
-            ConsumerViewKind::Queues(request) => Response::Queues(find(&request.name)?.list_queues(request)),
+            ConsumerViewKind::Queues(request) => {
+                let consumer = find(&request.name)?;
+                Response::Queues(ConsumerStatusView::of(consumer).list_queues(request))
+            }
             ConsumerViewKind::All | ConsumerViewKind::Subject(_) => {
                 let shown = self
                     .consumers

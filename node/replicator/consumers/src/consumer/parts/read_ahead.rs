@@ -9,29 +9,29 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::budget::SCHEDULED_BYTES;
 use super::queue::CachedOperation;
+use crate::consumer::budget::SCHEDULED_BYTES;
 use crate::read::weight;
 use crate::settings::ValidatedConsumerSettings;
 
 #[derive(Debug, Default)]
-pub(super) struct ReadAheadBuffer {
+pub(crate) struct ReadAheadBuffer {
     operations: VecDeque<CachedOperation>,
     /// The number of `operations` of each queue.
     by_queue: BTreeMap<Arc<str>, usize>,
     /// The weight of `operations`.
-    pub(super) bytes: usize,
+    bytes: usize,
     /// `operations` has all matches from the position up to this index.
-    pub(super) scanned: OperationIndex,
+    scanned: OperationIndex,
     /// The number of matches that scans have found up to `scanned`, including those that the position has passed since.
-    pub(super) match_count: u64,
+    match_count: u64,
     /// The first matches after `scanned`, if they are not due. They are all matches up to `scheduled_through`.
     scheduled: VecDeque<LoggedOperation>,
     scheduled_through: OperationIndex,
     /// The weight of `scheduled`.
-    pub(super) scheduled_bytes: usize,
+    scheduled_bytes: usize,
     /// The last scan has found a scheduled match, so the next is likely to.
-    pub(super) last_scan_hit_scheduled: bool,
+    last_scan_hit_scheduled: bool,
 }
 
 impl ReadAheadBuffer {
@@ -48,37 +48,57 @@ impl ReadAheadBuffer {
         self.first().map_or(self.scanned, |first| first.index() - 1)
     }
 
-    pub(super) fn first(&self) -> Option<&CachedOperation> {
+    pub(crate) fn first(&self) -> Option<&CachedOperation> {
         self.operations.front()
     }
 
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn scanned(&self) -> OperationIndex {
+        self.scanned
+    }
+
+    pub(crate) fn match_count(&self) -> u64 {
+        self.match_count
+    }
+
+    pub(crate) fn scheduled_bytes(&self) -> usize {
+        self.scheduled_bytes
+    }
+
+    pub(crate) fn last_scan_hit_scheduled(&self) -> bool {
+        self.last_scan_hit_scheduled
+    }
+
+    pub(crate) fn count(&self) -> u64 {
         self.operations.len() as u64
     }
 
     /// The number of queues that the operations belong to.
-    pub(super) fn queue_count(&self) -> usize {
+    pub(crate) fn queue_count(&self) -> usize {
         self.by_queue.len()
     }
 
     /// Whether the buffer has a second operation for the queue of its first operation.
-    pub(super) fn first_queue_recurs(&self) -> bool {
+    pub(crate) fn first_queue_recurs(&self) -> bool {
         let count = self.first().and_then(|first| self.by_queue.get(&first.queue));
         count.is_some_and(|count| *count > 1)
     }
 
-    pub(super) fn has_queue(&self, queue: &str) -> bool {
+    pub(crate) fn has_queue(&self, queue: &str) -> bool {
         self.by_queue.contains_key(queue)
     }
 
     /// The index and the time of the match at which scans have stopped, because it is not due.
-    pub(super) fn first_scheduled(&self) -> Option<(OperationIndex, UnixMicros)> {
+    pub(crate) fn first_scheduled(&self) -> Option<(OperationIndex, UnixMicros)> {
         let first = self.scheduled.front()?;
         Some((OperationIndex(first.index), UnixMicros(first.time_micros)))
     }
 
     /// Whether a scan may find further matches up to this index that are due.
-    pub(super) fn lacks_due_through(&self, index: OperationIndex) -> bool {
+    pub(crate) fn lacks_due_through(&self, index: OperationIndex) -> bool {
         self.scanned < index && self.scheduled.is_empty()
     }
 
@@ -153,7 +173,7 @@ impl ReadAheadBuffer {
     }
 
     /// Forgets the operations, so that they are read again.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self {
             match_count: self.match_count - self.count(),
             ..Self::after(self.position())

@@ -4,67 +4,70 @@
 //! A consumer reads the `$erase` operations itself, and stores the index of the last that it has applied. So the next leader continues
 //! there, and each node can tell when its table has no such errors any more.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
+use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_time::MonotonicTime;
 
-use super::Consumer;
-use super::budget::READ_BYTES_MAX;
-use super::queue::{OpenQueue, OpenQueueState};
-use super::read_ahead::ReadAheadBuffer;
-use crate::effect::ConsumerEffect;
-use crate::read::{ConsumerReadPurpose, ConsumerReadResult, SubjectSelection};
-use crate::settings::DeliveryOrder;
-use crate::{AT_ONCE, ConsumerContext, filter};
+use crate::consumer::Consumer;
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::checkpoints::CheckpointTracker;
+use crate::consumer::parts::erasures::ConsumerErasureState;
+use crate::consumer::parts::pending_count::PendingCounter;
+use crate::consumer::parts::queue::{OpenQueue, OpenQueueState};
+use crate::consumer::parts::reads::ConsumerReadState;
+use crate::consumer::parts::schedule::PollSchedule;
+use crate::read::ConsumerReadResult;
+use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use crate::{ConsumerContext, filter};
 
-#[derive(Debug, Default)]
-pub(super) struct ConsumerErasureState {
-    /// The consumer has applied the erasures up to this index.
-    pub(super) applied_through: OperationIndex,
-    /// The queues whose worker may still have erased data. Its errors are dropped, and its failure does not count.
-    pub(super) leased: BTreeSet<Arc<str>>,
+pub(crate) struct ErasureHandler<'a> {
+    settings: &'a ValidatedConsumerSettings,
+    backlog: &'a mut DeliveryBacklog,
+    reads: &'a mut ConsumerReadState,
+    pending: &'a mut PendingCounter,
+    erasures: &'a mut ConsumerErasureState,
+    checkpoints: &'a mut CheckpointTracker,
+    schedule: &'a mut PollSchedule,
 }
 
-impl Consumer {
+impl<'a> ErasureHandler<'a> {
+    pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
+        Self {
+            settings: &consumer.settings,
+            backlog: &mut consumer.backlog,
+            reads: &mut consumer.reads,
+            pending: &mut consumer.pending,
+            erasures: &mut consumer.erasures,
+            checkpoints: &mut consumer.checkpoints,
+            schedule: &mut consumer.schedule,
+        }
+    }
+
     /// Drops the operations in memory, and the reads in progress.
     pub(crate) fn forget_operations(&mut self, context: &mut ConsumerContext) {
-        context.effects.push(ConsumerEffect::CancelReads(self.generation));
-        self.generation = context.next_generation();
-        self.reads.abandon();
-        self.pending_count = None;
-        self.read_ahead = ReadAheadBuffer::after(self.read_ahead.position());
-        for subject in self.queues.select(|_, queue| queue.is_reading) {
-            self.queues.edit(&subject, |queue| queue.is_reading = false);
+        self.reads.abandon(context);
+        self.pending.invalidate();
+        self.backlog.forget_scans();
+        for subject in self.backlog.queues.select(|_, queue| queue.is_reading) {
+            self.backlog
+                .queues
+                .edit(&subject, |queue| queue.is_reading = false);
         }
-        self.empty_caches_of_queues();
-        self.deadline = AT_ONCE;
+        self.backlog.empty_caches_of_queues();
+        self.schedule.wake();
     }
 
-    pub(crate) fn has_applied_erasures(&self, context: &ConsumerContext) -> bool {
-        self.erasures.applied_through >= context.last_erasure
-    }
-
-    pub(super) fn read_erasures(&mut self, context: &mut ConsumerContext) {
-        if !self.has_applied_erasures(context) && !self.reads.is_reading_erasures {
-            self.reads.is_reading_erasures = true;
-            let selection = SubjectSelection::Subject(ERASE_SUBJECT.into());
-            let from = self.erasures.applied_through + 1;
-            let read = self.read_of(
-                ConsumerReadPurpose::Erasures,
-                selection,
-                from,
-                Some(context.last_erasure),
-                READ_BYTES_MAX,
-            );
-            context.effects.push(ConsumerEffect::Read(read));
+    pub(crate) fn begin_read(&mut self, context: &mut ConsumerContext) {
+        if !self.erasures.has_applied_all(context) {
+            self.reads
+                .begin_erasures(self.erasures.applied_through() + 1, context);
         }
     }
 
-    pub(super) fn erasures_read(&mut self, now: MonotonicTime, found: ConsumerReadResult) {
-        self.reads.is_reading_erasures = false;
+    pub(crate) fn read_completed(&mut self, now: MonotonicTime, found: ConsumerReadResult) {
+        self.reads.end_erasures();
         match found {
             ConsumerReadResult::Operations { operations, through } => {
                 for erasure in operations
@@ -74,15 +77,15 @@ impl Consumer {
                     self.apply_erasure(now, &erasure);
                     self.clear_errors_of_batches(&erasure);
                 }
-                self.erasures.applied_through = through;
+                self.erasures.mark_applied(through);
             }
-            ConsumerReadResult::Gone { first } => self.erasures.applied_through = first - 1,
+            ConsumerReadResult::Gone { first } => self.erasures.mark_applied(first - 1),
             ConsumerReadResult::Count(_)
             | ConsumerReadResult::Due { .. }
             | ConsumerReadResult::Damaged
             | ConsumerReadResult::Failed => return,
         }
-        self.dirty.has_worker_changes = true;
+        self.checkpoints.note_worker_changes();
     }
 
     fn apply_erasure(&mut self, now: MonotonicTime, erasure: &ErasureSelection) {
@@ -102,12 +105,12 @@ impl Consumer {
             let mut seen = leased.map(|(index, _)| *index).chain([first]);
             is_named || seen.any(|index| erasure.has_index_in(index, index))
         };
-        for subject in self.queues.select(concerns) {
-            let ready = self.queues.next_turn();
-            self.queues.edit(&subject, |queue| {
+        for subject in self.backlog.queues.select(concerns) {
+            let ready = self.backlog.queues.next_turn();
+            self.backlog.queues.edit(&subject, |queue| {
                 queue.error.clear();
                 if queue.is_leased() {
-                    self.erasures.leased.insert(Arc::clone(&subject));
+                    self.erasures.note_erased_lease(Arc::clone(&subject));
                 } else if erasure.selects(queue.next, &subject) {
                     restart_queue(queue, ready);
                 } else {
@@ -117,7 +120,7 @@ impl Consumer {
                 }
             });
             // Only an active consumer reads for its queues, and so finds that they are empty.
-            self.activate(now);
+            self.schedule.activate(now, self.backlog);
         }
     }
 
@@ -126,8 +129,8 @@ impl Consumer {
         let may_quote = |_: &str, queue: &OpenQueue| {
             !queue.error.is_empty() && erasure.has_index_in(queue.next, queue.leased_through)
         };
-        for subject in self.queues.select(may_quote) {
-            self.queues.edit(&subject, |queue| queue.error.clear());
+        for subject in self.backlog.queues.select(may_quote) {
+            self.backlog.queues.edit(&subject, |queue| queue.error.clear());
         }
     }
 
@@ -140,19 +143,21 @@ impl Consumer {
     }
 
     /// Drops what the workers with erased data have reported since the last poll.
-    pub(super) fn disregard_erased_leases(&mut self) {
-        for subject in std::mem::take(&mut self.erasures.leased) {
-            let queue = self.queues.all().get(&subject);
+    pub(crate) fn disregard_erased_leases(&mut self) {
+        for subject in self.erasures.take_erased_leases() {
+            let queue = self.backlog.queues.get(&subject);
             if queue.is_some_and(OpenQueue::is_leased) {
                 if queue.is_some_and(|queue| !queue.error.is_empty()) {
-                    self.queues.edit(&subject, |queue| queue.error.clear());
+                    self.backlog.queues.edit(&subject, |queue| queue.error.clear());
                 }
-                self.erasures.leased.insert(subject);
+                self.erasures.note_erased_lease(subject);
             } else {
-                let ready = self.queues.next_turn();
-                self.queues.edit(&subject, |queue| restart_queue(queue, ready));
+                let ready = self.backlog.queues.next_turn();
+                self.backlog
+                    .queues
+                    .edit(&subject, |queue| restart_queue(queue, ready));
                 // The pending count has left out tombstones that the worker has acknowledged, or has counted some that it has not.
-                self.pending_count = None;
+                self.pending.invalidate();
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Restores a consumer from the committed table, at the beginning of an epoch.
+//! Restores the queues and leases of a consumer from the committed table, at the beginning of an epoch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,21 +7,34 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::Consumer;
-use super::lease::{LeaseGrant, QueueLease};
-use super::queue::{OpenQueue, OpenQueueState};
-use crate::settings::{DeliveryOrder, WAIT_MAX};
-use crate::stored::{self, StoredConsumer, StoredQueueRow};
-use crate::{ConsumerContext, filter};
+use crate::ConsumerContext;
+use crate::consumer::Consumer;
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::erasures::ConsumerErasureState;
+use crate::consumer::parts::lease::{LeaseGrant, QueueLease};
+use crate::consumer::parts::queue::{OpenQueue, OpenQueueState};
+use crate::consumer::parts::tokens::LeaseTokenIssuer;
+use crate::settings::{DeliveryOrder, ValidatedConsumerSettings, WAIT_MAX};
+use crate::stored::{StoredConsumer, StoredLease, StoredQueueRow};
 
-impl Consumer {
-    pub(crate) fn load(
-        now: MonotonicTime,
-        name: Arc<str>,
-        stored: StoredConsumer,
-        context: &mut ConsumerContext,
-    ) -> Self {
-        let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
+pub(crate) struct QueueLoader<'a> {
+    settings: &'a ValidatedConsumerSettings,
+    backlog: &'a mut DeliveryBacklog,
+    tokens: &'a mut LeaseTokenIssuer,
+    erasures: &'a mut ConsumerErasureState,
+}
+
+impl<'a> QueueLoader<'a> {
+    pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
+        Self {
+            settings: &consumer.settings,
+            backlog: &mut consumer.backlog,
+            tokens: &mut consumer.tokens,
+            erasures: &mut consumer.erasures,
+        }
+    }
+
+    pub(crate) fn load(&mut self, now: MonotonicTime, stored: &StoredConsumer, context: &ConsumerContext) {
         let mut rows: Vec<_> = stored
             .rows
             .iter()
@@ -29,11 +42,11 @@ impl Consumer {
             .collect();
         rows.sort_by_key(|(_, row)| row.next);
         for (subject, row) in rows {
-            consumer.load_queue(now, subject, row, context);
+            self.load_queue(now, subject, row, context);
         }
         for (subject, lease) in &stored.leases {
             plant!(LeasesNotInherited, continue);
-            consumer.inherit_lease(now, subject, lease);
+            self.inherit_lease(now, subject, lease);
             // The previous leader may have leased its operations before an erasure.
             if lease
                 .operations
@@ -41,17 +54,10 @@ impl Consumer {
                 .or(lease.emptied_at.as_ref())
                 .is_some_and(|first| *first < stored.erasure)
             {
-                consumer.erasures.leased.insert(Arc::clone(subject));
+                self.erasures.note_erased_lease(Arc::clone(subject));
             }
         }
-        consumer.erasures.applied_through = stored.erasure;
-        let update = stored.update.clone();
-        consumer.update = update.filter(|update| filter::covers(&stored.settings.filter, &update.filter));
-        consumer.delay_reduction.clone_from(&stored.delay_reduction);
-        // The first checkpoint deletes the stored leases.
-        consumer.dirty.has_worker_changes = !stored.leases.is_empty();
-        consumer.stored = Some(stored);
-        consumer
+        self.erasures.mark_applied(stored.erasure);
     }
 
     fn load_queue(
@@ -62,10 +68,10 @@ impl Consumer {
         context: &ConsumerContext,
     ) {
         let mut queue = OpenQueue::new(
-            self.queues.next_turn(),
+            self.backlog.queues.next_turn(),
             row.next,
             row.time,
-            self.read_ahead.position(),
+            self.backlog.position(),
         );
         queue.is_unchecked = self.settings.order == DeliveryOrder::Log;
         // A row does not say where the last lease has ended.
@@ -87,13 +93,13 @@ impl Consumer {
                 until: now + left.unwrap_or_default().min(WAIT_MAX),
             };
         }
-        self.queues.open(subject, queue);
+        self.backlog.queues.open(subject, queue);
     }
 
     /// Continues a lease of the previous epoch, and begins its timeouts again. A lease that does not fit its row is lost.
-    fn inherit_lease(&mut self, now: MonotonicTime, subject: &Arc<str>, stored: &stored::StoredLease) {
-        let position = self.read_ahead.position();
-        let queue = self.queues.all().get(subject);
+    fn inherit_lease(&mut self, now: MonotonicTime, subject: &Arc<str>, stored: &StoredLease) {
+        let position = self.backlog.position();
+        let queue = self.backlog.queues.get(subject);
         let is_at_next = |first: &OperationIndex| queue.is_some_and(|queue| queue.next == *first);
         let fits = stored.operations.first().is_none_or(is_at_next)
             && stored.operations.last().is_none_or(|last| *last <= position)
@@ -106,7 +112,7 @@ impl Consumer {
         };
         if queue.is_none() {
             let empty = OpenQueue::new(leased, position + 1, UnixMicros::default(), position);
-            self.queues.open(subject, empty);
+            self.backlog.queues.open(subject, empty);
         }
         let terms = LeaseGrant {
             number: self.tokens.inherit(&stored.token),
@@ -115,7 +121,7 @@ impl Consumer {
             since: stored.since,
             timeout: stored.timeout,
         };
-        self.queues.edit(subject, |queue| {
+        self.backlog.queues.edit(subject, |queue| {
             // Only the time of the first operation is stored, and the others are no older.
             let operations: VecDeque<_> = stored
                 .operations

@@ -6,12 +6,19 @@ use raftlog_proto::v1::{self, ConsumerStall, QueueState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::Consumer;
-use super::queue::{OpenQueue, OpenQueueState};
+use crate::ConsumerContext;
 use crate::api::{ConsumerRejection, require};
-use crate::settings::{DeliveryOrder, milliseconds};
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::pending_count::PendingCounter;
+use crate::consumer::parts::pulls::WaitingPulls;
+use crate::consumer::parts::queue::{OpenQueue, OpenQueueState};
+use crate::consumer::parts::reads::ConsumerReadState;
+use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::updates::PendingSettingsUpdates;
+use crate::consumer::{Consumer, delay};
+use crate::settings::{DeliveryOrder, ValidatedConsumerSettings, milliseconds};
 use crate::worker_name::WorkerName;
-use crate::{AT_ONCE, ConsumerContext};
 
 const LISTED_DEFAULT: usize = 1_000;
 const LISTED_MAX: usize = 10_000;
@@ -27,7 +34,7 @@ pub(crate) fn check_listing(request: &v1::ListQueuesRequest) -> Result<(), Consu
     require(request.limit as usize <= LISTED_MAX, "limit is at most 10,000")
 }
 
-pub(super) fn state_of(queue: &OpenQueue) -> QueueState {
+pub(crate) fn state_of(queue: &OpenQueue) -> QueueState {
     match queue.state {
         OpenQueueState::Leased { .. } => QueueState::Leased,
         OpenQueueState::Parked => QueueState::Parked,
@@ -39,23 +46,46 @@ pub(super) fn state_of(queue: &OpenQueue) -> QueueState {
     }
 }
 
-impl Consumer {
-    /// Has the next poll begin the reads for a status that covers the operations up to `commit`.
-    pub(crate) fn prepare_status(&mut self, commit: OperationIndex) {
-        self.reads.wanted_through = self.reads.wanted_through.max(commit);
-        self.reads.idle_until = AT_ONCE;
-        self.deadline = AT_ONCE;
-        self.forget_idle_scan();
-        self.request_pending_count(commit);
+pub(crate) struct ConsumerStatusView<'a> {
+    served_since: MonotonicTime,
+    name: &'a Arc<str>,
+    settings: &'a ValidatedConsumerSettings,
+    backlog: &'a DeliveryBacklog,
+    reads: &'a ConsumerReadState,
+    pending: &'a PendingCounter,
+    pulls: &'a WaitingPulls,
+    exclusions: &'a WorkerExclusions,
+    updates: &'a PendingSettingsUpdates,
+    schedule: &'a PollSchedule,
+}
+
+impl<'a> ConsumerStatusView<'a> {
+    pub(crate) fn of(consumer: &'a Consumer) -> Self {
+        Self {
+            served_since: consumer.served_since,
+            name: &consumer.name,
+            settings: &consumer.settings,
+            backlog: &consumer.backlog,
+            reads: &consumer.reads,
+            pending: &consumer.pending,
+            pulls: &consumer.pulls,
+            exclusions: &consumer.exclusions,
+            updates: &consumer.updates,
+            schedule: &consumer.schedule,
+        }
     }
 
     /// Whether waiting would not improve the status.
-    pub(crate) fn is_status_ready(&self, commit: OperationIndex, context: &ConsumerContext) -> bool {
-        let is_scanned = self.read_ahead.scanned >= commit
-            || self.read_ahead.first().is_some()
+    pub(crate) fn is_ready(&self, commit: OperationIndex, context: &ConsumerContext) -> bool {
+        let is_scanned = self.backlog.read_ahead.scanned() >= commit
+            || self.backlog.read_ahead.first().is_some()
             || !self.reads.is_scanning();
-        let awaits_queues = self.is_refilling() || self.queue_to_check().is_some();
-        is_scanned && self.is_pending_count_ready(commit, context) && !(self.is_active() && awaits_queues)
+        let awaits_queues = self.backlog.is_refilling() || self.backlog.queue_to_check().is_some();
+        is_scanned
+            && self
+                .pending
+                .is_ready(commit, self.settings, self.backlog, context)
+            && !(self.schedule.is_active() && awaits_queues)
     }
 
     /// The number of pending operations that are not in parked queues. The matches after the position count even if their queues are
@@ -65,6 +95,7 @@ impl Consumer {
             return 0;
         }
         let mut parked = self
+            .backlog
             .queues
             .all()
             .values()
@@ -86,19 +117,24 @@ impl Consumer {
     }
 
     fn failing_queues(&self) -> impl Iterator<Item = (&Arc<str>, &OpenQueue)> {
-        let queues = self.queues.all().iter();
+        let queues = self.backlog.queues.all().iter();
         queues.filter(|(subject, queue)| self.is_failing(subject, queue))
     }
 
     fn causes(&self) -> v1::ConsumerCauses {
         let oldest_failing = self.failing_queues().min_by_key(|(_, queue)| queue.next);
-        let leased = self.queues.all().iter().filter(|(_, queue)| queue.is_leased());
+        let leased = self
+            .backlog
+            .queues
+            .all()
+            .iter()
+            .filter(|(_, queue)| queue.is_leased());
         let longest_leased =
             leased.min_by_key(|(_, queue)| queue.running_lease().map(|lease| lease.grant.since));
         v1::ConsumerCauses {
             oldest_failing: oldest_failing.map(|(subject, queue)| self.describe_queue(subject, queue)),
             longest_leased: longest_leased.map(|(subject, queue)| self.describe_queue(subject, queue)),
-            unserved: self.unserved_entries(),
+            unserved: self.backlog.unserved_entries(self.settings),
         }
     }
 
@@ -125,6 +161,7 @@ impl Consumer {
         condition: impl Fn(&OpenQueue) -> bool,
     ) -> Option<(OperationIndex, UnixMicros)> {
         let queues = self
+            .backlog
             .queues
             .all()
             .values()
@@ -133,12 +170,17 @@ impl Consumer {
     }
 
     fn oldest_pending(&self, context: &ConsumerContext) -> Option<(OperationIndex, UnixMicros)> {
-        let in_queues = self.oldest_in_queues(|queue| !self.is_scheduled(queue, context));
-        let ahead = self.read_ahead.first().map(|first| (first.index(), first.time()));
+        let in_queues = self.oldest_in_queues(|queue| !delay::is_scheduled(queue, self.settings, context));
+        let ahead = self
+            .backlog
+            .read_ahead
+            .first()
+            .map(|first| (first.index(), first.time()));
         // The time of an operation that is gone is unknown, which the status shows as 0.
         let gone = self
+            .backlog
             .out_of_range()
-            .map(|_| (self.read_ahead.position() + 1, UnixMicros(0)));
+            .map(|_| (self.backlog.position() + 1, UnixMicros(0)));
         in_queues.or(ahead).or(gone)
     }
 
@@ -149,14 +191,14 @@ impl Consumer {
         commit: OperationIndex,
         context: &ConsumerContext,
     ) -> v1::Consumer {
-        let counts = self.counts(commit, context);
+        let counts = self.pending.counts(commit, self.settings, self.backlog, context);
         let mut status = v1::ConsumerStatus {
-            position: self.read_ahead.position().0,
+            position: self.backlog.position().0,
             pending: counts.map(|counts| counts.pending),
             scheduled: counts.map(|counts| counts.scheduled),
             paused: self.settings.is_paused,
-            requested_delay_milliseconds: self.delay_reduction.as_ref().map(|it| milliseconds(it.delay)),
-            last_pull_time_micros: self.last_pull.0,
+            requested_delay_milliseconds: self.updates.delay_reduction().map(|it| milliseconds(it.delay)),
+            last_pull_time_micros: self.pulls.last_arrival().0,
             waiting_pulls: u32::try_from(self.pulls.len()).unwrap_or(u32::MAX),
             chunk_damaged: self.reads.is_blocked_by_damage(now),
             served_milliseconds: milliseconds(now - self.served_since),
@@ -164,7 +206,7 @@ impl Consumer {
         };
         status.pending_unparked = status.pending.map(|pending| self.unparked(pending));
         status.failing = u32::try_from(self.failing_queues().count()).unwrap_or(u32::MAX);
-        let queues = || self.queues.all().values();
+        let queues = || self.backlog.queues.all().values();
         for queue in queues() {
             status.unserved_queues += u32::from(queue.is_unserved && state_of(queue) == QueueState::Ready);
             match state_of(queue) {
@@ -174,22 +216,23 @@ impl Consumer {
                 QueueState::Ready | QueueState::Unspecified => status.ready += 1,
             }
         }
-        if let Some(ConsumerRejection::OutOfRange { first, .. }) = self.out_of_range() {
+        if let Some(ConsumerRejection::OutOfRange { first, .. }) = self.backlog.out_of_range() {
             status.next_kept_index = first.0;
         }
-        let is_out_of_range = self.out_of_range().is_some();
+        let is_out_of_range = self.backlog.out_of_range().is_some();
         if let Some((index, time)) = self.oldest_pending(context) {
             status.oldest_pending_index = index.0;
-            status.oldest_pending_time_micros = self.due_time(time).0;
+            status.oldest_pending_time_micros = delay::due_time(self.settings, time).0;
         }
-        let scheduled_in_queues = self.oldest_in_queues(|queue| self.is_scheduled(queue, context));
-        if let Some((index, time)) = scheduled_in_queues.or(self.read_ahead.first_scheduled()) {
+        let scheduled_in_queues =
+            self.oldest_in_queues(|queue| delay::is_scheduled(queue, self.settings, context));
+        if let Some((index, time)) = scheduled_in_queues.or(self.backlog.read_ahead.first_scheduled()) {
             status.next_scheduled_index = index.0;
-            status.next_due_time_micros = self.due_time(time).0;
+            status.next_due_time_micros = delay::due_time(self.settings, time).0;
         }
         if is_out_of_range || queues().any(|queue| queue.retained_from.is_some()) {
             status.set_stalled(ConsumerStall::OutOfRange);
-        } else if self.is_table_full(context) && !queues().any(OpenQueue::is_healthy) {
+        } else if self.backlog.is_table_full(context) && !queues().any(OpenQueue::is_healthy) {
             status.set_stalled(ConsumerStall::TooManyQueues);
         }
         v1::Consumer {
@@ -211,6 +254,7 @@ impl Consumer {
                 && (!request.failing || self.is_failing(subject, queue))
         };
         let mut selected: Vec<_> = self
+            .backlog
             .queues
             .all()
             .iter()

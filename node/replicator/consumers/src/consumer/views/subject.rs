@@ -7,14 +7,16 @@ use raftlog_proto::v1::{QueueState, SubjectProgress, SubjectState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::Consumer;
-use super::queue::OpenQueue;
-use super::reading::ONE_OPERATION_BYTES;
 use super::status::state_of;
 use crate::ConsumerContext;
 use crate::api::ConsumerCallId;
+use crate::consumer::budget::ONE_OPERATION_BYTES;
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::queue::OpenQueue;
+use crate::consumer::parts::reads::ConsumerReadState;
+use crate::consumer::{Consumer, delay};
 use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection};
-use crate::settings::DeliveryOrder;
+use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
 use crate::worker_name::WorkerName;
 
 /// The next step of a query about a subject.
@@ -24,7 +26,21 @@ pub(crate) enum SubjectProgressStep {
     NeedsRead(ConsumerReadRequest),
 }
 
-impl Consumer {
+pub(crate) struct SubjectProgressView<'a> {
+    settings: &'a ValidatedConsumerSettings,
+    backlog: &'a DeliveryBacklog,
+    reads: &'a ConsumerReadState,
+}
+
+impl<'a> SubjectProgressView<'a> {
+    pub(crate) fn of(consumer: &'a Consumer) -> Self {
+        Self {
+            settings: &consumer.settings,
+            backlog: &consumer.backlog,
+            reads: &consumer.reads,
+        }
+    }
+
     /// Begins the search for a call, among the operations up to `commit`.
     pub(crate) fn search(
         &self,
@@ -33,8 +49,8 @@ impl Consumer {
         commit: OperationIndex,
     ) -> SubjectProgressStep {
         let own = self
+            .backlog
             .queues
-            .all()
             .get(subject)
             .filter(|_| self.settings.order == DeliveryOrder::Subject);
         if let Some(queue) =
@@ -47,7 +63,7 @@ impl Consumer {
             return SubjectProgressStep::Ended(progress(SubjectState::Done, OperationIndex(0)));
         }
         let selection = SubjectSelection::Subject(Arc::clone(subject));
-        SubjectProgressStep::NeedsRead(self.read_of(
+        SubjectProgressStep::NeedsRead(self.reads.request(
             ConsumerReadPurpose::Subject(call),
             selection,
             from,
@@ -58,7 +74,7 @@ impl Consumer {
 
     /// Whether a result will arrive for this read.
     pub(crate) fn awaits(&self, read: &ConsumerReadRequest) -> bool {
-        read.generation == self.generation
+        self.reads.awaits(read)
     }
 
     /// Takes the result of the search's read. Returns `None` if the read has failed.
@@ -106,8 +122,8 @@ impl Consumer {
 
     /// The subject's operations before this index are done, and no others.
     fn first_not_done(&self, subject: &str) -> OperationIndex {
-        let queue = self.queues.all().get(self.settings.queue_of(subject));
-        queue.map_or(self.read_ahead.position() + 1, |queue| queue.next)
+        let queue = self.backlog.queues.get(self.settings.queue_of(subject));
+        queue.map_or(self.backlog.position() + 1, |queue| queue.next)
     }
 
     /// The progress of a subject whose first operation that is not done has this index and time.
@@ -128,11 +144,11 @@ impl Consumer {
                 index == queue.next || leased.any(|(leased, _)| *leased == index)
             }
         };
-        let queue = self.queues.all().get(self.settings.queue_of(subject));
+        let queue = self.backlog.queues.get(self.settings.queue_of(subject));
         match queue.filter(is_at_operation) {
             Some(queue) if queue.is_leased() || queue.has_failed() => progress_of(queue, index),
-            _ if time > self.due_through(context) => SubjectProgress {
-                due_time_micros: self.due_time(time).0,
+            _ if time > delay::due_through(self.settings, context) => SubjectProgress {
+                due_time_micros: delay::due_time(self.settings, time).0,
                 ..progress(SubjectState::Scheduled, index)
             },
             Some(queue) => progress_of(queue, index),

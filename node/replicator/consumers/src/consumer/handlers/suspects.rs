@@ -9,20 +9,15 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::Consumer;
-use super::pulls::WaitingPull;
-use super::queue::OpenQueueState;
-use super::queues::QueueListKind;
+use super::eligibility::PullEligibility;
 use crate::ConsumerContext;
-use crate::worker_name::WorkerName;
-
-/// A worker that gets no new leases, so that it becomes idle for a last attempt.
-#[derive(Debug)]
-pub(super) struct WorkerReservation {
-    worker: WorkerName,
-    /// From this time on, the attempt no longer waits for an idle worker.
-    until: MonotonicTime,
-}
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls};
+use crate::consumer::parts::queues::QueueListKind;
+use crate::consumer::parts::reservations::{WorkerReservation, WorkerReservations};
+use crate::consumer::parts::workers::WorkerRegistry;
+use crate::settings::ValidatedConsumerSettings;
 
 /// The leases that a pull may get now.
 #[derive(Debug)]
@@ -35,7 +30,16 @@ pub(super) enum PullAdmission {
     Others { suspect: Option<(u64, Arc<str>)> },
 }
 
-impl Consumer {
+pub(super) struct SuspectHandler<'a> {
+    pub(super) settings: &'a ValidatedConsumerSettings,
+    pub(super) backlog: &'a DeliveryBacklog,
+    pub(super) pulls: &'a WaitingPulls,
+    pub(super) exclusions: &'a WorkerExclusions,
+    pub(super) workers: &'a mut WorkerRegistry,
+    pub(super) reservations: &'a mut WorkerReservations,
+}
+
+impl SuspectHandler<'_> {
     /// Decides what a pull may get next. If a last attempt needs an idle worker, this may reserve the worker of the pull.
     pub(super) fn admit(
         &mut self,
@@ -43,7 +47,7 @@ impl Consumer {
         pull: &WaitingPull,
         context: &ConsumerContext,
     ) -> PullAdmission {
-        let load = self.queues.load_of(&pull.worker);
+        let load = self.backlog.queues.load_of(&pull.worker);
         let holds_suspect = load.suspects > 0;
         plant!(SuspectsShareAWorker, let holds_suspect = false);
         if pull.worker.is_named() && holds_suspect {
@@ -53,20 +57,26 @@ impl Consumer {
             }
             return PullAdmission::Others { suspect: None };
         }
-        let suspect = self.first_for(pull, QueueListKind::Suspect, &mut 0, context);
+        let eligibility = PullEligibility {
+            settings: self.settings,
+            backlog: self.backlog,
+            exclusions: self.exclusions,
+        };
+        let suspect = eligibility.first_for(pull, QueueListKind::Suspect, &mut 0, context);
         let Some(subject) = suspect.as_ref().map(|(_, subject)| Arc::clone(subject)) else {
             return PullAdmission::Others { suspect };
         };
         if !pull.worker.is_named() {
             return PullAdmission::Others { suspect };
         }
-        let queue = self.queues.all().get(&subject);
+        let queue = self.backlog.queues.get(&subject);
         if !queue.is_some_and(|queue| self.settings.parks_after(queue.blamed.saturating_add(1))) {
             self.workers.mark_seen(now, &pull.worker).alone_until = MonotonicTime::default();
             return PullAdmission::Others { suspect };
         }
         let reservation = self.reservations.get(&subject);
-        let reservation = reservation.filter(|reservation| self.is_working(&reservation.worker));
+        let reservation = reservation
+            .filter(|reservation| self.pulls.is_working(&self.backlog.queues, &reservation.worker));
         let is_overdue = reservation.is_some_and(|reservation| now >= reservation.until);
         let until = now + self.settings.lease_timeout;
         if load.leases == 0 || is_overdue {
@@ -84,29 +94,5 @@ impl Consumer {
                 PullAdmission::Nothing
             }
         }
-    }
-
-    /// Ends the reservations for queues that no longer wait for a last attempt, for example after a retry or a late acknowledgement.
-    pub(super) fn end_needless_reservations(&mut self) {
-        self.reservations.retain(|subject, _| {
-            let queue = self.queues.all().get(subject);
-            queue.is_some_and(|queue| {
-                queue.is_suspect() && matches!(queue.state, OpenQueueState::Ready { .. })
-            })
-        });
-    }
-
-    /// Whether these rules may keep a worker from leases that others could get.
-    pub(super) fn is_restricted(&self, worker: &WorkerName) -> bool {
-        let mut reservations = self.reservations.values();
-        self.queues.load_of(worker).suspects > 0 || reservations.any(|it| it.worker == *worker)
-    }
-
-    /// The times at which a waiting pull may be admitted again.
-    pub(super) fn admission_times(&self) -> impl Iterator<Item = MonotonicTime> {
-        let has_retries = !self.queues.list(QueueListKind::LeasedRetry).is_empty();
-        let pulls = self.pulls.iter().filter(move |_| has_retries);
-        let alone = pulls.filter_map(|pull| Some(self.workers.get(&pull.worker)?.alone_until));
-        alone.chain(self.reservations.values().map(|reservation| reservation.until))
     }
 }

@@ -10,38 +10,38 @@ use crate::worker_name::WorkerName;
 
 /// To whom a lease was issued, and when.
 #[derive(Debug)]
-pub(super) struct LeaseGrant {
+pub(crate) struct LeaseGrant {
     /// The number in its token.
-    pub(super) number: u64,
-    pub(super) worker: WorkerName,
+    pub(crate) number: u64,
+    pub(crate) worker: WorkerName,
     /// The number of the pull that got it, or 0.
-    pub(super) pull: u64,
-    pub(super) since: UnixMicros,
+    pub(crate) pull: u64,
+    pub(crate) since: UnixMicros,
     /// The timeout that the worker was told. The worker extends the lease by it, so a shorter setting applies only to later leases.
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// A lease whose token is still accepted. It **runs** while its queue is [`OpenQueueState::Leased`](super::queue::OpenQueueState::Leased), and has otherwise expired.
 #[derive(Debug)]
-pub(super) struct QueueLease {
-    pub(super) grant: LeaseGrant,
+pub(crate) struct QueueLease {
+    pub(crate) grant: LeaseGrant,
     /// Its operations that are not done.
-    pub(super) operations: VecDeque<(OperationIndex, UnixMicros)>,
+    pub(crate) operations: VecDeque<(OperationIndex, UnixMicros)>,
     /// When it began, or an operation of it was last done.
-    pub(super) progress_at: MonotonicTime,
+    pub(crate) progress_at: MonotonicTime,
     /// It began with one operation, so a failure is the fault of that operation.
-    pub(super) is_single: bool,
+    pub(crate) is_single: bool,
     /// Its failure was counted when it expired. It stays one attempt, whatever the worker says later.
-    pub(super) has_failed: bool,
+    pub(crate) has_failed: bool,
     /// Its failure counts towards `max_attempts`.
-    pub(super) is_blamed: bool,
+    pub(crate) is_blamed: bool,
     /// Set if a drop or another filter has taken its operations, which began with this one. It goes on running without them, so that no
     /// second worker gets the queue.
-    pub(super) emptied_at: Option<OperationIndex>,
+    pub(crate) emptied_at: Option<OperationIndex>,
 }
 
 impl QueueLease {
-    pub(super) fn new(
+    pub(crate) fn new(
         now: MonotonicTime,
         grant: LeaseGrant,
         operations: VecDeque<(OperationIndex, UnixMicros)>,

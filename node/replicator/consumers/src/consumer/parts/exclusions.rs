@@ -12,31 +12,31 @@ use crate::worker_name::WorkerName;
 const EXCLUSIONS_MAX: usize = 4_096;
 
 #[derive(Debug)]
-pub(super) struct WorkerExclusion {
+pub(crate) struct WorkerExclusion {
     subject: Arc<str>,
-    pub(super) worker: WorkerName,
+    pub(crate) worker: WorkerName,
     /// The number of the pull that got the lease, or 0.
-    pub(super) pull: u64,
+    pub(crate) pull: u64,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct WorkerExclusions {
+pub(crate) struct WorkerExclusions {
     /// By the number of the lease that was ended.
     by_lease: BTreeMap<u64, WorkerExclusion>,
     by_subject: BTreeMap<Arc<str>, BTreeSet<WorkerName>>,
 }
 
 impl WorkerExclusions {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_lease.is_empty()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.by_lease.len()
     }
 
     /// Excludes the worker of a lease from its queue. Does nothing for an unnamed worker, which cannot be distinguished from others.
-    pub(super) fn add(&mut self, subject: &Arc<str>, lease: &LeaseGrant) {
+    pub(crate) fn add(&mut self, subject: &Arc<str>, lease: &LeaseGrant) {
         let worker = &lease.worker;
         if !worker.is_named() || self.excludes(subject, worker) {
             return;
@@ -57,7 +57,7 @@ impl WorkerExclusions {
     }
 
     /// Removes the exclusion that began with this lease, if there is one.
-    pub(super) fn remove(&mut self, lease: u64) {
+    pub(crate) fn remove(&mut self, lease: u64) {
         let Some(WorkerExclusion { subject, worker, .. }) = self.by_lease.remove(&lease) else {
             return;
         };
@@ -70,7 +70,7 @@ impl WorkerExclusions {
     }
 
     /// Removes the exclusions whose workers will never respond with their tokens.
-    pub(super) fn remove_if(&mut self, is_void: impl Fn(&WorkerExclusion) -> bool) {
+    pub(crate) fn remove_if(&mut self, is_void: impl Fn(&WorkerExclusion) -> bool) {
         let void = self.by_lease.iter().filter(|(_, exclusion)| is_void(exclusion));
         let leases: Vec<u64> = void.map(|(lease, _)| *lease).collect();
         for lease in leases {
@@ -79,13 +79,13 @@ impl WorkerExclusions {
     }
 
     /// Whether this worker is excluded from the queue.
-    pub(super) fn excludes(&self, subject: &str, worker: &WorkerName) -> bool {
+    pub(crate) fn excludes(&self, subject: &str, worker: &WorkerName) -> bool {
         let workers = self.by_subject.get(subject);
         workers.is_some_and(|workers| workers.contains(worker))
     }
 
     /// One of the workers that are excluded from the queue.
-    pub(super) fn worker_of(&self, subject: &str) -> Option<&WorkerName> {
+    pub(crate) fn worker_of(&self, subject: &str) -> Option<&WorkerName> {
         self.by_subject.get(subject)?.first()
     }
 }

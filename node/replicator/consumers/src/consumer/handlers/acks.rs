@@ -11,12 +11,18 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 
-use super::Consumer;
-use super::lease::QueueLease;
-use super::queue::{OpenQueue, OpenQueueState};
-use super::queues::QueueListKind;
 use crate::ConsumerContext;
 use crate::api::{ConsumerRejection, require};
+use crate::consumer::Consumer;
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::fairness::DispatchFairness;
+use crate::consumer::parts::lease::QueueLease;
+use crate::consumer::parts::pending_count::PendingCounter;
+use crate::consumer::parts::queue::{OpenQueue, OpenQueueState, truncated};
+use crate::consumer::parts::queues::TIMED_LISTS;
+use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::parts::tokens::LeaseTokenIssuer;
 use crate::settings::{ValidatedConsumerSettings, milliseconds};
 
 const ACKS_MAX: usize = 4_096;
@@ -31,12 +37,29 @@ const ATTEMPT_TIMEOUT_ERROR: &str =
 /// From feature level 5 on, a wait of at least this length is stored, so that it survives a change of leader.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
-/// The longest prefix of a text that has at most this many bytes.
-pub(super) fn truncated(text: &str, bytes_max: usize) -> String {
-    text[..text.floor_char_boundary(bytes_max)].to_owned()
+pub(crate) struct AckHandler<'a> {
+    settings: &'a ValidatedConsumerSettings,
+    backlog: &'a mut DeliveryBacklog,
+    pending: &'a mut PendingCounter,
+    tokens: &'a mut LeaseTokenIssuer,
+    fairness: &'a mut DispatchFairness,
+    exclusions: &'a mut WorkerExclusions,
+    schedule: &'a mut PollSchedule,
 }
 
-impl Consumer {
+impl<'a> AckHandler<'a> {
+    pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
+        Self {
+            settings: &consumer.settings,
+            backlog: &mut consumer.backlog,
+            pending: &mut consumer.pending,
+            tokens: &mut consumer.tokens,
+            fairness: &mut consumer.fairness,
+            exclusions: &mut consumer.exclusions,
+            schedule: &mut consumer.schedule,
+        }
+    }
+
     /// Applies all acknowledgements, or none if one is invalid. The response lists the tokens whose leases are lost.
     pub(crate) fn acknowledge(
         &mut self,
@@ -59,8 +82,8 @@ impl Consumer {
                 "delay is at most 1 hour",
             )?;
         }
-        self.activate(now);
-        self.account_retries(now, context);
+        self.schedule.activate(now, self.backlog);
+        self.fairness.account_retries(now, self.backlog, context);
         let mut lost = Vec::new();
         for ack in acks {
             if !self.apply_ack(now, &ack, context) {
@@ -85,20 +108,20 @@ impl Consumer {
             // The handler has returned, so its worker need not be excluded from the queue any more.
             self.exclusions.remove(number);
         }
-        let Some(subject) = self.queues.of_lease(number) else {
+        let Some(subject) = self.backlog.queues.of_lease(number) else {
             // The lease has ended. If it ended with an acknowledgement, a repeat of that succeeds.
             let acknowledges =
                 action == LeaseAction::Ack || (action == LeaseAction::Release && ack.done_through > 0);
             return acknowledges && self.tokens.is_acknowledged(number);
         };
         if self
+            .backlog
             .queues
-            .all()
             .get(&subject)
             .is_some_and(|queue| queue.is_unchecked)
         {
             // The pending count may not include the operations of this lease.
-            self.pending_count = None;
+            self.pending.invalidate();
         }
         if action == LeaseAction::Extend {
             return self.extend_lease(now, &subject, ack, context);
@@ -115,10 +138,11 @@ impl Consumer {
         ack: &Acknowledgement,
         context: &mut ConsumerContext,
     ) -> bool {
-        let ready = self.queues.next_turn();
-        let settings = &self.settings;
-        let is_extended = self.queues.edit(subject, |queue| {
-            self.done += queue.finish(now, OperationIndex(ack.done_through)) as u64;
+        let ready = self.backlog.queues.next_turn();
+        let settings = self.settings;
+        let is_extended = self.backlog.queues.edit(subject, |queue| {
+            let done = queue.finish(now, OperationIndex(ack.done_through));
+            self.pending.record_done(done);
             let lease = queue.lease.as_ref()?;
             let attempt_timeout = settings.attempt_timeout;
             if attempt_timeout.is_none_or(|timeout| now < lease.progress_at + timeout) {
@@ -158,12 +182,14 @@ impl Consumer {
             OperationIndex(ack.done_through)
         };
         // A worker that releases a lease wants another queue, so the next lease opens one if it can.
-        self.opens_next |= action == LeaseAction::Release;
-        let ready = self.queues.next_turn();
-        let settings = &self.settings;
-        self.queues.edit(subject, |queue| {
+        if action == LeaseAction::Release {
+            self.fairness.prefer_new_queue();
+        }
+        let ready = self.backlog.queues.next_turn();
+        let settings = self.settings;
+        self.backlog.queues.edit(subject, |queue| {
             let done = queue.finish(now, through);
-            self.done += done as u64;
+            self.pending.record_done(done);
             let has_operations = queue.has_leased_operations();
             // The HTTP API turns `done_through` without an action into a release. If that finishes all operations of the lease, the
             // worker may repeat it, like an `ack`.
@@ -197,22 +223,18 @@ impl Consumer {
     }
 
     /// Ends the leases and the backoffs whose time has passed.
-    pub(super) fn expire(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
-        for list in [
-            QueueListKind::LeasedFirstAttempt,
-            QueueListKind::LeasedRetry,
-            QueueListKind::Waiting,
-        ] {
-            while let Some(subject) = self.queues.due(list, now.0) {
+    pub(crate) fn expire(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
+        for list in TIMED_LISTS {
+            while let Some(subject) = self.backlog.queues.due(list, now.0) {
                 self.expire_queue(now, &subject, context);
             }
         }
     }
 
     fn expire_queue(&mut self, now: MonotonicTime, subject: &Arc<str>, context: &mut ConsumerContext) {
-        let ready = self.queues.next_turn();
-        let settings = &self.settings;
-        self.queues.edit(subject, |queue| {
+        let ready = self.backlog.queues.next_turn();
+        let settings = self.settings;
+        self.backlog.queues.edit(subject, |queue| {
             let has_failed = queue.is_leased() && queue.has_leased_operations();
             queue.state = ready;
             if has_failed {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 const RUNS_MAX: usize = 4_096;
 
 #[derive(Debug)]
-pub(super) struct LeaseTokenIssuer {
+pub(crate) struct LeaseTokenIssuer {
     /// Random, so that a token of another leader, or from before a reset, never matches.
     prefix: String,
     last: u64,
@@ -20,7 +20,7 @@ pub(super) struct LeaseTokenIssuer {
 }
 
 impl LeaseTokenIssuer {
-    pub(super) fn new(random: u64) -> Self {
+    pub(crate) fn new(random: u64) -> Self {
         Self {
             prefix: format!("{random:016x}-"),
             last: 0,
@@ -31,13 +31,13 @@ impl LeaseTokenIssuer {
     }
 
     /// The number of a new lease.
-    pub(super) fn issue(&mut self) -> u64 {
+    pub(crate) fn issue(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
     /// The number of an inherited lease.
-    pub(super) fn inherit(&mut self, token: &str) -> u64 {
+    pub(crate) fn inherit(&mut self, token: &str) -> u64 {
         assert_eq!(
             self.last,
             self.inherited.len() as u64,
@@ -49,7 +49,7 @@ impl LeaseTokenIssuer {
         number
     }
 
-    pub(super) fn token_of(&self, number: u64) -> String {
+    pub(crate) fn token_of(&self, number: u64) -> String {
         let inherited = usize::try_from(number - 1)
             .ok()
             .and_then(|at| self.inherited.get(at));
@@ -57,7 +57,7 @@ impl LeaseTokenIssuer {
     }
 
     /// The number of a token's lease, or `None` if the token has another prefix or is malformed.
-    pub(super) fn number_of(&self, token: &str) -> Option<u64> {
+    pub(crate) fn number_of(&self, token: &str) -> Option<u64> {
         if let Some(number) = self.inherited_numbers.get(token) {
             return Some(*number);
         }
@@ -66,7 +66,7 @@ impl LeaseTokenIssuer {
     }
 
     /// Remembers that a lease was acknowledged, and joins it with the runs before and after it.
-    pub(super) fn acknowledge(&mut self, number: u64) {
+    pub(crate) fn acknowledge(&mut self, number: u64) {
         let last = self.acknowledged.remove(&(number + 1)).unwrap_or(number);
         match self.acknowledged.range_mut(..number).next_back() {
             Some((_, end)) if *end + 1 == number => *end = last,
@@ -77,7 +77,7 @@ impl LeaseTokenIssuer {
         }
     }
 
-    pub(super) fn is_acknowledged(&self, number: u64) -> bool {
+    pub(crate) fn is_acknowledged(&self, number: u64) -> bool {
         let run = self.acknowledged.range(..=number).next_back();
         run.is_some_and(|(_, last)| number <= *last)
     }

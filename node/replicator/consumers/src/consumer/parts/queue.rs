@@ -17,24 +17,24 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use super::lease::{LeaseGrant, QueueLease};
 use crate::worker_name::WorkerName;
 
-/// A queue is a [suspect](super::suspects) after this many expiries in a row.
+/// A queue is a [suspect](crate::consumer::handlers::suspects) after this many expiries in a row.
 const SUSPECT_EXPIRIES: u8 = 2;
 
 /// An operation that was read, and is not leased.
 #[derive(Debug)]
-pub(super) struct CachedOperation {
-    pub(super) operation: LoggedOperation,
-    pub(super) weight: usize,
+pub(crate) struct CachedOperation {
+    pub(crate) operation: LoggedOperation,
+    pub(crate) weight: usize,
     /// The key of its queue: its subject, or the empty string if the order is `log`.
-    pub(super) queue: Arc<str>,
+    pub(crate) queue: Arc<str>,
 }
 
 impl CachedOperation {
-    pub(super) fn index(&self) -> OperationIndex {
+    pub(crate) fn index(&self) -> OperationIndex {
         OperationIndex(self.operation.index)
     }
 
-    pub(super) fn time(&self) -> UnixMicros {
+    pub(crate) fn time(&self) -> UnixMicros {
         UnixMicros(self.operation.time_micros)
     }
 
@@ -44,7 +44,7 @@ impl CachedOperation {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OpenQueueState {
+pub(crate) enum OpenQueueState {
     /// The queue can be leased once its next operation is cached. Lower turns come first.
     Ready { turn: u64 },
     /// A worker has a lease, which expires at this time.
@@ -61,59 +61,59 @@ pub(super) enum OpenQueueState {
 
 /// The number of a queue's operations that are not done. It is valid only while the consumer has a pending count.
 #[derive(Debug, Default)]
-pub(super) struct QueueDepth {
+pub(crate) struct QueueDepth {
     /// It may be negative while the depth is partial.
-    pub(super) count: i64,
+    pub(crate) count: i64,
     /// The pending count has yet to add the operations that the queue had when counting began.
-    pub(super) is_partial: bool,
+    pub(crate) is_partial: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct OpenQueue {
-    pub(super) state: OpenQueueState,
+pub(crate) struct OpenQueue {
+    pub(crate) state: OpenQueueState,
     /// The operations before this index are done. It is the index of the queue's next operation if that is leased or cached, or if the
     /// queue has failed. Otherwise, it may be lower.
-    pub(super) next: OperationIndex,
+    pub(crate) next: OperationIndex,
     /// The time of `next`, or of an earlier operation.
-    pub(super) time: UnixMicros,
+    pub(crate) time: UnixMicros,
     /// The queue has no operation after this index, up to and including the position. The index need not belong to an operation of the
     /// queue: a queue that is loaded from the table begins with the position here.
-    pub(super) last: OperationIndex,
+    pub(crate) last: OperationIndex,
     /// The operations from `next` up to this index are leased or cached.
-    pub(super) read_through: OperationIndex,
-    pub(super) cached: VecDeque<CachedOperation>,
-    pub(super) cached_bytes: usize,
-    pub(super) lease: Option<QueueLease>,
+    pub(crate) read_through: OperationIndex,
+    pub(crate) cached: VecDeque<CachedOperation>,
+    pub(crate) cached_bytes: usize,
+    pub(crate) lease: Option<QueueLease>,
     /// Failed attempts since the last progress or retry.
-    pub(super) failures: u32,
+    pub(crate) failures: u32,
     /// The number of those `failures` that are the fault of the next operation. Only they count towards `max_attempts`.
-    pub(super) blamed: u32,
+    pub(crate) blamed: u32,
     /// The number of leases of named workers that have expired in a row.
-    pub(super) expiries: u8,
+    pub(crate) expiries: u8,
     /// If the last failure began a long wait: the log time at which that ends.
-    pub(super) long_wait_until: Option<UnixMicros>,
+    pub(crate) long_wait_until: Option<UnixMicros>,
     /// Why the last attempt has failed, or why its worker is blocked.
-    pub(super) error: String,
+    pub(crate) error: String,
     /// The worker of the last failed attempt, if that was in this epoch.
-    pub(super) failed_worker: Option<WorkerName>,
+    pub(crate) failed_worker: Option<WorkerName>,
     /// No worker has had a later operation of the queue, so the error quotes none.
-    pub(super) leased_through: OperationIndex,
+    pub(crate) leased_through: OperationIndex,
     /// The operations up to this index were in a lease that failed, so each gets a lease of its own. That finds the one at fault.
-    pub(super) single_through: OperationIndex,
+    pub(crate) single_through: OperationIndex,
     /// Set if the last refill found that no member keeps the next operation. The members keep the operations from this index on.
-    pub(super) retained_from: Option<OperationIndex>,
+    pub(crate) retained_from: Option<OperationIndex>,
     /// A read for this queue alone is in progress.
-    pub(super) is_reading: bool,
+    pub(crate) is_reading: bool,
     /// No present worker has its subject in its filter.
-    pub(super) is_unserved: bool,
+    pub(crate) is_unserved: bool,
     /// Only with the order `log`: the lease or the failures may date from another filter, and belong to operations that no longer match.
-    pub(super) is_unchecked: bool,
-    pub(super) depth: QueueDepth,
+    pub(crate) is_unchecked: bool,
+    pub(crate) depth: QueueDepth,
 }
 
 impl OpenQueue {
     /// A queue whose operations from `next` to `last` have to be read.
-    pub(super) fn new(
+    pub(crate) fn new(
         state: OpenQueueState,
         next: OperationIndex,
         time: UnixMicros,
@@ -145,12 +145,12 @@ impl OpenQueue {
     }
 
     /// Whether all its operations up to the position are leased or cached.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.read_through >= self.last
     }
 
     /// Whether the queue can be closed.
-    pub(super) fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.is_complete()
             && self.cached.is_empty()
             && !matches!(
@@ -160,7 +160,7 @@ impl OpenQueue {
     }
 
     /// Whether its operations are likely to be leased soon, so that it pays to cache them.
-    pub(super) fn is_healthy(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         self.failures == 0
             && !self.is_unserved
             && matches!(
@@ -169,31 +169,31 @@ impl OpenQueue {
             )
     }
 
-    pub(super) fn is_leased(&self) -> bool {
+    pub(crate) fn is_leased(&self) -> bool {
         matches!(self.state, OpenQueueState::Leased { .. })
     }
 
-    pub(super) fn running_lease(&self) -> Option<&QueueLease> {
+    pub(crate) fn running_lease(&self) -> Option<&QueueLease> {
         self.lease.as_ref().filter(|_| self.is_leased())
     }
 
     /// The index by which clients know the queue: its next operation, or the one that its worker still runs after a drop or an update.
-    pub(super) fn reported_index(&self) -> OperationIndex {
+    pub(crate) fn reported_index(&self) -> OperationIndex {
         let emptied_at = self.running_lease().and_then(|lease| lease.emptied_at);
         emptied_at.unwrap_or(self.next)
     }
 
-    pub(super) fn is_suspect(&self) -> bool {
+    pub(crate) fn is_suspect(&self) -> bool {
         self.expiries >= SUSPECT_EXPIRIES
     }
 
     /// Whether an attempt of its next operation has failed.
-    pub(super) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.failures > 0 || self.state == OpenQueueState::Parked
     }
 
     /// Caches the first operation of the queue after `read_through`.
-    pub(super) fn push(&mut self, cached: CachedOperation) {
+    pub(crate) fn push(&mut self, cached: CachedOperation) {
         assert!(
             cached.index() > self.read_through,
             "the operations of a queue ascend"
@@ -211,7 +211,7 @@ impl OpenQueue {
     }
 
     /// Leases the first `count` cached operations, and no longer keeps their data.
-    pub(super) fn lease(
+    pub(crate) fn lease(
         &mut self,
         now: MonotonicTime,
         terms: LeaseGrant,
@@ -238,7 +238,7 @@ impl OpenQueue {
     }
 
     /// Counts the operations of the lease up to and including `through` as done. Returns their number. The lease itself does not end.
-    pub(super) fn finish(&mut self, now: MonotonicTime, through: OperationIndex) -> usize {
+    pub(crate) fn finish(&mut self, now: MonotonicTime, through: OperationIndex) -> usize {
         let Some(lease) = &mut self.lease else { return 0 };
         let count = lease.operations.partition_point(|(index, _)| *index <= through);
         let last = lease.operations.drain(..count).next_back();
@@ -256,7 +256,7 @@ impl OpenQueue {
     }
 
     /// Counts its operations up to this index as done.
-    pub(super) fn skip_through(&mut self, last: OperationIndex) {
+    pub(crate) fn skip_through(&mut self, last: OperationIndex) {
         // The operations of an expired lease may be cached again.
         while self.cached.front().is_some_and(|cached| cached.index() <= last) {
             self.pop();
@@ -267,7 +267,7 @@ impl OpenQueue {
         self.find_next();
     }
 
-    pub(super) fn clear_failures(&mut self) {
+    pub(crate) fn clear_failures(&mut self) {
         self.failures = 0;
         self.blamed = 0;
         self.expiries = 0;
@@ -277,7 +277,7 @@ impl OpenQueue {
     }
 
     /// Updates `next` and `time` after the lease, the cache or `read_through` has changed.
-    pub(super) fn find_next(&mut self) {
+    pub(crate) fn find_next(&mut self) {
         let leased = self
             .lease
             .as_ref()
@@ -294,7 +294,7 @@ impl OpenQueue {
     }
 
     /// The number of its operations that are not done, if all of them are leased or cached.
-    pub(super) fn count(&self) -> Option<usize> {
+    pub(crate) fn count(&self) -> Option<usize> {
         // The operations of the lease may be cached again.
         let first_cached = self
             .cached
@@ -310,14 +310,14 @@ impl OpenQueue {
     }
 
     /// Frees the cache. The operations from `next` on are read again, whether they are leased or not.
-    pub(super) fn rewind(&mut self) {
+    pub(crate) fn rewind(&mut self) {
         self.cached = VecDeque::new();
         self.cached_bytes = 0;
         self.read_through = self.next - 1;
     }
 
     /// Counts the lease as a failed attempt. Returns false if it was already counted.
-    pub(super) fn fail(&mut self) -> bool {
+    pub(crate) fn fail(&mut self) -> bool {
         let Some(lease) = self.lease.as_mut().filter(|lease| !lease.has_failed) else {
             return false;
         };
@@ -330,7 +330,7 @@ impl OpenQueue {
     }
 
     /// Counts the failure of the lease towards `max_attempts`, if the lease had a single operation. It is counted at most once.
-    pub(super) fn blame(&mut self) {
+    pub(crate) fn blame(&mut self) {
         if let Some(lease) = self.lease.as_mut().filter(|it| it.is_single && !it.is_blamed) {
             lease.is_blamed = true;
             self.blamed = self.blamed.saturating_add(1);
@@ -339,7 +339,7 @@ impl OpenQueue {
 
     /// Takes the operations from a running lease, and lets it run on. An expired lease is forgotten. Either way, the operations from
     /// `next` on are read again.
-    pub(super) fn empty_lease(&mut self) {
+    pub(crate) fn empty_lease(&mut self) {
         if !self.is_leased() {
             self.lease = None;
         }
@@ -351,9 +351,14 @@ impl OpenQueue {
     }
 
     /// Whether the lease has operations that are not done.
-    pub(super) fn has_leased_operations(&self) -> bool {
+    pub(crate) fn has_leased_operations(&self) -> bool {
         self.lease
             .as_ref()
             .is_some_and(|lease| !lease.operations.is_empty())
     }
+}
+
+/// The longest prefix of a text that has at most this many bytes.
+pub(crate) fn truncated(text: &str, bytes_max: usize) -> String {
+    text[..text.floor_char_boundary(bytes_max)].to_owned()
 }

@@ -3,21 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use raftlog_time::MonotonicTime;
+
 use super::queue::{OpenQueue, OpenQueueState};
 use crate::stored::ROW_BYTES;
 use crate::worker_name::WorkerName;
 
 /// Maximum size of the rows of a consumer, so that it fits into one checkpoint.
 const ROWS_BYTES_MAX: usize = 512 << 10;
+/// The lists that are sorted by a [`MonotonicTime`].
+pub(crate) const TIMED_LISTS: [QueueListKind; 3] = [
+    QueueListKind::LeasedFirstAttempt,
+    QueueListKind::LeasedRetry,
+    QueueListKind::Waiting,
+];
 
 /// Each queue is in at most one list. A list is sorted by the turn, time or command in the [`OpenQueueState`] of its queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum QueueListKind {
+pub(crate) enum QueueListKind {
     /// The queue can be leased for a first attempt.
     FirstAttempt,
     /// The queue can be leased again after a failure.
     Retry,
-    /// Like `RetryRequestBody`, for a suspect.
+    /// Like `Retry`, for a suspect.
     Suspect,
     /// The queue is ready for a first attempt, but its next operation has to be read.
     Unread,
@@ -52,10 +60,10 @@ struct QueueSummary {
 
 /// The running leases of one worker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct WorkerLoad {
-    pub(super) leases: usize,
+pub(crate) struct WorkerLoad {
+    pub(crate) leases: usize,
     /// The number of those whose queues are suspects.
-    pub(super) suspects: usize,
+    pub(crate) suspects: usize,
 }
 
 impl QueueSummary {
@@ -104,7 +112,7 @@ impl QueueSummary {
 
 /// The open queues of a consumer. A queue changes only through [`OpenQueueTable::edit`], which updates the lists and totals.
 #[derive(Debug, Default)]
-pub(super) struct OpenQueueTable {
+pub(crate) struct OpenQueueTable {
     /// If the order is `log`, the only queue has the empty string as its subject, whatever subjects its operations have.
     by_subject: BTreeMap<Arc<str>, OpenQueue>,
     lists: [BTreeSet<(u64, Arc<str>)>; QueueListKind::Held as usize + 1],
@@ -121,27 +129,49 @@ pub(super) struct OpenQueueTable {
 }
 
 impl OpenQueueTable {
-    pub(super) fn all(&self) -> &BTreeMap<Arc<str>, OpenQueue> {
+    pub(crate) fn all(&self) -> &BTreeMap<Arc<str>, OpenQueue> {
         &self.by_subject
     }
 
-    pub(super) fn list(&self, list: QueueListKind) -> &BTreeSet<(u64, Arc<str>)> {
+    pub(crate) fn get(&self, subject: &str) -> Option<&OpenQueue> {
+        self.by_subject.get(subject)
+    }
+
+    pub(crate) fn list(&self, list: QueueListKind) -> &BTreeSet<(u64, Arc<str>)> {
         &self.lists[list as usize]
     }
 
     /// The number of queues in these lists.
-    pub(super) fn count(&self, lists: &[QueueListKind]) -> usize {
+    pub(crate) fn count(&self, lists: &[QueueListKind]) -> usize {
         lists.iter().map(|list| self.list(*list).len()).sum()
     }
 
     /// The first queue of a list, if its turn, time or command is at most `key`.
-    pub(super) fn due(&self, list: QueueListKind, key: u64) -> Option<Arc<str>> {
+    pub(crate) fn due(&self, list: QueueListKind, key: u64) -> Option<Arc<str>> {
         let (_, subject) = self.list(list).first().filter(|(first, _)| *first <= key)?;
         Some(Arc::clone(subject))
     }
 
+    /// Makes the queues of a list ready whose time or command is at most `key`. Returns whether there were any.
+    pub(crate) fn release_due(&mut self, list: QueueListKind, key: u64) -> bool {
+        let mut has_released = false;
+        while let Some(subject) = self.due(list, key) {
+            let ready = self.next_turn();
+            self.edit(&subject, |queue| queue.state = ready);
+            has_released = true;
+        }
+        has_released
+    }
+
+    /// The times at which the next leases expire, and the next wait ends.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = MonotonicTime> {
+        TIMED_LISTS
+            .into_iter()
+            .filter_map(|list| Some(MonotonicTime(self.list(list).first()?.0)))
+    }
+
     /// The subjects of the queues that meet a condition.
-    pub(super) fn select(&self, condition: impl Fn(&str, &OpenQueue) -> bool) -> Vec<Arc<str>> {
+    pub(crate) fn select(&self, condition: impl Fn(&str, &OpenQueue) -> bool) -> Vec<Arc<str>> {
         let selected = self
             .by_subject
             .iter()
@@ -150,42 +180,42 @@ impl OpenQueueTable {
     }
 
     /// The subject of the queue whose lease has this number.
-    pub(super) fn of_lease(&self, number: u64) -> Option<Arc<str>> {
+    pub(crate) fn of_lease(&self, number: u64) -> Option<Arc<str>> {
         self.by_lease.get(&number).cloned()
     }
 
-    pub(super) fn load_of(&self, worker: &WorkerName) -> WorkerLoad {
+    pub(crate) fn load_of(&self, worker: &WorkerName) -> WorkerLoad {
         self.loads.get(worker).copied().unwrap_or_default()
     }
 
     /// The workers that have running leases.
-    pub(super) fn workers(&self) -> impl Iterator<Item = &WorkerName> {
+    pub(crate) fn workers(&self) -> impl Iterator<Item = &WorkerName> {
         self.loads.keys()
     }
 
-    pub(super) fn cached_bytes(&self) -> usize {
+    pub(crate) fn cached_bytes(&self) -> usize {
         self.cached_bytes
     }
 
     /// Returns the state for a queue that becomes ready now. Its turn is after those of all others.
-    pub(super) fn next_turn(&mut self) -> OpenQueueState {
+    pub(crate) fn next_turn(&mut self) -> OpenQueueState {
         self.last_turn += 1;
         OpenQueueState::Ready { turn: self.last_turn }
     }
 
-    pub(super) fn has_room_for(&self, subject: &str, queues_max: usize) -> bool {
+    pub(crate) fn has_room_for(&self, subject: &str, queues_max: usize) -> bool {
         self.by_subject.len() < queues_max && self.rows_bytes + ROW_BYTES + subject.len() <= ROWS_BYTES_MAX
     }
 
     /// Adds a queue. The next edit closes it if it has nothing left.
-    pub(super) fn open(&mut self, subject: &Arc<str>, queue: OpenQueue) {
+    pub(crate) fn open(&mut self, subject: &Arc<str>, queue: OpenQueue) {
         self.rows_bytes += ROW_BYTES + subject.len();
         self.update(subject, QueueSummary::default(), QueueSummary::of(&queue));
         let replaced = self.by_subject.insert(Arc::clone(subject), queue);
         assert!(replaced.is_none(), "a subject has one queue");
     }
 
-    pub(super) fn close(&mut self, subject: &Arc<str>) {
+    pub(crate) fn close(&mut self, subject: &Arc<str>) {
         if let Some(queue) = self.by_subject.remove(subject) {
             self.rows_bytes -= ROW_BYTES + subject.len();
             self.update(subject, QueueSummary::of(&queue), QueueSummary::default());
@@ -193,7 +223,7 @@ impl OpenQueueTable {
     }
 
     /// Changes a queue, and closes it if it has nothing left. Returns `None` without calling `change` if the queue is not open.
-    pub(super) fn edit<T>(
+    pub(crate) fn edit<T>(
         &mut self,
         subject: &Arc<str>,
         change: impl FnOnce(&mut OpenQueue) -> T,

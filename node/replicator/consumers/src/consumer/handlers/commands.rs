@@ -1,0 +1,284 @@
+//! The commands of an owner that change queues: retry, drop and redeliver.
+//!
+//! A command changes the consumer in memory at once, so that the next checkpoint has the change, and no later
+//! checkpoint can undo it. The consumer or the queues that it has changed are **held**: they get no lease until the command is committed.
+//! If it never is, the epoch ends, and the change is discarded with the rest of the memory.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raftlog_planted::plant;
+use raftlog_proto::v1;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::{MonotonicTime, UnixMicros};
+
+use crate::api::{ConsumerRejection, require};
+use crate::consumer::Consumer;
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::checkpoints::CheckpointTracker;
+use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::fairness::DispatchFairness;
+use crate::consumer::parts::pending_count::PendingCounter;
+use crate::consumer::parts::queue::{OpenQueue, OpenQueueState};
+use crate::consumer::parts::schedule::PollSchedule;
+use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use crate::{ConsumerContext, filter};
+
+/// Maximum number of subjects or indexes in a command.
+const SELECTED_MAX: usize = 10_000;
+
+pub(crate) struct QueueCommandHandler<'a> {
+    name: &'a Arc<str>,
+    settings: &'a ValidatedConsumerSettings,
+    backlog: &'a mut DeliveryBacklog,
+    pending: &'a mut PendingCounter,
+    fairness: &'a mut DispatchFairness,
+    exclusions: &'a mut WorkerExclusions,
+    checkpoints: &'a mut CheckpointTracker,
+    schedule: &'a mut PollSchedule,
+}
+
+impl<'a> QueueCommandHandler<'a> {
+    pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
+        Self {
+            name: &consumer.name,
+            settings: &consumer.settings,
+            backlog: &mut consumer.backlog,
+            pending: &mut consumer.pending,
+            fairness: &mut consumer.fairness,
+            exclusions: &mut consumer.exclusions,
+            checkpoints: &mut consumer.checkpoints,
+            schedule: &mut consumer.schedule,
+        }
+    }
+
+    /// Makes the selected queues that have failed ready again, and clears their failures. With `force`, it also ends the running leases
+    /// of the selected queues. Returns the number of queues that have changed.
+    pub(crate) fn retry(
+        &mut self,
+        now: MonotonicTime,
+        command: u64,
+        request: &v1::RetryQueuesRequest,
+        context: &ConsumerContext,
+    ) -> Result<u32, ConsumerRejection> {
+        require(
+            request.all == request.subjects.is_empty(),
+            "give either subjects or all",
+        )?;
+        require(
+            request.subjects.len() <= SELECTED_MAX,
+            "give at most 10,000 subjects, or all",
+        )?;
+        let subjects: BTreeSet<_> = request.subjects.iter().map(String::as_str).collect();
+        let waits = |subject: &str, queue: &OpenQueue| {
+            let has_failed = match queue.state {
+                OpenQueueState::Parked | OpenQueueState::Waiting { .. } => true,
+                OpenQueueState::Ready { .. } | OpenQueueState::Scheduled { .. } => queue.failures > 0,
+                OpenQueueState::Leased { .. } => request.force,
+                OpenQueueState::Held { .. } => false,
+            };
+            has_failed && (request.all || subjects.contains(subject))
+        };
+        let selected = self.backlog.queues.select(waits);
+        self.fairness.account_retries(now, self.backlog, context);
+        for subject in &selected {
+            self.hold_queue(command, subject);
+            self.backlog.queues.edit(subject, OpenQueue::clear_failures);
+        }
+        Ok(self.record_queue_command(now, &selected))
+    }
+
+    /// Counts the next operation of a failing queue as done if it has one of these indexes. If the members no longer keep that operation,
+    /// all operations of the queue that are gone are dropped with it. A running lease goes on without its operations. With `force`, it ends
+    /// instead, and its queue need not have failed.
+    pub(crate) fn drop_operations(
+        &mut self,
+        now: MonotonicTime,
+        command: u64,
+        request: &v1::DropOperationsRequest,
+        context: &ConsumerContext,
+    ) -> Result<v1::DropOperationsResponse, ConsumerRejection> {
+        require(
+            (1..=SELECTED_MAX).contains(&request.indexes.len()),
+            "give 1 to 10,000 indexes",
+        )?;
+        let indexes: BTreeSet<_> = request.indexes.iter().copied().map(OperationIndex).collect();
+        let has_operation = |queue: &OpenQueue| {
+            let is_forced = request.force && queue.is_leased() && queue.has_leased_operations();
+            (queue.has_failed() || queue.retained_from.is_some() || is_forced)
+                && indexes.contains(&queue.next)
+        };
+        // An earlier drop has taken the operation, and has left the lease running.
+        let has_emptied_lease = |queue: &OpenQueue| {
+            let emptied_at = queue.running_lease().and_then(|lease| lease.emptied_at);
+            request.force && emptied_at.is_some_and(|index| indexes.contains(&index))
+        };
+        let selected = self
+            .backlog
+            .queues
+            .select(|_, queue| has_operation(queue) || has_emptied_lease(queue));
+        let mut dropped = Vec::new();
+        self.fairness.account_retries(now, self.backlog, context);
+        for subject in &selected {
+            let queue = self.backlog.queues.get(subject);
+            let drops = queue.is_some_and(has_operation);
+            dropped.extend(queue.map(|queue| {
+                if drops {
+                    queue.next.0
+                } else {
+                    queue.reported_index().0
+                }
+            }));
+            let keeps_lease = queue.is_some_and(OpenQueue::is_leased) && !request.force;
+            plant!(DropEndsLease, let keeps_lease = false);
+            if keeps_lease {
+                // The lease may end before the command is committed, and its queue cannot be both leased and held.
+                self.checkpoints.hold(command, self.schedule);
+            } else {
+                self.hold_queue(command, subject);
+            }
+            if drops {
+                self.drop_next_operation(subject);
+            }
+        }
+        dropped.sort_unstable();
+        Ok(v1::DropOperationsResponse {
+            queues: self.record_queue_command(now, &selected),
+            indexes: dropped,
+        })
+    }
+
+    fn drop_next_operation(&mut self, subject: &Arc<str>) {
+        let was_gone = self.backlog.queues.edit(subject, |queue| {
+            let gone = queue.retained_from;
+            let last = gone.map_or(queue.next, |first| queue.last.min(first - 1));
+            queue.empty_lease();
+            queue.skip_through(last);
+            queue.depth.count -= 1;
+            gone.is_some()
+        });
+        self.pending.record_done(1);
+        if was_gone == Some(true) || self.settings.order == DeliveryOrder::Log {
+            // The pending operations have to be counted again. Nobody knows how many were gone. And with the order `log`, the queue may
+            // have failed at an operation that a later filter no longer selects, and that was not counted.
+            self.pending.invalidate();
+        }
+    }
+
+    /// Delivers the operations of one subject again. By the invariant, an open queue with a lower next index is all that it takes.
+    /// Returns the number of queues that have changed, which is 0 or 1.
+    pub(crate) fn redeliver(
+        &mut self,
+        now: MonotonicTime,
+        command: u64,
+        request: &v1::RedeliverRequest,
+        context: &ConsumerContext,
+    ) -> Result<u32, ConsumerRejection> {
+        self.check_redelivery(request)?;
+        let subject: Arc<str> = request.subject.as_str().into();
+        let from = OperationIndex(request.from_index);
+        let held = OpenQueueState::Held { command };
+        let open = self.backlog.queues.get(&subject);
+        plant!(RedeliveryIgnoresLease if open.is_some_and(|it| from >= it.next), return Ok(0));
+        match open {
+            None if self
+                .backlog
+                .queues
+                .has_room_for(&subject, context.limits.queues_max) =>
+            {
+                let mut queue = OpenQueue::new(held, from, UnixMicros::default(), self.backlog.position());
+                queue.is_unserved = self.backlog.is_unserved(&subject);
+                self.backlog.queues.open(&subject, queue);
+            }
+            None => return Err(ConsumerRejection::TooManyQueues(self.name.to_string())),
+            Some(queue) if from >= queue.next && !is_in_lease(queue, from) => return Ok(0),
+            Some(_) => {
+                self.fairness.account_retries(now, self.backlog, context);
+                self.backlog
+                    .queues
+                    .edit(&subject, |queue| rewind_to(queue, from, held));
+                // A running lease may end before the command is committed.
+                self.checkpoints.hold(command, self.schedule);
+            }
+        }
+        self.pending.invalidate();
+        Ok(self.record_queue_command(now, &[subject]))
+    }
+
+    fn check_redelivery(&self, request: &v1::RedeliverRequest) -> Result<(), ConsumerRejection> {
+        let name = self.name;
+        let from = request.from_index;
+        let position = self.backlog.position();
+        filter::check_queue_name(&request.subject)?;
+        require(from > 0, "from is the index of an operation, and at least 1")?;
+        require(
+            self.settings.order == DeliveryOrder::Subject,
+            &format!(
+                "consumer {name} has the order log, so one subject cannot come again alone: 'raftctl consumer reset {name} --start {from}' \
+                 repeats all of them"
+            ),
+        )?;
+        require(
+            filter::matches(&self.settings.filter, &request.subject),
+            &format!(
+                "the subject is outside the filter of consumer {name}: see 'raftctl consumer show {name}'"
+            ),
+        )?;
+        require(
+            from <= position.0,
+            &format!(
+                "from {from} is beyond the position of consumer {name}, {position}, and later operations come anyway: give a lower index"
+            ),
+        )
+    }
+
+    /// Holds a queue until the command is committed. A running lease ends, and its worker is [excluded](WorkerExclusions) from the queue.
+    fn hold_queue(&mut self, command: u64, subject: &Arc<str>) {
+        self.backlog.queues.edit(subject, |queue| {
+            let is_leased = queue.is_leased();
+            let ended = queue.lease.take_if(|_| is_leased);
+            plant!(HungWorkerNotBarred, let ended = None);
+            if let Some(lease) = ended {
+                self.exclusions.add(subject, &lease.grant);
+            }
+            queue.rewind();
+            queue.state = OpenQueueState::Held { command };
+        });
+    }
+
+    /// Notes that a command has changed these queues. Returns their number.
+    fn record_queue_command(&mut self, now: MonotonicTime, subjects: &[Arc<str>]) -> u32 {
+        if !subjects.is_empty() {
+            self.checkpoints.note_command();
+        }
+        // Only an active consumer refills its queues, and they have to find their next operations even if there is no worker.
+        self.schedule.activate(now, self.backlog);
+        u32::try_from(subjects.len()).unwrap_or(u32::MAX)
+    }
+}
+
+/// Whether a worker could still acknowledge an operation from this index on.
+fn is_in_lease(queue: &OpenQueue, from: OperationIndex) -> bool {
+    let last = queue.lease.as_ref().and_then(|lease| lease.operations.back());
+    last.is_some_and(|(index, _)| *index >= from)
+}
+
+/// Makes sure that the operations from this index on come after the queue's lease, however its worker responds.
+fn rewind_to(queue: &mut OpenQueue, from: OperationIndex, held: OpenQueueState) {
+    if from <= queue.next {
+        queue.empty_lease();
+    } else if let Some(lease) = &mut queue.lease {
+        lease.operations.retain(|(index, _)| *index < from);
+    }
+    if from < queue.next {
+        queue.next = from;
+        queue.time = UnixMicros::default();
+        queue.retained_from = None;
+        // The failures were those of a later operation.
+        queue.clear_failures();
+        if !queue.is_leased() {
+            queue.state = held;
+        }
+    }
+    queue.rewind();
+}

@@ -1,0 +1,321 @@
+//! Serves the waiting pulls in the order of their arrival: chooses the queues for their leases, and issues those leases. A pull that can take
+//! nothing is passed over.
+
+use std::sync::Arc;
+
+use raftlog_planted::plant;
+use raftlog_proto::v1;
+use raftlog_time::MonotonicTime;
+
+use super::eligibility::PullEligibility;
+use super::suspects::{PullAdmission, SuspectHandler};
+use crate::ConsumerContext;
+use crate::consumer::budget::{LOW_WATERMARK_DIVISOR, ONE_QUEUE_DIVISOR, PASSED_DIVISOR};
+use crate::consumer::parts::backlog::{CacheFullPolicy, DeliveryBacklog, MatchPlacement};
+use crate::consumer::parts::exclusions::WorkerExclusions;
+use crate::consumer::parts::fairness::DispatchFairness;
+use crate::consumer::parts::lease::LeaseGrant;
+use crate::consumer::parts::prefetch::PrefetchPolicy;
+use crate::consumer::parts::pulls::{WaitingPull, WaitingPulls, pull_response};
+use crate::consumer::parts::queues::QueueListKind;
+use crate::consumer::parts::reservations::WorkerReservations;
+use crate::consumer::parts::tokens::LeaseTokenIssuer;
+use crate::consumer::parts::workers::WorkerRegistry;
+use crate::consumer::{Consumer, delay};
+use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
+
+/// An upper bound of the size of a lease in a response, without its subject and operations.
+const LEASE_BYTES: usize = 64;
+/// While less than this is in memory, a pull waits briefly for reads, so that its leases are fuller.
+const LOW_WATERMARK_BYTES: usize = 64 << 10;
+
+/// For each list of ready queues, the turn at which a pull continues its search. It may take none of the earlier queues, so it examines
+/// each of them once, not once for each lease.
+#[derive(Debug, Default)]
+struct ReadyListCursors {
+    first_attempts: u64,
+    retries: u64,
+}
+
+pub(crate) struct LeaseDispatcher<'a> {
+    gives_leases: bool,
+    settings: &'a ValidatedConsumerSettings,
+    exclusions: &'a WorkerExclusions,
+    backlog: &'a mut DeliveryBacklog,
+    prefetch: &'a mut PrefetchPolicy,
+    pulls: &'a mut WaitingPulls,
+    tokens: &'a mut LeaseTokenIssuer,
+    fairness: &'a mut DispatchFairness,
+    workers: &'a mut WorkerRegistry,
+    reservations: &'a mut WorkerReservations,
+}
+
+impl<'a> LeaseDispatcher<'a> {
+    pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
+        Self {
+            gives_leases: consumer.gives_leases(),
+            settings: &consumer.settings,
+            exclusions: &consumer.exclusions,
+            backlog: &mut consumer.backlog,
+            prefetch: &mut consumer.prefetch,
+            pulls: &mut consumer.pulls,
+            tokens: &mut consumer.tokens,
+            fairness: &mut consumer.fairness,
+            workers: &mut consumer.workers,
+            reservations: &mut consumer.reservations,
+        }
+    }
+
+    fn eligibility(&self) -> PullEligibility<'_> {
+        PullEligibility {
+            settings: self.settings,
+            backlog: self.backlog,
+            exclusions: self.exclusions,
+        }
+    }
+
+    fn suspects(&mut self) -> SuspectHandler<'_> {
+        SuspectHandler {
+            settings: self.settings,
+            backlog: self.backlog,
+            pulls: self.pulls,
+            exclusions: self.exclusions,
+            workers: self.workers,
+            reservations: self.reservations,
+        }
+    }
+
+    /// Gives leases to the waiting pulls, and responds to those that have timed out.
+    pub(crate) fn serve_pulls(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
+        self.reservations.end_needless(&self.backlog.queues);
+        // The filters for which a pull has found nothing. `None` stands for the consumer's own.
+        let mut exhausted = Vec::new();
+        let mut at = 0;
+        while let Some(pull) = self.pulls.get(at).filter(|_| self.gives_leases) {
+            let is_exhausted = exhausted.contains(&None) || exhausted.contains(&pull.filter);
+            if is_exhausted {
+                at += 1;
+                continue;
+            }
+            let has_little =
+                self.backlog.cached_bytes() < LOW_WATERMARK_BYTES.min(budget / LOW_WATERMARK_DIVISOR);
+            let expects_more = (has_little || self.prefetch.has_memory_to_fill(self.backlog, budget))
+                && self.backlog.is_reading_through(pull.commit);
+            if expects_more && pull.may_wait_to_fill(now) {
+                return;
+            }
+            let pull = pull.clone();
+            let reservations = self.reservations.len();
+            let leases = self.lease_for(now, &pull, budget, context);
+            if leases.is_empty() {
+                if self.eligibility().depends_only_on_filter(&pull) {
+                    exhausted.push(pull.filter);
+                }
+                at += 1;
+            } else {
+                self.pulls
+                    .respond(at, pull_response(self.settings, leases), context);
+                self.reservations.end_needless(&self.backlog.queues);
+                if self.reservations.len() < reservations {
+                    // The pull of the worker that was reserved may have been passed over.
+                    at = 0;
+                }
+            }
+        }
+        self.pulls.end_expired(now, self.settings, self.backlog, context);
+    }
+
+    /// Issues as many leases as the pull asks for, and as are possible now. They are sorted by their first operations.
+    fn lease_for(
+        &mut self,
+        now: MonotonicTime,
+        pull: &WaitingPull,
+        budget: usize,
+        context: &ConsumerContext,
+    ) -> Vec<v1::Lease> {
+        let mut leases = Vec::new();
+        let mut bytes = 0;
+        let mut skipped = ReadyListCursors::default();
+        let due_through = delay::due_through(self.settings, context);
+        plant!(OpenQueueIgnoresDelay, let due_through = raftlog_time::UnixMicros(u64::MAX));
+        let first_attempt = self.eligibility().first_for(
+            pull,
+            QueueListKind::FirstAttempt,
+            &mut skipped.first_attempts,
+            context,
+        );
+        if first_attempt.is_none() && !self.backlog.can_open(context) {
+            // Look for a queue to open behind the matches of the open ones.
+            self.backlog.pass_open_queues(budget, CacheFullPolicy::Pass);
+        }
+        while leases.len() < pull.leases_max
+            && let Some(subject) = self.choose_queue(now, pull, &mut skipped, budget, context)
+        {
+            if self.backlog.postpone_if_scheduled(&subject, due_through) {
+                continue;
+            }
+            let wanted = self.fill_queue(&subject, pull, budget, context);
+            bytes += LEASE_BYTES + subject.len();
+            let queue = self.backlog.queues.get(&subject);
+            let cached = queue.into_iter().flat_map(|queue| &queue.cached);
+            let mut count = 0;
+            // With the order `log`, the queue may have operations that this worker has not declared.
+            for cached in cached
+                .take(wanted)
+                .take_while(|it| pull.wants(&it.operation.subject))
+                .take_while(|it| it.time() <= due_through && !pull.is_early_for(it, self.settings, context))
+            {
+                let is_first_of_response = count == 0 && leases.is_empty();
+                if bytes + cached.weight > pull.bytes_max && !is_first_of_response {
+                    break;
+                }
+                bytes += cached.weight;
+                count += 1;
+            }
+            if count == 0 {
+                break;
+            }
+            self.prefetch.note_lease_size(count, wanted);
+            leases.extend(self.issue(now, pull, &subject, count));
+            self.backlog.pass_one(budget);
+            self.backlog.pass_open_queues(budget, CacheFullPolicy::Wait);
+        }
+        leases.sort_by_key(|lease| lease.operations.first().map(|first| first.index));
+        leases
+    }
+
+    /// Leases the first `count` cached operations of a ready queue.
+    fn issue(
+        &mut self,
+        now: MonotonicTime,
+        pull: &WaitingPull,
+        subject: &Arc<str>,
+        count: usize,
+    ) -> Option<v1::Lease> {
+        let number = self.tokens.issue();
+        let token = self.tokens.token_of(number);
+        let terms = LeaseGrant {
+            number,
+            worker: pull.worker.clone(),
+            pull: pull.number,
+            since: pull.wall_time_at(now),
+            timeout: self.settings.lease_timeout,
+        };
+        self.backlog.queues.edit(subject, |queue| v1::Lease {
+            token,
+            subject: subject.to_string(),
+            attempt: queue.failures.saturating_add(1),
+            operations: queue.lease(now, terms, count),
+        })
+    }
+
+    /// Moves the position past the next matches for as long as the pull may not take them, and opens their queues for other workers.
+    fn pass_matches_of_others(&mut self, pull: &WaitingPull, budget: usize, context: &ConsumerContext) {
+        while self.settings.order == DeliveryOrder::Subject
+            && self
+                .backlog
+                .read_ahead
+                .first()
+                .is_some_and(|first| !self.eligibility().may_take(pull, first))
+        {
+            if self.backlog.can_open(context) {
+                let has_room = self.backlog.queues.cached_bytes() < budget / PASSED_DIVISOR;
+                self.backlog.pass(if has_room {
+                    MatchPlacement::InCache
+                } else {
+                    MatchPlacement::OnlyInLog
+                });
+            } else if self.backlog.is_table_full(context) {
+                return;
+            }
+            self.backlog.pass_open_queues(budget, CacheFullPolicy::Pass);
+        }
+    }
+
+    /// Chooses the queue for the next lease, and opens it if necessary. The queue is ready, and its next operation is cached.
+    fn choose_queue(
+        &mut self,
+        now: MonotonicTime,
+        pull: &WaitingPull,
+        skipped: &mut ReadyListCursors,
+        budget: usize,
+        context: &ConsumerContext,
+    ) -> Option<Arc<str>> {
+        let suspect = match self.suspects().admit(now, pull, context) {
+            PullAdmission::Nothing => return None,
+            PullAdmission::LastAttempt(subject) => return Some(subject),
+            PullAdmission::Others { suspect } => suspect,
+        };
+        self.pass_matches_of_others(pull, budget, context);
+        let can_open = self.backlog.can_open(context)
+            && self
+                .backlog
+                .read_ahead
+                .first()
+                .is_some_and(|it| self.eligibility().may_take_now(pull, it, context));
+        let first_attempt = self.eligibility().first_for(
+            pull,
+            QueueListKind::FirstAttempt,
+            &mut skipped.first_attempts,
+            context,
+        );
+        let first_attempts_wait = can_open || first_attempt.is_some();
+        let retry = self
+            .eligibility()
+            .first_for(pull, QueueListKind::Retry, &mut skipped.retries, context);
+        let retry = retry.into_iter().chain(suspect).min();
+        let retry =
+            retry.filter(|_| self.fairness.is_within_retry_budget(self.backlog) || !first_attempts_wait);
+        let ready_longest = first_attempt.into_iter().chain(retry).min();
+        if can_open && (self.fairness.prefers_new_queue() || ready_longest.is_none()) {
+            let subject = Arc::clone(&self.backlog.read_ahead.first()?.queue);
+            self.backlog.pass(MatchPlacement::InCache);
+            self.fairness.prefer_ready_queue();
+            return Some(subject);
+        }
+        let (_turn, subject) = ready_longest?;
+        self.fairness.prefer_new_queue();
+        Some(subject)
+    }
+
+    /// Moves the position on until the queue has cached enough operations for a lease, or no more can be cached. The matches of other
+    /// queues on the way are passed too. Returns the maximum number of operations for the lease.
+    fn fill_queue(
+        &mut self,
+        subject: &Arc<str>,
+        pull: &WaitingPull,
+        budget: usize,
+        context: &ConsumerContext,
+    ) -> usize {
+        while let Some(queue) = self.backlog.queues.get(subject) {
+            if queue.next <= queue.single_through {
+                return 1;
+            }
+            let wants_more = queue.cached.len() < pull.operations_max
+                && queue.is_complete()
+                && self.backlog.read_ahead.has_queue(subject);
+            // The queue of the next match, if it is open.
+            let next = self
+                .backlog
+                .read_ahead
+                .first()
+                .and_then(|first| self.backlog.queues.get(&first.queue));
+            if !wants_more
+                || self.backlog.queues.cached_bytes() >= budget / PASSED_DIVISOR
+                || (next.is_none() && !self.backlog.can_open(context))
+            {
+                break;
+            }
+            let caches = next.is_none_or(|next| {
+                std::ptr::eq(next, queue)
+                    || (next.is_healthy() && next.cached_bytes < budget / ONE_QUEUE_DIVISOR)
+            });
+            self.backlog.pass(if caches {
+                MatchPlacement::InCache
+            } else {
+                MatchPlacement::OnlyInLog
+            });
+        }
+        pull.operations_max
+    }
+}

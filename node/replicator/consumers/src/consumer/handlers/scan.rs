@@ -1,0 +1,110 @@
+//! A **scan** reads the matches after the position.
+
+use raftlog_planted::plant;
+use raftlog_proto::v1::LoggedOperation;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::MonotonicTime;
+
+use crate::ConsumerContext;
+use crate::consumer::budget::{READ_BYTES_MAX, SCAN_DIVISOR, SCHEDULED_BYTES};
+use crate::consumer::parts::backlog::{DeliveryBacklog, RetentionGap};
+use crate::consumer::parts::prefetch::PrefetchPolicy;
+use crate::consumer::parts::reads::{ConsumerReadState, IDLE_INTERVAL};
+use crate::consumer::parts::schedule::PollSchedule;
+use crate::consumer::{Consumer, delay};
+use crate::read::{ConsumerReadRequest, ConsumerReadResult};
+use crate::settings::ValidatedConsumerSettings;
+
+/// The size of a scan of an inactive consumer.
+const IDLE_SCAN_BYTES: usize = 16 << 10;
+
+pub(crate) struct ScanHandler<'a> {
+    settings: &'a ValidatedConsumerSettings,
+    prefetch: &'a PrefetchPolicy,
+    schedule: &'a PollSchedule,
+    backlog: &'a mut DeliveryBacklog,
+    reads: &'a mut ConsumerReadState,
+}
+
+impl<'a> ScanHandler<'a> {
+    pub(crate) fn of(consumer: &'a mut Consumer) -> Self {
+        Self {
+            settings: &consumer.settings,
+            prefetch: &consumer.prefetch,
+            schedule: &consumer.schedule,
+            backlog: &mut consumer.backlog,
+            reads: &mut consumer.reads,
+        }
+    }
+
+    /// Begins a scan if more matches are wanted, and no suitable scan is in progress.
+    pub(crate) fn begin_read(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
+        if self.backlog.read_ahead.first_scheduled().is_some() {
+            return;
+        }
+        let is_active = self.schedule.is_active();
+        let is_wanted = if is_active {
+            self.backlog.read_ahead.bytes() <= self.prefetch.look_ahead(budget)
+        } else {
+            self.backlog.read_ahead.first().is_none() && self.reads.is_idle_scan_due(now)
+        };
+        let bytes = if is_active {
+            let bytes_max = if self.backlog.read_ahead.last_scan_hit_scheduled() {
+                SCHEDULED_BYTES
+            } else {
+                READ_BYTES_MAX
+            };
+            (budget / SCAN_DIVISOR).min(bytes_max)
+        } else {
+            IDLE_SCAN_BYTES
+        };
+        let from = self.backlog.read_ahead.scanned() + 1;
+        let to = Some(self.backlog.wanted_through()).filter(|wanted| *wanted >= from);
+        if is_wanted && self.backlog.gap().is_none_or(|gap| now >= gap.retry_at) {
+            self.reads.begin_scan(self.settings, from, to, bytes, context);
+        }
+    }
+
+    pub(crate) fn read_completed(
+        &mut self,
+        now: MonotonicTime,
+        read: &ConsumerReadRequest,
+        found: ConsumerReadResult,
+        context: &ConsumerContext,
+    ) {
+        // The result of a scan that was replaced is not needed.
+        if !self.reads.end_scan(read) || read.from != self.backlog.read_ahead.scanned() + 1 {
+            return;
+        }
+        match found {
+            ConsumerReadResult::Operations { operations, through } => {
+                if !operations.is_empty() {
+                    self.reads.set_next_idle_scan(now + IDLE_INTERVAL);
+                }
+                self.add_matches(operations, through, context);
+            }
+            ConsumerReadResult::Gone { first } => {
+                plant!(GoneSkipped, return self.add_matches(vec![], first - 1, context));
+                self.backlog.note_gap(RetentionGap {
+                    first_retained: first,
+                    retry_at: now + IDLE_INTERVAL,
+                });
+            }
+            ConsumerReadResult::Count(_)
+            | ConsumerReadResult::Due { .. }
+            | ConsumerReadResult::Damaged
+            | ConsumerReadResult::Failed => {}
+        }
+    }
+
+    fn add_matches(
+        &mut self,
+        matches: Vec<LoggedOperation>,
+        through: OperationIndex,
+        context: &ConsumerContext,
+    ) {
+        let due_through = delay::due_through(self.settings, context);
+        self.backlog
+            .add_matches(matches, through, due_through, self.settings);
+    }
+}

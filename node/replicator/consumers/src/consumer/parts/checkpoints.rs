@@ -1,0 +1,178 @@
+//! A consumer's part of a checkpoint: the difference between its stored state and its state in memory.
+
+use std::sync::Arc;
+
+use raftlog_application::table::TableGroupChange;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::MonotonicTime;
+
+use super::backlog::DeliveryBacklog;
+use super::schedule::PollSchedule;
+use crate::stored::StoredConsumer;
+
+/// The changes of a consumer since its last checkpoint, besides those of its backlog.
+#[derive(Debug, Default)]
+struct ConsumerDirtyFlags {
+    /// A command has changed the consumer.
+    has_command: bool,
+    /// The stored filter update, leases or erasure index may be outdated.
+    has_worker_changes: bool,
+}
+
+/// A consumer's progress in passing its leases on to the next epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LeaseHandoverState {
+    NotBegun,
+    /// No lease begins or ends any more, and the next checkpoint has to store those that run.
+    Due,
+    Stored,
+}
+
+/// Knows the stored state of a consumer. A change stays due until a checkpoint has taken it.
+#[derive(Debug)]
+pub(crate) struct CheckpointTracker {
+    /// The consumer gives no lease until the command with this number is committed.
+    held_by: Option<u64>,
+    dirty: ConsumerDirtyFlags,
+    handover: LeaseHandoverState,
+    /// While the stored position is before this operation, each move of the position is stored.
+    store_through: OperationIndex,
+    /// The state after the checkpoints so far, including one that is not committed yet. If it is `None`, the next checkpoint replaces the
+    /// whole consumer.
+    stored: Option<StoredConsumer>,
+    /// When a checkpoint last took a change of this consumer. Before the first, it is the time when the consumer was created, loaded or
+    /// reset.
+    stored_at: MonotonicTime,
+}
+
+impl CheckpointTracker {
+    pub(crate) fn new(now: MonotonicTime) -> Self {
+        Self {
+            held_by: None,
+            dirty: ConsumerDirtyFlags::default(),
+            handover: LeaseHandoverState::NotBegun,
+            store_through: OperationIndex(0),
+            stored: None,
+            stored_at: now,
+        }
+    }
+
+    pub(crate) fn load(now: MonotonicTime, stored: StoredConsumer) -> Self {
+        let mut tracker = Self::new(now);
+        // The first checkpoint deletes the stored leases.
+        tracker.dirty.has_worker_changes = !stored.leases.is_empty();
+        tracker.stored = Some(stored);
+        tracker
+    }
+
+    pub(crate) fn stored_at(&self) -> MonotonicTime {
+        self.stored_at
+    }
+
+    /// Whether a command waits for the next checkpoint.
+    pub(crate) fn has_command(&self) -> bool {
+        self.dirty.has_command
+    }
+
+    pub(crate) fn note_command(&mut self) {
+        self.dirty.has_command = true;
+    }
+
+    /// Notes that the stored filter update, delay reduction or erasure index may be outdated.
+    pub(crate) fn note_worker_changes(&mut self) {
+        self.dirty.has_worker_changes = true;
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.held_by.is_some()
+    }
+
+    /// Holds the whole consumer until this command is committed.
+    pub(crate) fn hold(&mut self, command: u64, schedule: &mut PollSchedule) {
+        self.held_by = Some(command);
+        self.note_command();
+        schedule.wake();
+    }
+
+    /// Ends the hold if its command is among those up to this number, which are committed.
+    pub(crate) fn end_hold(&mut self, committed: u64, schedule: &mut PollSchedule) {
+        if self.held_by.take_if(|command| *command <= committed).is_some() {
+            schedule.wake();
+        }
+    }
+
+    /// Has every move of the position stored until it gets to this index. Returns false if that was already so.
+    pub(crate) fn store_position_through(&mut self, index: OperationIndex) -> bool {
+        let is_further = index > self.store_through;
+        self.store_through = self.store_through.max(index);
+        is_further
+    }
+
+    pub(crate) fn has_begun_handover(&self) -> bool {
+        self.handover != LeaseHandoverState::NotBegun
+    }
+
+    /// Has the next checkpoint store the running leases, so that the next epoch continues them.
+    pub(crate) fn hand_over_leases(&mut self) {
+        self.handover = LeaseHandoverState::Due;
+    }
+
+    pub(crate) fn is_handover_due(&self) -> bool {
+        self.handover == LeaseHandoverState::Due
+    }
+
+    /// Whether the consumer may differ from its stored state, so that the next checkpoint has to compare them.
+    pub(crate) fn may_have_changed(&self, backlog: &DeliveryBacklog) -> bool {
+        self.dirty.has_command
+            || self.dirty.has_worker_changes
+            || backlog.queues.is_edited
+            || self.is_handover_due()
+            || self.is_position_due(backlog)
+    }
+
+    /// Whether the position has moved in a way that is worth a checkpoint.
+    fn is_position_due(&self, backlog: &DeliveryBacklog) -> bool {
+        self.stored.as_ref().is_some_and(|stored| {
+            let has_moved = stored.position != backlog.position();
+            has_moved && (backlog.has_passed_match() || stored.position < self.store_through)
+        })
+    }
+
+    /// Returns the consumer's change for a checkpoint, and from then on counts it as stored. Returns `None` if nothing has to be stored,
+    /// or if the change exceeds `bytes_left`. In the latter case, [`Self::may_have_changed`] stays true.
+    pub(crate) fn take_change(
+        &mut self,
+        now: MonotonicTime,
+        name: &Arc<str>,
+        current: StoredConsumer,
+        bytes_left: usize,
+        backlog: &mut DeliveryBacklog,
+    ) -> Option<TableGroupChange> {
+        let differs = |stored: &StoredConsumer| {
+            stored.rows != current.rows
+                || stored.settings != current.settings
+                || stored.leases != current.leases
+                || stored.update != current.update
+                || stored.delay_reduction != current.delay_reduction
+                || stored.erasure != current.erasure
+        };
+        // A command waits for a checkpoint, even if it has changed nothing that is stored.
+        let is_due = self.dirty.has_command
+            || self.is_position_due(backlog)
+            || self.stored.as_ref().is_none_or(differs);
+        let change = is_due.then(|| current.change(name, self.stored.as_ref()));
+        if change.as_ref().is_some_and(|change| change.bytes() > bytes_left) {
+            return None;
+        }
+        if is_due {
+            self.stored = Some(current);
+            self.stored_at = now;
+        }
+        self.dirty = ConsumerDirtyFlags::default();
+        if self.is_handover_due() {
+            self.handover = LeaseHandoverState::Stored;
+        }
+        backlog.mark_stored();
+        change
+    }
+}

@@ -1,0 +1,89 @@
+//! Decides whose turn it is among new queues, ready queues and retries.
+//!
+//! A lease is a **retry** if the last attempt of its queue has failed, and otherwise a **first attempt**.
+//!
+//! No queue starves: leases alternate between the next queue that is not open yet and the open queue that has been ready longest. While
+//! first attempts wait, retries get at most a quarter of the leased time.
+
+use std::time::Duration;
+
+use raftlog_time::MonotonicTime;
+
+use super::backlog::DeliveryBacklog;
+use super::queues::QueueListKind;
+use crate::ConsumerContext;
+
+/// While first attempts wait, they get this many times as many leases and as much leased time as retries.
+const FIRST_ATTEMPTS_PER_RETRY: u32 = 3;
+
+/// The turn of new queues, and the leased time of retries compared with that of first attempts.
+#[derive(Debug)]
+pub(crate) struct DispatchFairness {
+    /// It is the turn of a queue that is not open yet to get the next lease.
+    opens_next: bool,
+    /// The leased time that first attempts have to get before the next retry. It holds retries back only while a first attempt can be
+    /// leased.
+    debt: Duration,
+    /// The leased time up to this moment is included in `debt`.
+    counted_at: MonotonicTime,
+}
+
+impl DispatchFairness {
+    pub(crate) fn new() -> Self {
+        Self {
+            opens_next: true,
+            debt: Duration::ZERO,
+            counted_at: MonotonicTime::default(),
+        }
+    }
+
+    pub(crate) fn prefers_new_queue(&self) -> bool {
+        self.opens_next
+    }
+
+    /// Gives the turn to a queue that is not open yet.
+    pub(crate) fn prefer_new_queue(&mut self) {
+        self.opens_next = true;
+    }
+
+    /// Gives the turn to the open queue that has been ready longest.
+    pub(crate) fn prefer_ready_queue(&mut self) {
+        self.opens_next = false;
+    }
+
+    pub(crate) fn is_within_retry_budget(&self, backlog: &DeliveryBacklog) -> bool {
+        let first_attempts = backlog.queues.list(QueueListKind::LeasedFirstAttempt).len();
+        let retries = backlog.queues.list(QueueListKind::LeasedRetry).len();
+        self.debt.is_zero()
+            && (retries == 0 || FIRST_ATTEMPTS_PER_RETRY as usize * (retries + 1) <= first_attempts)
+    }
+
+    /// Adds the leased time since the last call to the debt of retries. It has to be called before any lease begins or ends, because it
+    /// assumes that the current leases have lasted since the last call.
+    pub(crate) fn account_retries(
+        &mut self,
+        now: MonotonicTime,
+        backlog: &DeliveryBacklog,
+        context: &ConsumerContext,
+    ) {
+        let elapsed = now - self.counted_at;
+        self.counted_at = now;
+        let leased =
+            |list| elapsed.saturating_mul(u32::try_from(backlog.queues.list(list).len()).unwrap_or(u32::MAX));
+        let is_unscanned = backlog.read_ahead.first().is_none() && backlog.has_unscanned();
+        let others_wait = backlog
+            .queues
+            .count(&[QueueListKind::FirstAttempt, QueueListKind::Unread])
+            > 0
+            || backlog.can_open(context)
+            || is_unscanned;
+        let mut debt = self.debt;
+        if others_wait {
+            debt = debt
+                .saturating_add(leased(QueueListKind::LeasedRetry).saturating_mul(FIRST_ATTEMPTS_PER_RETRY));
+        } else if backlog.queues.list(QueueListKind::LeasedFirstAttempt).is_empty() {
+            debt = Duration::ZERO;
+        }
+        self.debt = debt.saturating_sub(leased(QueueListKind::LeasedFirstAttempt));
+    }
+}

@@ -1,0 +1,20 @@
+//! The state of a consumer. A part knows neither the consumer nor a handler: it gets the other parts that it needs as arguments.
+
+pub(super) mod backlog;
+pub(super) mod checkpoints;
+pub(super) mod erasures;
+pub(super) mod exclusions;
+pub(super) mod fairness;
+pub(super) mod lease;
+pub(super) mod pending_count;
+pub(super) mod prefetch;
+pub(super) mod pulls;
+pub(super) mod queue;
+pub(super) mod queues;
+mod read_ahead;
+pub(super) mod reads;
+pub(super) mod reservations;
+pub(super) mod schedule;
+pub(super) mod tokens;
+pub(super) mod updates;
+pub(super) mod workers;

@@ -1,0 +1,283 @@
+//! Counts the operations that are pending and scheduled, once a client has requested the status.
+
+use std::sync::Arc;
+
+use raftlog_planted::plant;
+use raftlog_raft::ids::OperationIndex;
+
+use super::backlog::DeliveryBacklog;
+use super::queue::QueueDepth;
+use super::reads::ConsumerReadState;
+use crate::ConsumerContext;
+use crate::consumer::delay;
+use crate::effect::ConsumerEffect;
+use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
+use crate::settings::ValidatedConsumerSettings;
+
+/// A running count of the operations that are not done. It begins with those that were there when it was created, adds later matches, and
+/// subtracts the operations that were done since. So each operation is counted once, however often clients ask.
+#[derive(Debug)]
+struct PendingCount {
+    /// Distinguishes the results of this count's reads from those of an earlier count.
+    number: u64,
+    /// The queues that were open at the beginning, and whose operations still have to be counted in the log. Each has its subject, and its
+    /// first and last index.
+    uncounted: Vec<(Arc<str>, OperationIndex, OperationIndex)>,
+    /// The number of operations in the other queues that were open at the beginning.
+    in_queues: u64,
+    /// The value of [`PendingCounter::done`] at the beginning.
+    done_before: u64,
+    /// The number of matches that the position had passed at the beginning.
+    passed_before: u64,
+    /// The matches that are counted.
+    all: MatchCountPosition,
+    /// The part of them that is known to be due.
+    due: MatchCountPosition,
+    /// The last count of due matches has searched up to this index.
+    due_searched: OperationIndex,
+    /// A client has asked since that count began, and more may be due by now.
+    is_due_wanted: bool,
+    /// A client has asked for the count up to this index.
+    wanted: OperationIndex,
+    is_reading: bool,
+}
+
+/// The number of matches up to an index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct MatchCountPosition {
+    through: OperationIndex,
+    /// The value that [`ReadAheadBuffer::match_count`](super::read_ahead::ReadAheadBuffer::match_count) will have once the scan has reached `through`.
+    match_count: u64,
+}
+
+/// The operations that are not done.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BacklogCounts {
+    pub(crate) pending: u64,
+    pub(crate) scheduled: u64,
+}
+
+/// Every operation that leaves the backlog has to be [recorded](Self::record_done), or else the count [invalidated](Self::invalidate).
+#[derive(Debug, Default)]
+pub(crate) struct PendingCounter {
+    /// The number of operations that were done since the consumer was created, loaded or reset. A new filter does not restart it. A drop
+    /// counts as one operation for each queue, even if it skips several that are gone.
+    done: u64,
+    /// `None` until a client asks for the status.
+    current: Option<PendingCount>,
+    /// The sequence number of the latest pending count.
+    last_number: u64,
+}
+
+impl PendingCounter {
+    pub(crate) fn record_done(&mut self, operations: usize) {
+        self.done += operations as u64;
+    }
+
+    /// Discards the pending count. The next request begins another.
+    pub(crate) fn invalidate(&mut self) {
+        self.current = None;
+    }
+
+    /// Requests a count of the operations up to `commit`.
+    pub(crate) fn request(
+        &mut self,
+        commit: OperationIndex,
+        settings: &ValidatedConsumerSettings,
+        backlog: &mut DeliveryBacklog,
+    ) {
+        // Without open queues, all that the position has passed is done. A pending count that disagrees has counted tombstones.
+        let passed = backlog.read_ahead.match_count() - backlog.read_ahead.count();
+        let disagrees = |pending: &mut PendingCount| {
+            pending.in_queues + passed - pending.passed_before > self.done - pending.done_before
+        };
+        if backlog.queues.all().is_empty() {
+            self.current.take_if(disagrees);
+        }
+        let mut pending = self.current.take().unwrap_or_else(|| self.new_count(backlog));
+        pending.wanted = pending.wanted.max(commit);
+        pending.is_due_wanted = !settings.delay.is_zero();
+        self.current = Some(pending);
+    }
+
+    /// Begins a pending count, and with it the depths of the queues.
+    fn new_count(&mut self, backlog: &mut DeliveryBacklog) -> PendingCount {
+        self.last_number += 1;
+        let mut uncounted = Vec::new();
+        let mut in_queues = 0;
+        for subject in backlog.queues.select(|_, _| true) {
+            backlog.queues.edit(&subject, |queue| {
+                let count = queue.count().map(|count| count as u64);
+                match count {
+                    Some(count) => in_queues += count,
+                    None => uncounted.push((Arc::clone(&subject), queue.next, queue.last)),
+                }
+                queue.depth = QueueDepth {
+                    count: count.unwrap_or(0).cast_signed(),
+                    is_partial: count.is_none(),
+                };
+            });
+        }
+        PendingCount {
+            number: self.last_number,
+            uncounted,
+            in_queues,
+            done_before: self.done,
+            passed_before: backlog.read_ahead.match_count() - backlog.read_ahead.count(),
+            all: scanned_matches(backlog),
+            due: scanned_matches(backlog),
+            due_searched: OperationIndex(0),
+            is_due_wanted: false,
+            wanted: OperationIndex(0),
+            is_reading: false,
+        }
+    }
+
+    /// Begins the next read of the pending count: one for each uncounted queue, one for the matches that were not scanned, and one for
+    /// those of them that are due.
+    pub(crate) fn begin_read(
+        &mut self,
+        settings: &ValidatedConsumerSettings,
+        backlog: &DeliveryBacklog,
+        reads: &ConsumerReadState,
+        context: &mut ConsumerContext,
+    ) {
+        let scanned = scanned_matches(backlog);
+        let due_through = delay::due_through(settings, context);
+        let Some(pending) = self.current.as_mut().filter(|pending| !pending.is_reading) else {
+            return;
+        };
+        for mark in [&mut pending.all, &mut pending.due] {
+            if scanned.through >= mark.through {
+                *mark = scanned;
+            }
+        }
+        let mut purpose = ConsumerReadPurpose::Count(pending.number);
+        let (selection, from, to) = match pending.uncounted.last() {
+            Some((subject, first, last)) => (settings.selection_of(subject), *first, *last),
+            // A scan that is in progress counts the matches too, so the pending count waits for it.
+            None if reads.is_scanning() => return,
+            None if pending.all.through < pending.wanted => {
+                (settings.selection(), pending.all.through + 1, pending.wanted)
+            }
+            None if pending.is_due_wanted => {
+                pending.is_due_wanted = false;
+                if pending.due.through >= pending.all.through
+                    || backlog.read_ahead.first_scheduled().is_some()
+                {
+                    pending.due_searched = pending.all.through;
+                    return;
+                }
+                purpose = ConsumerReadPurpose::CountDue(pending.number, due_through);
+                (settings.selection(), pending.due.through + 1, pending.all.through)
+            }
+            None => return,
+        };
+        pending.is_reading = true;
+        context.effects.push(ConsumerEffect::Read(reads.request(
+            purpose,
+            selection,
+            from,
+            Some(to),
+            0,
+        )));
+    }
+
+    /// Takes the result of a read of the pending count with this number. If the read has failed, the pending count is discarded.
+    pub(crate) fn read_completed(
+        &mut self,
+        number: u64,
+        read: &ConsumerReadRequest,
+        found: &ConsumerReadResult,
+        backlog: &mut DeliveryBacklog,
+    ) {
+        let Some(pending) = self.current.as_mut().filter(|pending| pending.number == number) else {
+            return;
+        };
+        pending.is_reading = false;
+        match (found, pending.uncounted.pop(), read.to) {
+            (ConsumerReadResult::Count(count), Some((subject, ..)), _) => {
+                pending.in_queues += count;
+                backlog.queues.edit(&subject, |queue| {
+                    // A queue that was closed and opened again meanwhile knows its depth.
+                    if std::mem::take(&mut queue.depth.is_partial) {
+                        queue.depth.count += count.cast_signed();
+                    }
+                });
+            }
+            (ConsumerReadResult::Count(count), None, Some(to)) => {
+                pending.all.match_count += count;
+                pending.all.through = to;
+            }
+            (ConsumerReadResult::Due { count, through }, None, Some(to)) => {
+                pending.due.match_count += count;
+                pending.due.through = *through;
+                pending.due_searched = to;
+            }
+            _ => self.current = None,
+        }
+    }
+
+    /// Whether waiting would not improve the counts up to `commit`.
+    pub(crate) fn is_ready(
+        &self,
+        commit: OperationIndex,
+        settings: &ValidatedConsumerSettings,
+        backlog: &DeliveryBacklog,
+        context: &ConsumerContext,
+    ) -> bool {
+        self.current.as_ref().is_none_or(|pending| {
+            let awaits_due = !settings.delay.is_zero() && (pending.is_due_wanted || pending.is_reading);
+            !awaits_due && self.counts(commit, settings, backlog, context).is_some()
+        })
+    }
+
+    /// `None` unless the pending count covers the operations up to `commit`.
+    pub(crate) fn counts(
+        &self,
+        commit: OperationIndex,
+        settings: &ValidatedConsumerSettings,
+        backlog: &DeliveryBacklog,
+        context: &ConsumerContext,
+    ) -> Option<BacklogCounts> {
+        let pending = self
+            .current
+            .as_ref()
+            .filter(|pending| pending.uncounted.is_empty())?;
+        // Either the pending count's own reads or the scans may have got further.
+        let all = Some(pending.all.max(scanned_matches(backlog))).filter(|all| all.through >= commit)?;
+        let counted = pending.in_queues + all.match_count - pending.passed_before;
+        let not_done = counted.checked_sub(self.done - pending.done_before)?;
+        if settings.delay.is_zero() {
+            return Some(BacklogCounts {
+                pending: not_done,
+                scheduled: 0,
+            });
+        }
+        let due = pending.due.max(scanned_matches(backlog));
+        if pending.due_searched.max(due.through) < commit {
+            return None;
+        }
+        let queues = backlog
+            .queues
+            .all()
+            .values()
+            .filter(|queue| delay::is_scheduled(queue, settings, context));
+        let in_queues = queues.map(|queue| queue.depth.count).sum();
+        let after_position = all.match_count.saturating_sub(due.match_count);
+        let scheduled = after_position.saturating_add_signed(in_queues).min(not_done);
+        plant!(ScheduledCountsAsPending, let scheduled = 0);
+        Some(BacklogCounts {
+            pending: not_done - scheduled,
+            scheduled,
+        })
+    }
+}
+
+/// The matches that scans have counted. All of them are due.
+fn scanned_matches(backlog: &DeliveryBacklog) -> MatchCountPosition {
+    MatchCountPosition {
+        through: backlog.read_ahead.scanned(),
+        match_count: backlog.read_ahead.match_count(),
+    }
+}

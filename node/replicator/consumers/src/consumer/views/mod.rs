@@ -1,0 +1,5 @@
+//! Descriptions of a consumer, for clients and for checkpoints. A view borrows the parts that it shows, and changes none.
+
+pub(crate) mod status;
+pub(crate) mod stored;
+pub(crate) mod subject;

@@ -1,0 +1,135 @@
+//! The state of a consumer, as a checkpoint stores it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftlog_planted::plant;
+
+use crate::ConsumerContext;
+use crate::consumer::Consumer;
+use crate::consumer::parts::backlog::DeliveryBacklog;
+use crate::consumer::parts::checkpoints::CheckpointTracker;
+use crate::consumer::parts::erasures::ConsumerErasureState;
+use crate::consumer::parts::queue::{OpenQueue, OpenQueueState, truncated};
+use crate::consumer::parts::tokens::LeaseTokenIssuer;
+use crate::consumer::parts::updates::PendingSettingsUpdates;
+use crate::settings::ValidatedConsumerSettings;
+use crate::stored::{StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait, lease_bytes};
+
+/// The oldest queues that are parked or have a long wait, up to this number, are stored with their error.
+const STORED_ERRORS_MAX: usize = 256;
+/// This much of an error is stored.
+const ERROR_BYTES_MAX: usize = 200;
+
+pub(crate) struct StoredConsumerView<'a> {
+    name: &'a Arc<str>,
+    settings: &'a ValidatedConsumerSettings,
+    backlog: &'a DeliveryBacklog,
+    tokens: &'a LeaseTokenIssuer,
+    updates: &'a PendingSettingsUpdates,
+    erasures: &'a ConsumerErasureState,
+    checkpoints: &'a CheckpointTracker,
+}
+
+impl<'a> StoredConsumerView<'a> {
+    pub(crate) fn of(consumer: &'a Consumer) -> Self {
+        Self {
+            name: &consumer.name,
+            settings: &consumer.settings,
+            backlog: &consumer.backlog,
+            tokens: &consumer.tokens,
+            updates: &consumer.updates,
+            erasures: &consumer.erasures,
+            checkpoints: &consumer.checkpoints,
+        }
+    }
+
+    /// Returns the state that a checkpoint would store now.
+    pub(crate) fn to_stored(&self, context: &ConsumerContext) -> StoredConsumer {
+        let failed = self
+            .backlog
+            .queues
+            .all()
+            .values()
+            .filter(|queue| has_stored_failure(queue));
+        let mut failed: Vec<_> = failed.map(|queue| queue.next).collect();
+        failed.sort_unstable();
+        let first_unexplained = failed.get(STORED_ERRORS_MAX);
+        let mut rows = BTreeMap::new();
+        for (subject, queue) in self.backlog.queues.all() {
+            // A queue stays open while it is leased, or held until a command is committed, even if all its operations are done.
+            if queue.next > queue.last {
+                continue;
+            }
+            plant!(CheckpointPassesLeased if queue.is_leased(), continue);
+            // `next` and `time` are lower bounds: they need not be the index and the time of an operation of this queue.
+            let mut row = StoredQueueRow {
+                next: queue.next,
+                time: queue.time,
+                is_parked: queue.state == OpenQueueState::Parked,
+                attempts: 0,
+                wait: None,
+                error: String::new(),
+            };
+            if let Some(until) = queue.long_wait_until.filter(|_| !row.is_parked) {
+                row.attempts = queue.failures;
+                row.wait = Some(StoredRetryWait {
+                    until,
+                    blamed: queue.blamed,
+                    expiries: queue.expiries,
+                });
+            }
+            if has_stored_failure(queue) && first_unexplained.is_none_or(|first| queue.next < *first) {
+                row.attempts = queue.failures;
+                row.error = truncated(&queue.error, ERROR_BYTES_MAX);
+            }
+            rows.insert(Arc::clone(subject), row);
+        }
+        let mut stored = StoredConsumer {
+            settings: self.settings.clone(),
+            position: self.backlog.position(),
+            rows,
+            leases: BTreeMap::new(),
+            update: self
+                .updates
+                .filter_update()
+                .filter(|_| context.has_log_clock())
+                .cloned(),
+            delay_reduction: self.updates.delay_reduction().cloned(),
+            erasure: self.erasures.applied_through(),
+        };
+        if self.checkpoints.has_begun_handover() {
+            stored.leases = self.running_leases(stored.room_for_leases(self.name));
+        }
+        stored
+    }
+
+    /// Returns as many of the running leases as fit into `bytes_left`.
+    fn running_leases(&self, mut bytes_left: usize) -> BTreeMap<Arc<str>, StoredLease> {
+        let mut leases = BTreeMap::new();
+        for (subject, queue) in self.backlog.queues.all() {
+            let Some(running) = queue.running_lease() else {
+                continue;
+            };
+            let lease = StoredLease {
+                token: self.tokens.token_of(running.grant.number),
+                worker: running.grant.worker.clone(),
+                pull: running.grant.pull,
+                since: running.grant.since,
+                timeout: running.grant.timeout,
+                emptied_at: running.emptied_at,
+                operations: running.operations.iter().map(|(index, _)| *index).collect(),
+            };
+            if let Some(left) = bytes_left.checked_sub(lease_bytes(subject, &lease)) {
+                bytes_left = left;
+                leases.insert(Arc::clone(subject), lease);
+            }
+        }
+        leases
+    }
+}
+
+/// Whether a queue's failure survives a change of leader.
+fn has_stored_failure(queue: &OpenQueue) -> bool {
+    queue.state == OpenQueueState::Parked || queue.long_wait_until.is_some()
+}
