@@ -159,7 +159,7 @@ raftlog_metrics::declare! {
         elections: Counter = "raftlog_node_elections",
         /// Times that this node learned of a new leader
         leader_changes: Counter = "raftlog_node_leader_changes",
-        /// Linearizable reads answered as leader, by lease or after a round to a majority
+        /// Linearizable reads answered as leader, by lease or after a round to a majority; concurrent reads that share a read index count once
         reads: Family<ReadMethodLabel, Counter> = "raftlog_node_reads",
         /// Client sessions in the cluster
         sessions: UnsignedGauge = "raftlog_node_sessions",

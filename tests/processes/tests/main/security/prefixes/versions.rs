@@ -5,12 +5,14 @@ use std::time::SystemTime;
 use processes::cluster::TestCluster;
 use processes::released::{ReleasedBinaries, ReleasedVersion};
 use processes::wait::eventually;
-use processes::{binaries, process};
-use raftlog_proto::v1::TransferLeadershipRequest;
+use processes::{binaries, events, process};
 use raftlog_proto::v1::cluster_client::ClusterClient;
+use raftlog_proto::v1::operation_log_client::OperationLogClient;
+use raftlog_proto::v1::{ReadManyRequest, ReadRequest, TransferLeadershipRequest};
 use raftlog_tls::TlsClient;
 use serde_json::Value;
 use tonic::Code;
+use tonic::transport::Channel;
 
 use super::super::submit;
 use super::{append_one, channel, is_rejected, prepare, raftctl_arguments, watch};
@@ -39,6 +41,21 @@ async fn make_leader(cluster: &TestCluster, node: u32, admin: &TlsClient) {
         ))
     })
     .await;
+}
+
+/// A node whose replicator lacks `ReadMany` says so, and serves `Read` before and after it has found that out.
+async fn assert_loads_use_streams(node: Channel) {
+    let mut log = OperationLogClient::new(node);
+    let load = ReadRequest {
+        subjects: vec!["acme/1".to_owned()],
+        last: 1,
+        ..ReadRequest::default()
+    };
+    for _ in 0..2 {
+        assert_eq!(events::read(&mut log, load.clone()).await.unwrap().0.len(), 1);
+    }
+    let rejected = log.read_many(ReadManyRequest { reads: vec![load] }).await;
+    assert_eq!(rejected.unwrap_err().code(), Code::Unimplemented);
 }
 
 #[test_support::test]
@@ -91,6 +108,7 @@ async fn mixed_versions_fail_closed() {
         );
         assert_eq!(append_own(follower).await, before + 1);
     }
+    assert_loads_use_streams(channel(new, &ops).await).await;
     // Its replicator would send hashes.
     assert_eq!(
         watch(new, &acme, "acme/", "").await.unwrap_err().code(),
