@@ -5,6 +5,7 @@
 //! a call that has its read index. Deadlines stay at the node, whose server ends a call at its deadline.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -15,7 +16,7 @@ use raftlog_net::streams::StreamSlot;
 use raftlog_net::streams::loads::{EncodedReadOutcome, EncodedReadOutcomes, LOADS_MAX, is_load};
 use raftlog_proto::READ_MANY_REQUEST_BYTES_MAX;
 use raftlog_proto::v1::{ReadManyRequest, ReadRequest};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tonic::body::Body;
 use tonic::codegen::http::HeaderMap;
 use tonic::{Code, Status};
@@ -25,6 +26,8 @@ use super::{LogReadRelay, stopping};
 
 /// Maximum number of calls of `ReadMany` at the replicator. Each response has about 1 MiB at most.
 const CALLS_MAX: usize = 32;
+/// Loads that wait longer for one of these calls become streams, because a lagging replicator keeps each call for seconds.
+const CALL_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The budget for long responses that wait for their clients.
 const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
 /// The tag and the length of a read in a request.
@@ -57,6 +60,14 @@ impl LoadRelayState {
         }
     }
 
+    /// The permission for a call, unless all calls stay in use for too long.
+    async fn call_permit(&self) -> Option<SemaphorePermit<'_>> {
+        tokio::time::timeout(CALL_WAIT_MAX, self.calls.acquire())
+            .await
+            .ok()?
+            .ok()
+    }
+
     fn queue(&self, visibility: ReadVisibility) -> MutexGuard<'_, Vec<QueuedLoad>> {
         let queue = if visibility == ReadVisibility::Full {
             &self.with_hashes
@@ -86,10 +97,10 @@ impl LogReadRelay {
         reads: Vec<ReadRequest>,
     ) -> Result<Body, Status> {
         let (outcomes, reads) = client.check_many(reads)?;
-        let _permit = self.loads.calls.acquire().await;
+        let permit = self.loads.call_permit().await;
         let mut share = self.budget.share();
         let loaded = self
-            .call_read_many(client.visibility(), reads, &mut share)
+            .call_read_many(permit.as_ref(), client.visibility(), reads, &mut share)
             .await?;
         Ok(outcomes.into_body(loaded, slot, &self.loads.unwritten).await)
     }
@@ -129,14 +140,17 @@ impl LogReadRelay {
     async fn serve_queued(self, visibility: ReadVisibility) {
         // The requests that have arrived on any connection join the queue meanwhile.
         tokio::task::yield_now().await;
-        let _permit = self.loads.calls.acquire().await;
+        let permit = self.loads.call_permit().await;
         let mut queued = self.loads.take_queued(visibility);
         let reads = queued
             .iter_mut()
             .map(|load| std::mem::take(&mut load.request))
             .collect();
         let mut share = self.budget.share();
-        let outcomes = match self.call_read_many(visibility, reads, &mut share).await {
+        let outcomes = match self
+            .call_read_many(permit.as_ref(), visibility, reads, &mut share)
+            .await
+        {
             Ok(outcomes) => outcomes,
             Err(status) if status.code() == Code::Unimplemented => {
                 vec![EncodedReadOutcome::needs_stream(); queued.len()]
@@ -153,12 +167,13 @@ impl LogReadRelay {
     /// Returns an outcome for each read. `share` measures their bytes.
     async fn call_read_many(
         &self,
+        permit: Option<&SemaphorePermit<'_>>,
         visibility: ReadVisibility,
         reads: Vec<ReadRequest>,
         share: &mut MemoryBudgetShare,
     ) -> Result<Vec<EncodedReadOutcome>, Status> {
-        if reads.is_empty() {
-            return Ok(Vec::new());
+        if reads.is_empty() || permit.is_none() {
+            return Ok(vec![EncodedReadOutcome::needs_stream(); reads.len()]);
         }
         let mut metadata = HeaderMap::new();
         if reads.iter().any(|read| !read.allow_stale) {

@@ -1,9 +1,11 @@
 //! A **load** is a short read of subjects that is served in one piece: one search of the index, and then the cache or the log.
 //!
 //! A load returns exactly the operations that a cursor would, or it leaves the whole read to a cursor. It does that whenever it would have
-//! to wait or to scan: for a long result, a gap in the index, a used-up budget or a failed fetch. So no load blocks the others of its call.
+//! to wait or to scan: for a long result, a gap in the index, a used-up budget or a fetch that fails or is slow. So no load blocks the
+//! others of its call.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -11,6 +13,7 @@ use futures::{StreamExt as _, stream};
 use raftlog_net::budget::MemoryBudgetShare;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
+use tokio::time::timeout;
 
 use super::batch::BATCH_BYTES;
 use super::cache::{OperationCacheEntry, OperationCacheGeneration};
@@ -30,6 +33,8 @@ const CALL_BYTES_MAX: usize = 1 << 20;
 pub(super) const FETCHES_MAX: usize = 16;
 /// A single load has at most this many of them, so that short loads do not queue behind all fetches of a longer one.
 const FETCHES_PER_LOAD_MAX: usize = 4;
+/// A load waits this long for its fetches. Unlike a stream, it can neither show its client progress nor let the other loads return.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A read of the operations from `from` to `to` that match a filter.
 #[derive(Debug, Clone)]
@@ -220,6 +225,20 @@ impl LoadCallContext<'_> {
                 None => missing.push(index),
             }
         }
+        if missing.is_empty() {
+            return Ok(());
+        }
+        // Boxed, so that a load from the cache takes little memory.
+        let fetches = Box::pin(timeout(FETCH_TIMEOUT, self.fetch_all(filter, missing, partial)));
+        fetches.await.unwrap_or(Err(LoadAbandoned))
+    }
+
+    async fn fetch_all(
+        &self,
+        filter: &SubjectFilter,
+        mut missing: Vec<OperationIndex>,
+        partial: &mut PartialLoad,
+    ) -> Result<(), LoadAbandoned> {
         while !missing.is_empty() {
             let runs = missing.chunk_by(|one, next| next.since(*one) <= COALESCE_DISTANCE);
             let fetches: Vec<_> = runs.map(|run| self.fetch(run)).collect();

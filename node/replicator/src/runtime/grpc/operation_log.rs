@@ -269,12 +269,14 @@ impl OperationLog for OperationLogService {
         let (client, visibility) = check(&mut request, ReadAuthorizer::check_read)?;
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         let attached = relayed_number(&request, READ_INDEX);
+        // A node tries `ReadMany` itself before it relays a read.
+        let is_relayed = request.extensions().get::<ReadVisibility>().is_some();
         let request = request.into_inner();
         let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
         let filter = self.validate(&request, visibility)?;
         let slot = watchers.slot(StreamSlotKind::of_read(&request), peer)?;
         let commit = self.readable_with(request.allow_stale, attached).await?;
-        if let Some(filter) = filter.clone().filter(|_| is_load(&request)) {
+        if let Some(filter) = filter.clone().filter(|_| is_load(&request) && !is_relayed) {
             let load = subject_load(&request, filter, commit)?;
             if let Some(body) = self.try_load(load, visibility, &slot).await? {
                 return Ok(respond(tokio_stream::empty(), body));

@@ -38,7 +38,7 @@ pub(super) struct MockLogState {
     /// The number of reads so far.
     pub(super) reads: usize,
     /// The time that each read takes.
-    delay: Duration,
+    pub(super) delay: Duration,
 }
 
 impl MockLogState {

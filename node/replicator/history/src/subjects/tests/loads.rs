@@ -1,6 +1,7 @@
 //! Compares loads with the operations themselves.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use prost::Message as _;
 use raftlog_proto::v1::{LoggedOperation, ReadResponse};
@@ -178,5 +179,19 @@ fn long_and_large_loads_are_left_to_streams_and_a_call_stays_within_its_share() 
         assert_eq!(are_loaded[..2], [false, false]);
         assert_eq!(are_loaded.iter().filter(|is_loaded| **is_loaded).count(), 4);
         assert_eq!(loaded.share.bytes() >> 10, 4 * 220);
+    });
+}
+
+#[test]
+fn a_hanging_fetch_does_not_keep_a_cached_load_from_returning() {
+    with_log(async |process, reader| {
+        let of_b = operation_of_b(reader, HashVisibility::Shown).await;
+        process.log.lock().unwrap().delay = Duration::from_hours(1);
+        let loads = ["a", "b"].map(|subject| load(&[subject], 1, LAST, All));
+        let mut loaded = reader
+            .load(&loads, HashVisibility::Shown, ReadBudgetLane::CatchUp)
+            .await;
+        assert_eq!(decoded(loaded.outcomes.remove(1)).0, [of_b]);
+        assert_eq!(loaded.outcomes.remove(0).unwrap(), LoadOutcome::NeedsStream);
     });
 }
