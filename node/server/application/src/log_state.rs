@@ -47,10 +47,7 @@ impl RaftLogState for ReplicaLogState {
     }
 
     fn successor(&self, mut replicated: ReplicatedState) -> Self {
-        plant!(
-            SessionsNotTakenOver,
-            replicated.sessions.clone_from(&self.replicated.sessions)
-        );
+        plant! { SessionsNotTakenOver, replicated.sessions.clone_from(&self.replicated.sessions) }
         Self {
             sessions_evicted: self.sessions_evicted,
             session_responses_forgotten: self.session_responses_forgotten,
@@ -101,10 +98,7 @@ impl RaftLogState for ReplicaLogState {
         plant!(TableNotRewound, undo.table = None);
         plant!(ConfigurationNotRewound, undo.configuration = None);
         plant!(OutputsNotRewound, undo.outputs = self.replicated.outputs);
-        plant!(
-            LevelNotRewound,
-            undo.feature_level = self.replicated.feature_level
-        );
+        plant! { LevelNotRewound, undo.feature_level = self.replicated.feature_level }
         if let Some(change) = &undo.session {
             self.older_responses.reverted(change);
         }

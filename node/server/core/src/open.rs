@@ -77,11 +77,8 @@ impl NodeCore {
 }
 
 fn new_identity(config: &NodeConfig, random: &mut ChaCha8Rng) -> DataDirectoryIdentity {
-    plant!(LostDiskSameVoter, {
-        let member = MemberId::new(u64::from(config.node) << 32).expect("nodes are numbered from 1");
-        return DataDirectoryIdentity::new(ServerBinaryKind::Node, config.node, member);
-    });
     let member = MemberId::random(random);
+    plant!(LostDiskSameVoter, let member = MemberId::new(u64::from(config.node) << 32).unwrap_or(member));
     DataDirectoryIdentity::new(ServerBinaryKind::Node, config.node, member)
 }
 

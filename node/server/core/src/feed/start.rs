@@ -210,10 +210,7 @@ fn find_start(
         }
     }
     if commit.index > view.last_persisted() {
-        plant!(
-            CutBelowCommit,
-            return Ok(ReplicatorStartAction::TruncateTo(view.last_persisted()))
-        );
+        plant! { CutBelowCommit, return Ok(ReplicatorStartAction::TruncateTo(view.last_persisted())) }
         return Ok(ReplicatorStartAction::WaitUntil(commit.index));
     }
     match compare_position(commit, view, read_back) {

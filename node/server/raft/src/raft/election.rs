@@ -164,10 +164,8 @@ impl<A: RaftApplication> Raft<A> {
             pre_vote: false,
             response: granted,
         };
-        plant!(VoteNotPersisted, {
-            self.unwritten.hard_state_changed = false;
-            return self.send(from, self.term, vote);
-        });
+        plant!(VoteNotPersisted, self.unwritten.hard_state_changed = false);
+        plant!(VoteNotPersisted, return self.send(from, self.term, vote));
         self.send_persisted(from, vote);
     }
 

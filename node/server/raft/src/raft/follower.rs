@@ -250,11 +250,9 @@ impl<A: RaftApplication> Raft<A> {
         if held.is_some() {
             self.truncate(index);
         }
-        plant!(HashNotCompared, {
-            self.log.push(entry.clone());
-            self.unwritten.entries.push(entry);
-            return Ok(());
-        });
+        plant!(HashNotCompared, self.log.push(entry.clone()));
+        plant!(HashNotCompared, self.unwritten.entries.push(entry.clone()));
+        plant!(HashNotCompared, return Ok(()));
         self.log.append(entry.clone()).map_err(EntryRejection::State)?;
         self.unwritten.entries.push(entry);
         Ok(())

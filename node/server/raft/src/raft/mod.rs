@@ -623,10 +623,7 @@ impl<A: RaftApplication> Raft<A> {
     /// The configuration whose quorums elect and commit.
     fn deciding_configuration(&self) -> Cow<'_, MembershipConfig> {
         let configuration = self.configuration();
-        plant!(
-            OldMajorityIgnored,
-            return Cow::Owned(configuration.leave_joint(configuration.version))
-        );
+        plant! { OldMajorityIgnored, return Cow::Owned(configuration.leave_joint(configuration.version)) }
         Cow::Borrowed(configuration)
     }
 
