@@ -88,7 +88,7 @@ pub const IDEMPOTENCY_KEY_REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
 pub const NOT_APPLICABLE: &str = "NOT_APPLICABLE";
 /// No consumer has this name. Nothing was changed.
 pub const NO_SUCH_CONSUMER: &str = "NO_SUCH_CONSUMER";
-/// The consumer exists with another order or filter. Nothing was changed.
+/// The consumer exists with another order or filter, or with a longer delay. Nothing was changed.
 pub const CONSUMER_DIFFERS: &str = "CONSUMER_DIFFERS";
 /// The cluster or the owner has the maximum number of consumers. Nothing was changed.
 pub const TOO_MANY_CONSUMERS: &str = "TOO_MANY_CONSUMERS";

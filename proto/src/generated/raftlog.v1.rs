@@ -90,7 +90,7 @@ pub enum ErrorReason {
     NotApplicable = 38,
     /// No consumer has this name. Nothing was changed.
     NoSuchConsumer = 39,
-    /// The consumer exists with another order or filter. Nothing was changed.
+    /// The consumer exists with another order or filter, or with a longer delay. Nothing was changed.
     ConsumerDiffers = 40,
     /// The cluster or the owner has the maximum number of consumers. Nothing was changed.
     TooManyConsumers = 41,
@@ -2551,7 +2551,7 @@ pub struct ReadResponse {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadManyRequest {
-    /// 1 to 256.
+    /// 1 to 256; at most 128 KiB in all.
     #[prost(message, repeated, tag = "1")]
     pub reads: ::prost::alloc::vec::Vec<ReadRequest>,
 }

@@ -111,7 +111,7 @@ const (
 	ErrorReason_NOT_APPLICABLE ErrorReason = 38
 	// No consumer has this name. Nothing was changed.
 	ErrorReason_NO_SUCH_CONSUMER ErrorReason = 39
-	// The consumer exists with another order or filter. Nothing was changed.
+	// The consumer exists with another order or filter, or with a longer delay. Nothing was changed.
 	ErrorReason_CONSUMER_DIFFERS ErrorReason = 40
 	// The cluster or the owner has the maximum number of consumers. Nothing was changed.
 	ErrorReason_TOO_MANY_CONSUMERS ErrorReason = 41

@@ -570,7 +570,7 @@ func (x *ReadResponse) GetSinceIndex() uint64 {
 
 type ReadManyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 256.
+	// 1 to 256; at most 128 KiB in all.
 	Reads         []*ReadRequest `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -116,7 +116,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     NO_SUCH_CONSUMER: _ErrorReason.ValueType  # 39
     """No consumer has this name. Nothing was changed."""
     CONSUMER_DIFFERS: _ErrorReason.ValueType  # 40
-    """The consumer exists with another order or filter. Nothing was changed."""
+    """The consumer exists with another order or filter, or with a longer delay. Nothing was changed."""
     TOO_MANY_CONSUMERS: _ErrorReason.ValueType  # 41
     """The cluster or the owner has the maximum number of consumers. Nothing was changed."""
 
@@ -219,7 +219,7 @@ the cluster cannot erase, or a consumer has no room for another queue. Nothing w
 NO_SUCH_CONSUMER: ErrorReason.ValueType  # 39
 """No consumer has this name. Nothing was changed."""
 CONSUMER_DIFFERS: ErrorReason.ValueType  # 40
-"""The consumer exists with another order or filter. Nothing was changed."""
+"""The consumer exists with another order or filter, or with a longer delay. Nothing was changed."""
 TOO_MANY_CONSUMERS: ErrorReason.ValueType  # 41
 """The cluster or the owner has the maximum number of consumers. Nothing was changed."""
 Global___ErrorReason: _TypeAlias = ErrorReason  # noqa: Y015

@@ -321,7 +321,7 @@ class ReadManyRequest(_message.Message):
     READS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def reads(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReadRequest]:
-        """1 to 256."""
+        """1 to 256; at most 128 KiB in all."""
 
     def __init__(
         self,
