@@ -12,9 +12,9 @@ use raftlog_raft::feature::FeatureLevel;
 
 use crate::{
     error::ArchiveError,
-    names::LogObjectName,
+    names::ArchiveLogObjectName,
     object::{
-        ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, OPERATION_OVERHEAD,
+        ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition, OPERATION_OVERHEAD,
         ReceivedTimeRange, SEGMENT_BYTES,
     },
     segment::{self, ArchivedOperation},
@@ -22,7 +22,7 @@ use crate::{
 
 /// The end of an archive, and the operations that follow it and are not written yet.
 #[derive(Debug)]
-pub struct SegmentChain {
+pub struct ArchiveSegmentBuilder {
     cluster: u64,
     flush_interval: Duration,
     end: ArchivePosition,
@@ -36,16 +36,16 @@ pub struct SegmentChain {
 
 /// An object to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EncodedLogObject {
+pub struct EncodedArchiveLogObject {
     /// Its name.
-    pub name: LogObjectName,
+    pub name: ArchiveLogObjectName,
     /// Its content.
     pub bytes: Vec<u8>,
 }
 
 /// The reason why an operation or an object does not continue a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ChainMismatchError {
+pub enum ArchiveContinuityError {
     /// The cluster has left out operations.
     #[error("the log continues with operation {found} after operation {last}")]
     Skipped {
@@ -79,17 +79,17 @@ pub enum ChainMismatchError {
     Misplaced,
 }
 
-impl From<ChainMismatchError> for ArchiveError {
-    fn from(mismatch: ChainMismatchError) -> Self {
+impl From<ArchiveContinuityError> for ArchiveError {
+    fn from(mismatch: ArchiveContinuityError) -> Self {
         match mismatch {
             // The next session goes back to the first operation that the archive has without its attributes.
-            ChainMismatchError::Attributes { .. } => Self::temporary(mismatch.to_string()),
+            ArchiveContinuityError::Attributes { .. } => Self::temporary(mismatch.to_string()),
             _ => Self::permanent(mismatch.to_string()),
         }
     }
 }
 
-impl SegmentChain {
+impl ArchiveSegmentBuilder {
     /// Continues the archive that ends there, as seen at the time `wall`, in milliseconds.
     pub fn new(cluster: u64, end: ArchivePosition, flush_interval: Duration, wall: i64) -> Self {
         Self {
@@ -130,7 +130,11 @@ impl SegmentChain {
 
     /// Adds the next operation of the log at the time `now`, which may be that of any monotonic clock. Operations that the archive has
     /// already are ignored.
-    pub fn push(&mut self, operation: ArchivedOperation, now: Duration) -> Result<(), ChainMismatchError> {
+    pub fn push(
+        &mut self,
+        operation: ArchivedOperation,
+        now: Duration,
+    ) -> Result<(), ArchiveContinuityError> {
         let last = self.last();
         let position = operation.position;
         if position.index < last.index {
@@ -140,7 +144,7 @@ impl SegmentChain {
             return self.compare(position, last);
         }
         if position.index != last.index + 1 {
-            return Err(ChainMismatchError::Skipped {
+            return Err(ArchiveContinuityError::Skipped {
                 last: last.index,
                 found: position.index,
             });
@@ -148,7 +152,7 @@ impl SegmentChain {
         self.compare(position, operation.position_after(last))?;
         // A full segment without the end of a submission cannot be right, because no submission is as long as a segment.
         if self.is_full() && self.writable().is_empty() {
-            return Err(ChainMismatchError::Attributes {
+            return Err(ArchiveContinuityError::Attributes {
                 index: position.index,
             });
         }
@@ -196,7 +200,7 @@ impl SegmentChain {
     }
 
     /// The next segment of the operations that wait, if any, for a cluster that has committed this feature level.
-    pub fn segment(&self, level: FeatureLevel) -> Result<Option<EncodedLogObject>, ArchiveError> {
+    pub fn segment(&self, level: FeatureLevel) -> Result<Option<EncodedArchiveLogObject>, ArchiveError> {
         let operations = self.writable();
         let Some(last) = operations.last().map(|operation| operation.position) else {
             return Ok(None);
@@ -219,8 +223,8 @@ impl SegmentChain {
 
     /// The gap up to the operation `last`, after the log has lost operations that are not in the archive. `None` if that is not after the
     /// end of the archive.
-    pub fn gap(&self, last: ArchivePosition, wall: i64) -> Option<EncodedLogObject> {
-        let head = ArchiveObjectHead::new(
+    pub fn gap(&self, last: ArchivePosition, wall: i64) -> Option<EncodedArchiveLogObject> {
+        let head = ArchiveObjectHeader::new(
             ArchiveObjectKind::Gap,
             self.cluster,
             self.end,
@@ -231,9 +235,9 @@ impl SegmentChain {
         (last.index > self.end.index).then(|| self.object(last, head.encode(&[])))
     }
 
-    fn object(&self, last: ArchivePosition, bytes: Vec<u8>) -> EncodedLogObject {
-        EncodedLogObject {
-            name: LogObjectName {
+    fn object(&self, last: ArchivePosition, bytes: Vec<u8>) -> EncodedArchiveLogObject {
+        EncodedArchiveLogObject {
+            name: ArchiveLogObjectName {
                 format: ArchiveObjectFormat::of(last),
                 first: self.end.index + 1,
             },
@@ -243,12 +247,12 @@ impl SegmentChain {
 
     /// Continues after the object that follows the end of the archive at the time `wall`, whichever archiver wrote it. If that has
     /// left out the attributes of operations, these keep waiting.
-    pub fn advance(&mut self, head: &ArchiveObjectHead, wall: i64) -> Result<(), ChainMismatchError> {
+    pub fn advance(&mut self, head: &ArchiveObjectHeader, wall: i64) -> Result<(), ArchiveContinuityError> {
         if head.cluster != self.cluster
             || head.kind == ArchiveObjectKind::Snapshot
             || head.before.index != self.end.index
         {
-            return Err(ChainMismatchError::Misplaced);
+            return Err(ArchiveContinuityError::Misplaced);
         }
         self.compare(head.before, self.end)?;
         let mut archived = self
@@ -279,14 +283,18 @@ impl SegmentChain {
         Ok(())
     }
 
-    fn compare(&self, found: ArchivePosition, expected: ArchivePosition) -> Result<(), ChainMismatchError> {
+    fn compare(
+        &self,
+        found: ArchivePosition,
+        expected: ArchivePosition,
+    ) -> Result<(), ArchiveContinuityError> {
         if found == expected {
             return Ok(());
         }
         if (found.index, found.running_hash) == (expected.index, expected.running_hash) {
-            return Err(ChainMismatchError::Attributes { index: found.index });
+            return Err(ArchiveContinuityError::Attributes { index: found.index });
         }
-        Err(ChainMismatchError::DivergedHistory {
+        Err(ArchiveContinuityError::DivergedHistory {
             cluster: self.cluster,
             index: found.index,
         })
@@ -304,16 +312,16 @@ mod tests {
     const LEVEL: FeatureLevel = FeatureLevel::LATEST;
     const INTERVAL: Duration = Duration::from_mins(1);
 
-    fn chain(end: ArchivePosition, waiting: &[ArchivedOperation]) -> SegmentChain {
-        let mut chain = SegmentChain::new(CLUSTER, end, INTERVAL, 0);
+    fn chain(end: ArchivePosition, waiting: &[ArchivedOperation]) -> ArchiveSegmentBuilder {
+        let mut chain = ArchiveSegmentBuilder::new(CLUSTER, end, INTERVAL, 0);
         for operation in waiting {
             chain.push(operation.clone(), Duration::from_secs(1)).unwrap();
         }
         chain
     }
 
-    fn head(object: &EncodedLogObject) -> ArchiveObjectHead {
-        ArchiveObjectHead::decode(&object.bytes).unwrap()
+    fn head(object: &EncodedArchiveLogObject) -> ArchiveObjectHeader {
+        ArchiveObjectHeader::decode(&object.bytes).unwrap()
     }
 
     #[test]
@@ -383,7 +391,7 @@ mod tests {
         changed.attributes.as_mut().unwrap().time.0 += 1;
         for (end, next) in [(&log[0], &changed), (&log[0], &plain[1]), (&plain[0], &log[1])] {
             let taken = chain(end.position, &[]).push(next.clone(), Duration::ZERO);
-            assert_eq!(taken, Err(ChainMismatchError::Attributes { index: 2 }));
+            assert_eq!(taken, Err(ArchiveContinuityError::Attributes { index: 2 }));
         }
     }
 
@@ -399,7 +407,7 @@ mod tests {
         let theirs = head(&chain(start, &other[..2]).segment(LEVEL).unwrap().unwrap());
         assert_eq!(
             archived.advance(&theirs, 0),
-            Err(ChainMismatchError::DivergedHistory {
+            Err(ArchiveContinuityError::DivergedHistory {
                 cluster: CLUSTER,
                 index: 2
             })
@@ -408,8 +416,8 @@ mod tests {
         assert!(archived.push(other[1].clone(), Duration::ZERO).is_err());
         assert!(archived.push(log[3].clone(), Duration::ZERO).is_err(), "a gap");
         for head in [
-            ArchiveObjectHead { cluster: 6, ..ours },
-            ArchiveObjectHead {
+            ArchiveObjectHeader { cluster: 6, ..ours },
+            ArchiveObjectHeader {
                 kind: ArchiveObjectKind::Snapshot,
                 ..ours
             },
@@ -417,7 +425,7 @@ mod tests {
         ] {
             assert_eq!(
                 archived.advance(&head, 0),
-                Err(ChainMismatchError::Misplaced),
+                Err(ArchiveContinuityError::Misplaced),
                 "{head:?}"
             );
         }
@@ -463,7 +471,7 @@ mod tests {
             &operations(ArchivePosition::default(), 1, 0),
         );
         let known = Duration::from_secs(1);
-        let is_outdated = |chain: &SegmentChain, wall| chain.is_outdated(wall, known);
+        let is_outdated = |chain: &ArchiveSegmentBuilder, wall| chain.is_outdated(wall, known);
         assert!(!is_outdated(&chain, 1_000) && is_outdated(&chain, 1_001) && is_outdated(&chain, -1_001));
         chain.confirm_end(1_000);
         assert!(!is_outdated(&chain, 2_000));

@@ -15,14 +15,14 @@ use raftlog_consumers::stored::{self, StoredConsumer};
 use crate::{
     contents::ArchiveContents,
     error::{ArchiveError, unless_temporary},
-    names::{self, ConsumerTableName, ParsedObjectName, TableTimeRecord},
+    names::{self, ConsumerTableChangeWindow, ConsumerTableObjectName, ParsedObjectName},
     snapshot::PART_BYTES,
     store::ArchiveStore,
 };
 
 const VERSION: u8 = 1;
 const PARTS_MAX: usize = GROUPS_MAX * (CHANGES_BYTES_MAX + 2) / PART_BYTES + 1;
-/// The content of each [`TableTimeRecord`].
+/// The content of each [`ConsumerTableChangeWindow`].
 const TIME_RECORD_TEXT: &str = "The name of this object says when the cluster got a table of consumers.\n";
 const DAY_MILLISECONDS: i64 = 24 * 60 * 60 * 1000;
 
@@ -79,7 +79,7 @@ pub(crate) async fn write(
     store: &ArchiveStore,
     cluster: u64,
     mut table: ExportedConsumerTable,
-    sighting: TableTimeRecord,
+    sighting: ConsumerTableChangeWindow,
 ) -> Result<u64, ArchiveError> {
     clear_errors(&mut table.consumers);
     table
@@ -90,7 +90,7 @@ pub(crate) async fn write(
     for changes in changes(&table.consumers) {
         changes.encode(&mut encoded);
     }
-    let name = ConsumerTableName {
+    let name = ConsumerTableObjectName {
         index: table.index,
         revision: table.revision,
         crc: crc32fast::hash(&encoded),
@@ -112,7 +112,7 @@ pub(crate) async fn write(
 pub(crate) async fn read(
     store: &ArchiveStore,
     cluster: u64,
-    name: ConsumerTableName,
+    name: ConsumerTableObjectName,
 ) -> Result<StoredConsumers, ArchiveError> {
     let path = name.path(cluster, 0);
     let mut encoded = Vec::new();
@@ -139,9 +139,9 @@ pub(crate) async fn read(
 pub(crate) async fn first_intact(
     store: &ArchiveStore,
     cluster: u64,
-    names: &mut (dyn Iterator<Item = &ConsumerTableName> + Send),
+    names: &mut (dyn Iterator<Item = &ConsumerTableObjectName> + Send),
     problems: &mut Vec<String>,
-) -> Result<Option<(ConsumerTableName, StoredConsumers)>, ArchiveError> {
+) -> Result<Option<(ConsumerTableObjectName, StoredConsumers)>, ArchiveError> {
     for &name in names {
         match unless_temporary(read(store, cluster, name).await)? {
             Ok(consumers) => return Ok(Some((name, consumers))),
@@ -158,8 +158,8 @@ pub(crate) fn split(
     contents: &ArchiveContents,
     index: u64,
     time: Option<i64>,
-) -> (&[ConsumerTableName], &[ConsumerTableName]) {
-    let is_earlier = |name: &ConsumerTableName| {
+) -> (&[ConsumerTableObjectName], &[ConsumerTableObjectName]) {
+    let is_earlier = |name: &ConsumerTableObjectName| {
         let is_in_time = contents
             .time_records
             .get(name)

@@ -11,29 +11,29 @@ use crate::{
     delivery::ExecutorProgressRecord,
     level,
     names::{
-        self, ConsumerTableName, ErasureRuleName, LogObjectName, ParsedObjectName, SnapshotName,
-        TableTimeRecord,
+        self, ArchiveLogObjectName, ConsumerTableChangeWindow, ConsumerTableObjectName,
+        ErasureRuleObjectName, ParsedObjectName, SnapshotObjectName,
     },
     object::ArchiveObjectFormat,
 };
 
 /// The rules of erasures, as far as the names of objects describe them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ErasureRuleNames {
+pub struct ArchivedErasureRuleListing {
     /// By index. Two archivers may both store a rule, and the earlier copy counts.
-    pub(crate) stored: BTreeMap<u64, ErasureRuleName>,
+    pub(crate) stored: BTreeMap<u64, ErasureRuleObjectName>,
     /// The indexes of the rules whose data no object has any more.
     pub(crate) applied: BTreeSet<u64>,
 }
 
-impl ErasureRuleNames {
-    pub(crate) fn add(&mut self, name: ErasureRuleName) {
+impl ArchivedErasureRuleListing {
+    pub(crate) fn add(&mut self, name: ErasureRuleObjectName) {
         let known = self.stored.entry(name.index).or_insert(name);
         *known = name.min(*known);
     }
 
     /// The rules that are not applied yet.
-    pub(crate) fn pending(&self) -> impl Iterator<Item = ErasureRuleName> {
+    pub(crate) fn pending(&self) -> impl Iterator<Item = ErasureRuleObjectName> {
         self.stored
             .values()
             .copied()
@@ -43,9 +43,9 @@ impl ErasureRuleNames {
 
 /// An object of the log, or the part of it that counts: a segment or a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ListedLogObject {
+pub struct ListedArchiveLogObject {
     /// The object.
-    pub name: LogObjectName,
+    pub name: ArchiveLogObjectName,
     /// Its first operation that counts.
     pub first: u64,
     /// Its operations after this index do not count. It may end earlier.
@@ -54,9 +54,9 @@ pub struct ListedLogObject {
     pub bytes: u64,
 }
 
-impl ListedLogObject {
+impl ListedArchiveLogObject {
     /// An object that counts as a whole.
-    pub fn whole(name: LogObjectName, bytes: u64) -> Self {
+    pub fn whole(name: ArchiveLogObjectName, bytes: u64) -> Self {
         Self {
             name,
             first: name.first,
@@ -77,21 +77,21 @@ pub struct ArchiveContents {
     /// The ID of the cluster.
     pub cluster: u64,
     /// Segments and gaps, in the order of their operations.
-    pub log: Vec<ListedLogObject>,
+    pub log: Vec<ListedArchiveLogObject>,
     /// The objects of the log in the format with attributes, in order, whether they count or not.
-    pub with_attributes: Vec<ListedLogObject>,
+    pub with_attributes: Vec<ListedArchiveLogObject>,
     /// The complete snapshots, in the order of their operations.
-    pub snapshots: Vec<SnapshotName>,
+    pub snapshots: Vec<SnapshotObjectName>,
     /// The complete tables of consumers, the oldest first.
-    pub tables: Vec<ConsumerTableName>,
+    pub tables: Vec<ConsumerTableObjectName>,
     /// When the cluster got these tables, as far as the archiver has recorded it.
-    pub time_records: BTreeMap<ConsumerTableName, TableTimeRecord>,
+    pub time_records: BTreeMap<ConsumerTableObjectName, ConsumerTableChangeWindow>,
     /// The newest record of the executor `http` or `exec`.
     pub progress: Option<ExecutorProgressRecord>,
     /// The records of feature levels.
     pub levels: Vec<level::FeatureLevelRecord>,
     /// The rules of erasures.
-    pub rules: ErasureRuleNames,
+    pub rules: ArchivedErasureRuleListing,
     /// The cluster has run with `--retain-all`.
     pub retains_all: bool,
     /// Length of all objects.
@@ -109,10 +109,12 @@ impl ArchiveContents {
             contents.bytes += bytes;
             match names::parse(cluster, name) {
                 Some(ParsedObjectName::Log(name)) => match name.format {
-                    ArchiveObjectFormat::Plain => contents.log.push(ListedLogObject::whole(name, *bytes)),
+                    ArchiveObjectFormat::Plain => {
+                        contents.log.push(ListedArchiveLogObject::whole(name, *bytes))
+                    }
                     ArchiveObjectFormat::Attributes => contents
                         .with_attributes
-                        .push(ListedLogObject::whole(name, *bytes)),
+                        .push(ListedArchiveLogObject::whole(name, *bytes)),
                 },
                 // Earlier archivers saved snapshots of empty clusters, which cannot be read.
                 Some(ParsedObjectName::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
@@ -144,29 +146,29 @@ impl ArchiveContents {
     }
 
     /// The objects that have any of these operations.
-    pub fn covering(&self, indexes: &RangeInclusive<u64>) -> &[ListedLogObject] {
+    pub fn covering(&self, indexes: &RangeInclusive<u64>) -> &[ListedArchiveLogObject] {
         covering(&self.log, indexes)
     }
 
     /// The object that has this operation, unless the operation is after the end of the archive.
-    pub fn containing(&self, index: u64) -> Option<ListedLogObject> {
+    pub fn containing(&self, index: u64) -> Option<ListedArchiveLogObject> {
         self.covering(&(index..=index)).first().copied()
     }
 
     /// The name of a missing object that begins with this operation, in the format of the next object, or else of the last.
-    pub(crate) fn name_of_missing(&self, first: u64) -> LogObjectName {
+    pub(crate) fn name_of_missing(&self, first: u64) -> ArchiveLogObjectName {
         let next = self.log.iter().find(|listed| listed.first > first);
         let neighbour = next.or(self.log.last());
         let format = neighbour.map_or(ArchiveObjectFormat::Plain, |listed| listed.name.format);
-        LogObjectName { format, first }
+        ArchiveLogObjectName { format, first }
     }
 }
 
 /// The objects of `log` that have any of these operations.
 pub(crate) fn covering<'a>(
-    log: &'a [ListedLogObject],
+    log: &'a [ListedArchiveLogObject],
     indexes: &RangeInclusive<u64>,
-) -> &'a [ListedLogObject] {
+) -> &'a [ListedArchiveLogObject] {
     if indexes.is_empty() {
         return &[];
     }
@@ -178,15 +180,15 @@ pub(crate) fn covering<'a>(
 /// Merges the `plain` objects, which end with the operation `plain_end`, and the `others`, which have attributes and end with `end` if that
 /// is known. Plain objects count before the objects with attributes, in their gaps, and after them.
 pub(crate) fn merge(
-    plain: &[ListedLogObject],
+    plain: &[ListedArchiveLogObject],
     plain_end: u64,
-    others: &[ListedLogObject],
+    others: &[ListedArchiveLogObject],
     end: Option<u64>,
-) -> Vec<ListedLogObject> {
+) -> Vec<ListedArchiveLogObject> {
     let plain_part = |first: u64, through: u64| {
         covering(plain, &(first..=through))
             .iter()
-            .map(move |listed| ListedLogObject {
+            .map(move |listed| ListedArchiveLogObject {
                 first: listed.first.max(first),
                 through,
                 ..*listed
@@ -203,7 +205,7 @@ pub(crate) fn merge(
             && plain_start <= last
         {
             if listed.first < plain_start {
-                log.push(ListedLogObject {
+                log.push(ListedArchiveLogObject {
                     through: plain_start - 1,
                     ..listed
                 });
@@ -228,7 +230,9 @@ mod tests {
 
     #[test]
     fn plain_objects_count_only_where_no_segment_has_attributes() {
-        let object = |format, first, bytes| ListedLogObject::whole(LogObjectName { format, first }, bytes);
+        let object = |format, first, bytes| {
+            ListedArchiveLogObject::whole(ArchiveLogObjectName { format, first }, bytes)
+        };
         let plain = [1, 11, 21].map(|first| object(ArchiveObjectFormat::Plain, first, 500));
         let segment = |first| object(ArchiveObjectFormat::Attributes, first, 500);
         let gap = |first| {
@@ -247,7 +251,7 @@ mod tests {
             (&[gap(25), segment(35)], 40, "p1 p11 p21 p21@25 a25@31 a35"),
             (&[segment(1), gap(15)], 25, "a1 p11@15 p21 p21@26"),
         ] {
-            let show = |listed: &ListedLogObject| {
+            let show = |listed: &ListedArchiveLogObject| {
                 let format = if listed.name.format == ArchiveObjectFormat::Plain {
                     'p'
                 } else {

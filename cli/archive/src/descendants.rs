@@ -18,7 +18,7 @@ use crate::{
 
 /// Archived operations that a restore lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DescendantOperations {
+pub struct ForkedClusterOperations {
     url: String,
     cluster: u64,
     /// The last operation that this cluster shares with the archive of the restored cluster.
@@ -26,7 +26,7 @@ pub struct DescendantOperations {
     last: u64,
 }
 
-impl fmt::Display for DescendantOperations {
+impl fmt::Display for ForkedClusterOperations {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             url,
@@ -60,14 +60,14 @@ struct ArchiveEnd {
 
 /// The clusters in one archive, in their relation to a restore.
 #[derive(Debug)]
-pub struct DescendantClusters<'a> {
+pub struct ArchivedClusterForks<'a> {
     store: &'a ArchiveStore,
     restore: &'a ArchiveRestore<'a>,
     forks: BTreeMap<u64, ClusterForkPoint>,
     ends: BTreeMap<u64, ArchiveEnd>,
 }
 
-impl<'a> DescendantClusters<'a> {
+impl<'a> ArchivedClusterForks<'a> {
     /// Looks in `store`. The restore reads from `origin`, which may have the generations in between.
     pub async fn find(
         store: &'a ArchiveStore,
@@ -126,13 +126,13 @@ impl<'a> DescendantClusters<'a> {
     }
 
     /// The added operations of the descendant that was archived last, among those that have added any.
-    pub fn newest(&self) -> Option<DescendantOperations> {
+    pub fn newest(&self) -> Option<ForkedClusterOperations> {
         let newer = self.ends.iter().filter_map(|(cluster, end)| {
             let after = last_shared(&self.forks, *cluster, self.restore.cluster)?.min(self.restore.last);
             (end.index > after).then_some((*cluster, after, end))
         });
         let (cluster, after, end) = newer.max_by_key(|(.., end)| end.received)?;
-        Some(DescendantOperations {
+        Some(ForkedClusterOperations {
             url: self.store.url().to_owned(),
             cluster,
             after,

@@ -25,12 +25,12 @@ const LOCK: &str = ".lock";
 const FILE_MODE: u32 = 0o666;
 
 #[derive(Debug, Clone)]
-pub(crate) struct DirectoryBackend {
+pub(crate) struct FilesystemObjectStore {
     path: Arc<Path>,
     url: String,
 }
 
-impl DirectoryBackend {
+impl FilesystemObjectStore {
     pub(crate) fn open(path: &Path, if_missing: MissingDirectoryPolicy) -> Result<Self, ArchiveError> {
         let failed = |why: String| {
             ArchiveError::permanent(format!("cannot open the archive {}: {why}", path.display()))
@@ -69,7 +69,7 @@ impl DirectoryBackend {
     }
 }
 
-impl ObjectStoreBackend for DirectoryBackend {
+impl ObjectStoreBackend for FilesystemObjectStore {
     fn url(&self) -> &str {
         &self.url
     }
@@ -278,7 +278,7 @@ pub enum MissingDirectoryPolicy {
 
 /// Opens the archive in a local directory.
 pub fn open_directory(path: &Path, if_missing: MissingDirectoryPolicy) -> Result<ArchiveStore, ArchiveError> {
-    Ok(ArchiveStore::new(Arc::new(DirectoryBackend::open(
+    Ok(ArchiveStore::new(Arc::new(FilesystemObjectStore::open(
         path, if_missing,
     )?)))
 }
@@ -292,12 +292,12 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("new/archive");
         assert!(
-            DirectoryBackend::open(&path, MissingDirectoryPolicy::Fail)
+            FilesystemObjectStore::open(&path, MissingDirectoryPolicy::Fail)
                 .unwrap_err()
                 .to_string()
                 .contains("no such directory")
         );
-        let directory = DirectoryBackend::open(&path, MissingDirectoryPolicy::Create).unwrap();
+        let directory = FilesystemObjectStore::open(&path, MissingDirectoryPolicy::Create).unwrap();
         assert_eq!(
             directory.create("a/b/c", "first".into()).await,
             Ok(CreateObjectOutcome::Created)

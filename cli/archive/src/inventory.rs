@@ -2,7 +2,7 @@
 
 use crate::{
     error::ArchiveError,
-    scan::{ArchiveDefect, ArchiveScan},
+    scan::{ArchiveDefect, ArchiveScanResult},
     snapshot::ParentClusterView,
     store::ArchiveStore,
 };
@@ -17,14 +17,14 @@ pub struct ArchivedClusterView {
     /// Length of all objects.
     pub bytes: u64,
     /// In the order of their operations.
-    pub chains: Vec<ArchivedChainView>,
+    pub chains: Vec<ContiguousArchiveRangeView>,
     /// One line for each object that is missing, or whose head or length is wrong.
     pub problems: Vec<String>,
 }
 
 /// Operations without gaps.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ArchivedChainView {
+pub struct ContiguousArchiveRangeView {
     /// The first archived operation.
     pub first: u64,
     /// The last archived operation.
@@ -41,16 +41,19 @@ pub struct ArchivedChainView {
 
 /// Describes the archive of a cluster. Fails only if the store does.
 pub async fn view(store: &ArchiveStore, cluster: u64) -> Result<ArchivedClusterView, ArchiveError> {
-    let survey = ArchiveScan::of(store, cluster).await?;
+    let survey = ArchiveScanResult::of(store, cluster).await?;
     let snapshots = &survey.contents.snapshots;
-    let chains = survey.chains().into_iter().map(|chain| ArchivedChainView {
-        first: chain.first,
-        last: chain.last,
-        restorable_from: chain.restorable_from(snapshots),
-        snapshots: chain.snapshots(snapshots).map(|name| name.index).collect(),
-        received_from: chain.times.earliest,
-        received_to: chain.times.latest,
-    });
+    let chains = survey
+        .chains()
+        .into_iter()
+        .map(|chain| ContiguousArchiveRangeView {
+            first: chain.first,
+            last: chain.last,
+            restorable_from: chain.restorable_from(snapshots),
+            snapshots: chain.snapshots(snapshots).map(|name| name.index).collect(),
+            received_from: chain.times.earliest,
+            received_to: chain.times.latest,
+        });
     let newest = survey.snapshots.values().next_back();
     Ok(ArchivedClusterView {
         cluster: format!("{cluster:016x}"),

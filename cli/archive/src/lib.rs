@@ -9,7 +9,7 @@
 //! | `CLUSTER/log/FIRST` | a segment: consecutive operations from `FIRST` on; or a gap |
 //! | `CLUSTER/level3/log/FIRST` | the same, from the first operation of feature level 3 on, with the attributes of operations; compressed from level 5 on |
 //! | `CLUSTER/consumers/LAST-REVISION-CRC-PART` | the table of [`consumers`] when operation `LAST` was committed, in parts of 8 MiB |
-//! | `CLUSTER/consumer-times/LAST-REVISION-CRC-...` | by its name, when the cluster got that table: see [`names::TableTimeRecord`] |
+//! | `CLUSTER/consumer-times/LAST-REVISION-CRC-...` | by its name, when the cluster got that table: see [`names::ConsumerTableChangeWindow`] |
 //! | `CLUSTER/erasures/INDEX-TIME-CRC` | the data of the `$erase` operation `INDEX`: see [`erasures`] |
 //! | `CLUSTER/erasures/INDEX-applied` | shows that no object has the data of that erasure any more |
 //! | `CLUSTER/executor/EXECUTED-PARKED-KIND` | by its name, the progress of the executor `http` or `exec`: see [`delivery`] |
@@ -34,7 +34,7 @@
 //! lists the missing operations. After it, a new chain of operations begins, which can be restored from a snapshot on. That snapshot is
 //! written before the gap. Any other snapshot is written after the operations up to it, and only if it has their running hash.
 //!
-//! [`chain::SegmentChain`] decides, without any I/O, which object comes next. The archiver has no state besides the archive:
+//! [`chain::ArchiveSegmentBuilder`] decides, without any I/O, which object comes next. The archiver has no state besides the archive:
 //!
 //! | event | consequence |
 //! | --- | --- |
@@ -93,7 +93,7 @@ mod tests;
 pub mod verify;
 
 pub use archiver::{ArchiverConfig, ArchiverEvent, ClusterArchiver};
-pub use client_source::{ClusterSource, ReplicatorFinder, SourceReplicators};
+pub use client_source::{ArchiveSourceReplicators, ClusterArchiveSource, ReplicatorFinder};
 pub use cloud::{BucketOptions, open_bucket};
 pub use directory::{MissingDirectoryPolicy, open_directory};
 pub use error::ArchiveError;

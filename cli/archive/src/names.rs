@@ -28,30 +28,30 @@ const MANIFEST: &str = "manifest";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParsedObjectName {
     /// A segment or a gap.
-    Log(LogObjectName),
+    Log(ArchiveLogObjectName),
     /// The manifest of a snapshot.
-    Manifest(SnapshotName),
+    Manifest(SnapshotObjectName),
     /// The data of a snapshot.
-    Data(SnapshotName),
+    Data(SnapshotObjectName),
     /// See [`retain_all`].
     RetainAll,
     /// The part with this number of a table of consumers.
-    Table(ConsumerTableName, usize),
-    /// See [`TableTimeRecord`].
-    TimeRecord(ConsumerTableName, TableTimeRecord),
+    Table(ConsumerTableObjectName, usize),
+    /// See [`ConsumerTableChangeWindow`].
+    TimeRecord(ConsumerTableObjectName, ConsumerTableChangeWindow),
     /// See [`progress`].
     Progress(ExecutorProgressRecord),
     /// See [`level()`].
     Level(FeatureLevelRecord),
-    /// See [`ErasureRuleName`].
-    Rule(ErasureRuleName),
+    /// See [`ErasureRuleObjectName`].
+    Rule(ErasureRuleObjectName),
     /// See [`applied`].
     Applied(u64),
 }
 
 /// The name of the rule of an [erasure](crate::erasures).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ErasureRuleName {
+pub struct ErasureRuleObjectName {
     /// The index of the `$erase` operation.
     pub index: u64,
     /// When the rule was stored, in milliseconds since 1970.
@@ -60,7 +60,7 @@ pub struct ErasureRuleName {
     pub crc: u32,
 }
 
-impl ErasureRuleName {
+impl ErasureRuleObjectName {
     /// The whole name.
     pub fn path(self, cluster: u64) -> String {
         let Self { index, time, crc } = self;
@@ -79,7 +79,7 @@ impl ErasureRuleName {
 
 /// The name of a table of consumers. Later tables have higher names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ConsumerTableName {
+pub struct ConsumerTableObjectName {
     /// The last operation that was committed with it.
     pub index: u64,
     /// Its revision in the cluster.
@@ -88,7 +88,7 @@ pub struct ConsumerTableName {
     pub crc: u32,
 }
 
-impl ConsumerTableName {
+impl ConsumerTableObjectName {
     /// The whole name of a part.
     pub fn path(self, cluster: u64, part: usize) -> String {
         format!("{cluster:016x}/{CONSUMERS}/{}-{part:02}", self.fields())
@@ -111,16 +111,16 @@ impl ConsumerTableName {
 /// The two moments between which a cluster got a table. Consumers change without operations, so the index of a table does not tell that. A
 /// time record is only a name, which version 0.3.0 neither writes nor reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TableTimeRecord {
+pub struct ConsumerTableChangeWindow {
     /// When the archiver received the table, in milliseconds since 1970.
     pub time: i64,
     /// The last moment at which it saw an earlier table.
-    pub previous: ObservedTableRevision,
+    pub previous: ObservedConsumerTableRevision,
 }
 
 /// A moment at which a cluster still had a revision of its table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ObservedTableRevision {
+pub struct ObservedConsumerTableRevision {
     /// That revision.
     pub revision: u64,
     /// The last committed operation.
@@ -129,10 +129,10 @@ pub struct ObservedTableRevision {
     pub time: i64,
 }
 
-impl TableTimeRecord {
+impl ConsumerTableChangeWindow {
     /// The whole name.
-    pub fn path(self, cluster: u64, table: ConsumerTableName) -> String {
-        let ObservedTableRevision {
+    pub fn path(self, cluster: u64, table: ConsumerTableObjectName) -> String {
+        let ObservedConsumerTableRevision {
             revision,
             index,
             time,
@@ -147,7 +147,7 @@ impl TableTimeRecord {
     fn parse<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Option<Self> {
         Some(Self {
             time: fields.next()?.parse().ok()?,
-            previous: ObservedTableRevision {
+            previous: ObservedConsumerTableRevision {
                 revision: fields.next()?.parse().ok()?,
                 index: fields.next()?.parse().ok()?,
                 time: fields.next()?.parse().ok()?,
@@ -158,14 +158,14 @@ impl TableTimeRecord {
 
 /// The name of a segment or gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LogObjectName {
+pub struct ArchiveLogObjectName {
     /// Each format has a prefix of its own.
     pub format: ArchiveObjectFormat,
     /// Its first operation.
     pub first: u64,
 }
 
-impl LogObjectName {
+impl ArchiveLogObjectName {
     /// The whole name.
     pub fn path(self, cluster: u64) -> String {
         match self.format {
@@ -179,7 +179,7 @@ impl LogObjectName {
 
 /// The name of a snapshot. Snapshots of different members at the same operation may have different data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SnapshotName {
+pub struct SnapshotObjectName {
     /// The last operation in the snapshot.
     pub index: u64,
     /// CRC-32 of its data.
@@ -231,12 +231,12 @@ pub fn log(cluster: u64, first: u64) -> String {
 }
 
 /// The manifest of a snapshot.
-pub fn manifest(cluster: u64, SnapshotName { index, crc }: SnapshotName) -> String {
+pub fn manifest(cluster: u64, SnapshotObjectName { index, crc }: SnapshotObjectName) -> String {
     format!("{cluster:016x}/{SNAPSHOTS}/{index:020}-{crc:08x}/{MANIFEST}")
 }
 
 /// A part of a snapshot's data, which begins at this offset.
-pub fn data(cluster: u64, SnapshotName { index, crc }: SnapshotName, offset: u64) -> String {
+pub fn data(cluster: u64, SnapshotObjectName { index, crc }: SnapshotObjectName, offset: u64) -> String {
     format!("{cluster:016x}/{SNAPSHOTS}/{index:020}-{crc:08x}/{offset:020}")
 }
 
@@ -244,7 +244,7 @@ pub fn data(cluster: u64, SnapshotName { index, crc }: SnapshotName, offset: u64
 pub fn parse(cluster: u64, name: &str) -> Option<ParsedObjectName> {
     let mut parts = name.split('/').skip(1);
     let log = |format, first: &str| {
-        Some(ParsedObjectName::Log(LogObjectName {
+        Some(ParsedObjectName::Log(ArchiveLogObjectName {
             format,
             first: first.parse().ok()?,
         }))
@@ -256,20 +256,20 @@ pub fn parse(cluster: u64, name: &str) -> Option<ParsedObjectName> {
         (CONSUMERS, Some(table), None) => {
             let mut fields = table.split('-');
             ParsedObjectName::Table(
-                ConsumerTableName::parse(&mut fields)?,
+                ConsumerTableObjectName::parse(&mut fields)?,
                 fields.next()?.parse().ok()?,
             )
         }
         (TIME_RECORDS, Some(sighting), None) => {
             let mut fields = sighting.split('-');
             ParsedObjectName::TimeRecord(
-                ConsumerTableName::parse(&mut fields)?,
-                TableTimeRecord::parse(&mut fields)?,
+                ConsumerTableObjectName::parse(&mut fields)?,
+                ConsumerTableChangeWindow::parse(&mut fields)?,
             )
         }
         (ERASURES, Some(rule), None) => match rule.strip_suffix(APPLIED) {
             Some(index) => ParsedObjectName::Applied(index.parse().ok()?),
-            None => ParsedObjectName::Rule(ErasureRuleName::parse(rule)?),
+            None => ParsedObjectName::Rule(ErasureRuleObjectName::parse(rule)?),
         },
         (EXECUTOR, Some(record), None) => {
             let mut fields = record.split('-');
@@ -290,7 +290,7 @@ pub fn parse(cluster: u64, name: &str) -> Option<ParsedObjectName> {
         }
         (SNAPSHOTS, Some(snapshot), Some(part)) => {
             let (index, crc) = snapshot.split_once('-')?;
-            let name = SnapshotName {
+            let name = SnapshotObjectName {
                 index: index.parse().ok()?,
                 crc: u32::from_str_radix(crc, 16).ok()?,
             };
@@ -330,9 +330,9 @@ mod tests {
 
     #[test]
     fn names_are_read_as_they_were_written() {
-        let snapshot = SnapshotName { index: 7, crc: 0xab };
+        let snapshot = SnapshotObjectName { index: 7, crc: 0xab };
         let [plain, other] = [ArchiveObjectFormat::Plain, ArchiveObjectFormat::Attributes]
-            .map(|format| LogObjectName { format, first: 12 });
+            .map(|format| ArchiveLogObjectName { format, first: 12 });
         for (name, named) in [
             (log(5, 12), Some(ParsedObjectName::Log(plain))),
             (other.path(5), Some(ParsedObjectName::Log(other))),

@@ -202,7 +202,7 @@ impl ReceivedTimeRange {
 
 /// The head of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ArchiveObjectHead {
+pub struct ArchiveObjectHeader {
     /// The format of the object.
     pub format: ArchiveObjectFormat,
     /// The encoding of its body.
@@ -223,7 +223,7 @@ pub struct ArchiveObjectHead {
     pub(crate) body_crc: u32,
 }
 
-impl ArchiveObjectHead {
+impl ArchiveObjectHeader {
     /// The head of an object with this body.
     pub fn new(
         kind: ArchiveObjectKind,
@@ -265,7 +265,7 @@ impl ArchiveObjectHead {
         }
     }
 
-    /// The head, followed by `body`: with that of [`ArchiveObjectHead::new`], the whole object.
+    /// The head, followed by `body`: with that of [`ArchiveObjectHeader::new`], the whole object.
     pub fn encode(&self, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEAD_BYTES_MAX + body.len());
         out.put_slice(MAGIC);
@@ -447,7 +447,7 @@ mod tests {
     use super::*;
 
     /// In both formats.
-    fn heads(body: &[u8]) -> [ArchiveObjectHead; 2] {
+    fn heads(body: &[u8]) -> [ArchiveObjectHeader; 2] {
         let times = ReceivedTimeRange {
             earliest: -5,
             latest: 7,
@@ -458,9 +458,9 @@ mod tests {
                 running_hash,
                 attributes_hash: factor * (running_hash + 20),
             };
-            ArchiveObjectHead {
+            ArchiveObjectHeader {
                 log_times: (UnixMicros(factor * 40), UnixMicros(factor * 41)),
-                ..ArchiveObjectHead::new(
+                ..ArchiveObjectHeader::new(
                     ArchiveObjectKind::Segment,
                     9,
                     position(3, 11),
@@ -478,10 +478,10 @@ mod tests {
             let object = Bytes::from(head.encode(b"body"));
             assert_eq!(object.len(), head_bytes + 4);
             assert_eq!(
-                ArchiveObjectHead::split(&object),
+                ArchiveObjectHeader::split(&object),
                 Ok((head, Bytes::from_static(b"body")))
             );
-            assert_eq!(ArchiveObjectHead::decode(&object[..head_bytes]), Ok(head));
+            assert_eq!(ArchiveObjectHeader::decode(&object[..head_bytes]), Ok(head));
         }
     }
 
@@ -492,14 +492,14 @@ mod tests {
             for at in 0..object.len() {
                 let mut corrupt = object.clone();
                 corrupt[at] ^= 1;
-                assert!(ArchiveObjectHead::split(&corrupt.into()).is_err(), "byte {at}");
+                assert!(ArchiveObjectHeader::split(&corrupt.into()).is_err(), "byte {at}");
                 assert!(
-                    ArchiveObjectHead::split(&object[..at].to_vec().into()).is_err(),
+                    ArchiveObjectHeader::split(&object[..at].to_vec().into()).is_err(),
                     "cut at {at}"
                 );
             }
             let longer = [&object[..], b"x"].concat();
-            assert!(ArchiveObjectHead::split(&longer.into()).is_err());
+            assert!(ArchiveObjectHeader::split(&longer.into()).is_err());
         }
     }
 
@@ -508,13 +508,13 @@ mod tests {
         let mut object = heads(b"")[0].encode(b"");
         object[MAGIC.len()] = 6;
         assert!(matches!(
-            ArchiveObjectHead::decode(&object),
+            ArchiveObjectHeader::decode(&object),
             Err(ObjectDecodeError::Corrupt(_))
         ));
         let (fields, crc) = object.split_at_mut(HEAD_BYTES - 4);
         crc.copy_from_slice(&crc32fast::hash(fields).to_le_bytes());
         assert_eq!(
-            ArchiveObjectHead::decode(&object),
+            ArchiveObjectHeader::decode(&object),
             Err(ObjectDecodeError::Version(6))
         );
     }

@@ -5,10 +5,10 @@ use std::ops::RangeInclusive;
 use futures::{Stream, StreamExt as _, stream};
 
 use crate::{
-    contents::{ArchiveContents, ListedLogObject},
+    contents::{ArchiveContents, ListedArchiveLogObject},
     erasures::ArchiveErasureRules,
     error::ArchiveError,
-    object::{ArchiveObjectHead, ArchiveObjectKind, ArchivePosition},
+    object::{ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition},
     read_ahead,
     segment::{ArchiveSegment, ArchivedOperation, has_position},
     store::ArchiveStore,
@@ -22,7 +22,7 @@ pub(crate) const REMEDY: &str =
 pub(crate) fn segments(
     store: &ArchiveStore,
     cluster: u64,
-    log: &[ListedLogObject],
+    log: &[ListedArchiveLogObject],
 ) -> impl Stream<Item = Result<ArchiveSegment, ArchiveError>> + Unpin {
     let reads = log.iter().map(move |&listed| {
         let store = store.clone();
@@ -51,7 +51,7 @@ pub async fn read<E: From<ArchiveError>>(
     contents: &ArchiveContents,
     wanted: RangeInclusive<u64>,
     last: Option<ArchivePosition>,
-    take: &mut impl FnMut(&ArchiveObjectHead, Vec<ArchivedOperation>) -> Result<(), E>,
+    take: &mut impl FnMut(&ArchiveObjectHeader, Vec<ArchivedOperation>) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut take = |segment: ArchiveSegment| take(&segment.head, segment.operations);
     let rules = ArchiveErasureRules::read(store, contents).await?;
@@ -75,7 +75,7 @@ pub(crate) async fn read_segments<E: From<ArchiveError>>(
         let read = segments.next().await;
         let read = read.map(|(read, listed)| read.map(|segment| (segment, listed.name)));
         let read = read.transpose().map_err(|error| error.with_advice(REMEDY))?;
-        let has_next = |head: &ArchiveObjectHead| (head.first()..=head.after.index).contains(&next);
+        let has_next = |head: &ArchiveObjectHeader| (head.first()..=head.after.index).contains(&next);
         let Some((mut segment, name)) = read.filter(|(segment, _)| has_next(&segment.head)) else {
             let name = contents.name_of_missing(next);
             return Err(store.missing(cluster, name).with_advice(REMEDY).into());
@@ -99,7 +99,7 @@ pub(crate) async fn read_segments<E: From<ArchiveError>>(
     Ok(())
 }
 
-fn in_gap(store: &ArchiveStore, gap: &ArchiveObjectHead) -> ArchiveError {
+fn in_gap(store: &ArchiveStore, gap: &ArchiveObjectHeader) -> ArchiveError {
     ArchiveError::permanent(format!(
         "{} has a gap from operation {} to {}, because the replicators did not hold them: read on with --first {}",
         store.url(),

@@ -14,7 +14,7 @@ use crate::{
     consumers,
     contents::ArchiveContents,
     error::ArchiveError,
-    names::{self, LogObjectName, ParsedObjectName, SnapshotName},
+    names::{self, ArchiveLogObjectName, ParsedObjectName, SnapshotObjectName},
     object::ArchiveObjectFormat,
     segment::has_position,
     snapshot::{self, ArchivedSnapshotManifest},
@@ -57,7 +57,7 @@ async fn base(
     contents: &ArchiveContents,
     time: i64,
     needed: u64,
-) -> Result<Option<(SnapshotName, ArchivedSnapshotManifest)>, ArchiveError> {
+) -> Result<Option<(SnapshotObjectName, ArchivedSnapshotManifest)>, ArchiveError> {
     let cluster = contents.cluster;
     let mut old = Vec::new();
     let mut unavailable = None;
@@ -106,7 +106,7 @@ fn intact<T>(
 /// The names before `base`, in the order in which they are deleted: the plain log, so that it never stands in for operations with
 /// attributes, then the rest of the log, manifests, and the data of snapshots. The plain log has only the data of operations: see
 /// [`ArchiveObjectFormat::Plain`].
-fn deletable(names: &[(String, u64)], contents: &ArchiveContents, base: SnapshotName) -> Vec<String> {
+fn deletable(names: &[(String, u64)], contents: &ArchiveContents, base: SnapshotObjectName) -> Vec<String> {
     let first = contents.containing(base.index).map_or(0, |listed| listed.first);
     let complete: BTreeSet<_> = contents.snapshots.iter().copied().collect();
     let later = contents.covering(&(first..=u64::MAX));
@@ -118,7 +118,7 @@ fn deletable(names: &[(String, u64)], contents: &ArchiveContents, base: Snapshot
     let first_other = others
         .rfind(|listed| listed.first <= first)
         .map_or(0, |listed| listed.first);
-    let is_unneeded = |name: LogObjectName| match name.format {
+    let is_unneeded = |name: ArchiveLogObjectName| match name.format {
         _ if contents.retains_all => false,
         ArchiveObjectFormat::Plain => name.first <= base.index && !needed.contains(&name),
         ArchiveObjectFormat::Attributes => name.first < first_other,
@@ -155,7 +155,7 @@ fn deletable(names: &[(String, u64)], contents: &ArchiveContents, base: Snapshot
 }
 
 /// For a cluster that retains all operations, the first snapshot after each run of missing operations.
-pub(crate) fn snapshots_after_gaps(contents: &ArchiveContents) -> BTreeSet<SnapshotName> {
+pub(crate) fn snapshots_after_gaps(contents: &ArchiveContents) -> BTreeSet<SnapshotObjectName> {
     if !contents.retains_all {
         return BTreeSet::new();
     }
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn only_objects_before_the_base_are_deleted_and_the_oldest_first() {
-        let snapshot = |index| SnapshotName { index, crc: 1 };
+        let snapshot = |index| SnapshotObjectName { index, crc: 1 };
         let named = |name| (name, 500);
         let log = [21, 1, 11, 31].map(|first| named(names::log(CLUSTER, first)));
         let manifests = [5, 25, 28, 35].map(|index| named(names::manifest(CLUSTER, snapshot(index))));

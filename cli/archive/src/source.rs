@@ -12,22 +12,22 @@ use crate::{
 
 /// A cluster to archive.
 pub trait ArchiveSource: Sync {
-    /// See [`SourceOperationStream`].
-    type Operations: SourceOperationStream;
+    /// See [`ArchiveSourceLogStream`].
+    type Operations: ArchiveSourceLogStream;
     /// See [`SnapshotDataStream`].
     type Data: SnapshotDataStream;
 
     /// Begins a session: finds the cluster.
-    fn cluster(&self) -> impl Future<Output = Result<SourceClusterInfo, ArchiveError>> + Send;
+    fn cluster(&self) -> impl Future<Output = Result<ArchiveSourceClusterInfo, ArchiveError>> + Send;
 
     /// Whether a replicator of this cluster says that it runs with `--retain-all`. `None` if none responds.
     fn retains_all(&self, cluster: u64) -> impl Future<Output = Option<bool>> + Send;
 
-    /// Asks each replicator which operations it has dropped, after [`SourceReadEvent::NoLongerHeld`] instead of the operation `next`.
-    fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = DroppedOperations> + Send;
+    /// Asks each replicator which operations it has dropped, after [`ArchiveSourceReadEvent::NoLongerHeld`] instead of the operation `next`.
+    fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = CompactedLogPrefix> + Send;
 
     /// Reads the committed operations of this cluster from this index on.
-    fn operations(&self, cluster: u64, from: u64, until: SourceReadLimit) -> Self::Operations;
+    fn operations(&self, cluster: u64, from: u64, until: ArchiveSourceReadLimit) -> Self::Operations;
 
     /// The committed table of this cluster's consumers; `None` below their feature level. The consumers may be left out unless the
     /// revision is above `known`.
@@ -44,14 +44,15 @@ pub trait ArchiveSource: Sync {
     fn level(&self, cluster: u64) -> impl Future<Output = Option<ReachedFeatureLevel>> + Send;
 
     /// Has a node take a snapshot.
-    fn snapshot(&self)
-    -> impl Future<Output = Result<(SourceSnapshotInfo, Self::Data), ArchiveError>> + Send;
+    fn snapshot(
+        &self,
+    ) -> impl Future<Output = Result<(ArchiveSourceSnapshotInfo, Self::Data), ArchiveError>> + Send;
 }
 
 /// The point at which a read of operations ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SourceReadLimit {
-    /// It ends with [`SourceReadEvent::End`] after the operations that are committed when it begins.
+pub enum ArchiveSourceReadLimit {
+    /// It ends with [`ArchiveSourceReadEvent::End`] after the operations that are committed when it begins.
     Current,
     /// It waits for new operations until its caller stops reading.
     Stopped,
@@ -59,7 +60,7 @@ pub enum SourceReadLimit {
 
 /// A cluster as one of its replicators knows it, which may lag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SourceClusterInfo {
+pub struct ArchiveSourceClusterInfo {
     /// Its ID.
     pub cluster: u64,
     /// The last committed operation.
@@ -69,14 +70,14 @@ pub struct SourceClusterInfo {
 }
 
 /// Committed operations in order.
-pub trait SourceOperationStream: Send {
+pub trait ArchiveSourceLogStream: Send {
     /// Waits for more operations. Nothing is lost if the returned future is dropped.
-    fn next(&mut self) -> impl Future<Output = Result<SourceReadEvent, ArchiveError>> + Send;
+    fn next(&mut self) -> impl Future<Output = Result<ArchiveSourceReadEvent, ArchiveError>> + Send;
 }
 
 /// The next part of a log.
 #[derive(Debug, Clone, PartialEq)]
-pub enum SourceReadEvent {
+pub enum ArchiveSourceReadEvent {
     /// Operations without gaps.
     Operations(Vec<LoggedOperation>),
     /// All operations that were committed at the start were read.
@@ -89,7 +90,7 @@ pub enum SourceReadEvent {
 
 /// The operations that all replicators have dropped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DroppedOperations {
+pub struct CompactedLogPrefix {
     /// The last of them. Replicators of earlier versions do not name it.
     pub last: Option<ArchivePosition>,
     /// Why a replicator may still hold the next operation.
@@ -104,7 +105,7 @@ pub trait SnapshotDataStream: Send {
 
 /// A snapshot that a node has taken.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SourceSnapshotInfo {
+pub struct ArchiveSourceSnapshotInfo {
     /// The last operation in it.
     pub position: ArchivePosition,
     /// Its description.

@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use crate::{
     backend::{CreateObjectOutcome, ObjectStoreBackend, ReplaceObjectOutcome},
-    contents::{ArchiveContents, ErasureRuleNames, ListedLogObject, merge},
+    contents::{ArchiveContents, ArchivedErasureRuleListing, ListedArchiveLogObject, merge},
     error::{ArchiveError, unless_temporary},
-    names::{self, LogObjectName, ParsedObjectName},
+    names::{self, ArchiveLogObjectName, ParsedObjectName},
     object::{
-        ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, HEAD_BYTES_MAX,
+        ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition, HEAD_BYTES_MAX,
         OBJECT_BYTES_MAX, ObjectDecodeError,
     },
     segment::{self, ArchiveSegment, ArchivedOperation, position_at},
@@ -68,7 +68,7 @@ impl ArchiveStore {
     }
 
     /// Lists only the rules of a cluster.
-    pub(crate) async fn rule_names(&self, cluster: u64) -> Result<ErasureRuleNames, ArchiveError> {
+    pub(crate) async fn rule_names(&self, cluster: u64) -> Result<ArchivedErasureRuleListing, ArchiveError> {
         let names = self.backend.list(&names::erasures(cluster), None).await?;
         Ok(ArchiveContents::unmerged(cluster, &names).rules)
     }
@@ -118,12 +118,12 @@ impl ArchiveStore {
     pub async fn read_log(
         &self,
         cluster: u64,
-        name: LogObjectName,
-    ) -> Result<(ArchiveObjectHead, Bytes), ArchiveError> {
+        name: ArchiveLogObjectName,
+    ) -> Result<(ArchiveObjectHeader, Bytes), ArchiveError> {
         let path = name.path(cluster);
         let object = self.read_existing(&path).await?;
         let (head, body) =
-            ArchiveObjectHead::split(&object).map_err(|error| self.undecodable(&path, &error))?;
+            ArchiveObjectHeader::split(&object).map_err(|error| self.undecodable(&path, &error))?;
         self.check_head(&head, cluster, name)?;
         Ok((head, body))
     }
@@ -132,8 +132,8 @@ impl ArchiveStore {
     pub async fn read_segment(
         &self,
         cluster: u64,
-        listed: ListedLogObject,
-    ) -> Result<(ArchiveObjectHead, Vec<ArchivedOperation>), ArchiveError> {
+        listed: ListedArchiveLogObject,
+    ) -> Result<(ArchiveObjectHeader, Vec<ArchivedOperation>), ArchiveError> {
         let segment = self.read_with_blocks(cluster, listed).await?;
         Ok((segment.head, segment.operations))
     }
@@ -142,7 +142,7 @@ impl ArchiveStore {
     pub(crate) async fn read_with_blocks(
         &self,
         cluster: u64,
-        listed: ListedLogObject,
+        listed: ListedArchiveLogObject,
     ) -> Result<ArchiveSegment, ArchiveError> {
         let (whole, body) = self.read_log(cluster, listed.name).await?;
         let undecodable = |error| self.undecodable(&listed.name.path(cluster), &error);
@@ -161,7 +161,7 @@ impl ArchiveStore {
             });
         }
         if first > last {
-            return Err(self.missing(cluster, LogObjectName { first, ..listed.name }));
+            return Err(self.missing(cluster, ArchiveLogObjectName { first, ..listed.name }));
         }
         let position = |index| position_at(&whole, &operations, index).unwrap_or(ArchivePosition::at(index));
         let before = position(first - 1);
@@ -169,7 +169,7 @@ impl ArchiveStore {
         operations.retain(|operation| (first..=last).contains(&operation.position.index));
         let times = segment::times(&operations).unwrap_or(whole.times);
         Ok(ArchiveSegment {
-            head: ArchiveObjectHead {
+            head: ArchiveObjectHeader {
                 before,
                 after,
                 times,
@@ -184,12 +184,12 @@ impl ArchiveStore {
     pub async fn read_head(
         &self,
         cluster: u64,
-        listed: ListedLogObject,
-    ) -> Result<ArchiveObjectHead, ArchiveError> {
+        listed: ListedArchiveLogObject,
+    ) -> Result<ArchiveObjectHeader, ArchiveError> {
         let path = listed.name.path(cluster);
         let head = self.backend.read(&path, HEAD_BYTES_MAX as u64).await?;
         let head = head.ok_or_else(|| self.corrupt(&path, "it is missing"))?;
-        let head = ArchiveObjectHead::decode(&head).map_err(|error| self.undecodable(&path, &error))?;
+        let head = ArchiveObjectHeader::decode(&head).map_err(|error| self.undecodable(&path, &error))?;
         self.check_head(&head, cluster, listed.name)?;
         if head.first() == listed.first && head.after.index <= listed.through {
             return Ok(head);
@@ -199,9 +199,9 @@ impl ArchiveStore {
 
     fn check_head(
         &self,
-        head: &ArchiveObjectHead,
+        head: &ArchiveObjectHeader,
         cluster: u64,
-        name: LogObjectName,
+        name: ArchiveLogObjectName,
     ) -> Result<(), ArchiveError> {
         let found = (head.cluster, head.first(), head.format);
         if head.kind == ArchiveObjectKind::Snapshot || found != (cluster, name.first, name.format) {
@@ -247,7 +247,7 @@ impl ArchiveStore {
             return self.names(cluster).await;
         };
         let after = |format| {
-            LogObjectName {
+            ArchiveLogObjectName {
                 format,
                 first: before,
             }
@@ -336,7 +336,7 @@ impl ArchiveStore {
     pub(crate) async fn end_of(
         &self,
         cluster: u64,
-        last: ListedLogObject,
+        last: ListedArchiveLogObject,
     ) -> Result<ArchivePosition, ArchiveError> {
         let head = self.read_head(cluster, last).await;
         head.map(|head| head.after)
@@ -344,7 +344,7 @@ impl ArchiveStore {
     }
 
     /// The error of an operation that no object has, and that would be the first of this object.
-    pub(crate) fn missing(&self, cluster: u64, name: LogObjectName) -> ArchiveError {
+    pub(crate) fn missing(&self, cluster: u64, name: ArchiveLogObjectName) -> ArchiveError {
         ArchiveError::permanent(format!(
             "{} is missing in {}, and no other object has operation {}",
             name.path(cluster),
@@ -357,14 +357,14 @@ impl ArchiveStore {
     pub(crate) fn discontinuous(
         &self,
         last: ArchivePosition,
-        head: &ArchiveObjectHead,
-        name: LogObjectName,
+        head: &ArchiveObjectHeader,
+        name: ArchiveLogObjectName,
     ) -> ArchiveError {
         let before = head.before;
         if before.index > last.index {
             return self.missing(
                 head.cluster,
-                LogObjectName {
+                ArchiveLogObjectName {
                     first: last.index + 1,
                     ..name
                 },

@@ -8,10 +8,10 @@ use crate::{
     contents::ArchiveContents,
     erasures,
     error::{ArchiveError, unless_temporary},
-    names::{self, LogObjectName, SnapshotName},
-    object::{ArchiveObjectHead, ArchivePosition},
+    names::{self, ArchiveLogObjectName, SnapshotObjectName},
+    object::{ArchiveObjectHeader, ArchivePosition},
     operations::segments,
-    scan::ArchiveScan,
+    scan::ArchiveScanResult,
     segment::{ArchivedOperation, position_at},
     snapshot,
     store::ArchiveStore,
@@ -95,14 +95,14 @@ async fn verify_contents(
         }
         seen(listed.bytes);
     }
-    walk.finish(&ArchiveScan::of(store, cluster).await?);
+    walk.finish(&ArchiveScanResult::of(store, cluster).await?);
     Ok(walk.verified)
 }
 
 async fn check_snapshot(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
     seen: &mut dyn FnMut(u64),
 ) -> Result<ArchivePosition, ArchiveError> {
     let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
@@ -115,7 +115,7 @@ struct ArchiveVerifier<'a> {
     store: &'a ArchiveStore,
     cluster: u64,
     /// The snapshots after the last object, which have yet to be compared.
-    snapshots: Vec<(SnapshotName, ArchivePosition)>,
+    snapshots: Vec<(SnapshotObjectName, ArchivePosition)>,
     /// The end of the last object, unless it is corrupt.
     last: Option<ArchivePosition>,
     verified: ArchiveVerifyReport,
@@ -151,7 +151,7 @@ impl<'a> ArchiveVerifier<'a> {
     }
 
     /// Checks the archive as a whole.
-    fn finish(&mut self, survey: &ArchiveScan) {
+    fn finish(&mut self, survey: &ArchiveScanResult) {
         let chains = survey.chains();
         let snapshots = &survey.contents.snapshots;
         self.verified.snapshots += self.snapshots.len() as u64;
@@ -182,11 +182,11 @@ impl<'a> ArchiveVerifier<'a> {
 
     fn check_object(
         &mut self,
-        name: LogObjectName,
-        head: &ArchiveObjectHead,
+        name: ArchiveLogObjectName,
+        head: &ArchiveObjectHeader,
         operations: &[ArchivedOperation],
     ) {
-        let ArchiveObjectHead { before, after, .. } = *head;
+        let ArchiveObjectHeader { before, after, .. } = *head;
         if let Some(last) = self.last
             && !last.agrees_with(before)
         {
@@ -199,7 +199,7 @@ impl<'a> ArchiveVerifier<'a> {
 
     /// Compares the snapshots up to the end of an object with the positions of operations. A snapshot between them belongs to no chain: another archiver
     /// took it while a gap was written.
-    fn compare_snapshots(&mut self, head: &ArchiveObjectHead, operations: &[ArchivedOperation]) {
+    fn compare_snapshots(&mut self, head: &ArchiveObjectHeader, operations: &[ArchivedOperation]) {
         let count = self
             .snapshots
             .partition_point(|(name, _)| name.index <= head.after.index);

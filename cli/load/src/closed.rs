@@ -9,9 +9,9 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::{
-    connection::LoadConnection,
-    recorder::{LoadOutcome, LoadRecorder, join},
-    span::LoadTimeSpan,
+    connection::LoadTestConnection,
+    recorder::{LoadOutcome, LoadTestRecorder, join},
+    span::LoadTestTimeSpan,
 };
 
 /// Pause of a client after a failure, so that immediate failures do not cause a busy loop.
@@ -22,17 +22,17 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// # Panics
 /// If there are no connections.
 pub async fn run(
-    connections: &[Arc<dyn LoadConnection>],
+    connections: &[Arc<dyn LoadTestConnection>],
     clients: usize,
     operation: &Bytes,
-    span: LoadTimeSpan,
+    span: LoadTestTimeSpan,
     tick: impl FnMut(Duration),
 ) -> LoadOutcome {
     assert!(
         !connections.is_empty(),
         "clients need a connection to write through"
     );
-    let recorder = Arc::new(LoadRecorder::new(span));
+    let recorder = Arc::new(LoadTestRecorder::new(span));
     let mut tasks = JoinSet::new();
     for connection in connections.iter().cycle().take(clients) {
         tasks.spawn(one_by_one(
@@ -47,7 +47,11 @@ pub async fn run(
         .into_outcome()
 }
 
-async fn one_by_one(connection: Arc<dyn LoadConnection>, operation: Bytes, recorder: Arc<LoadRecorder>) {
+async fn one_by_one(
+    connection: Arc<dyn LoadTestConnection>,
+    operation: Bytes,
+    recorder: Arc<LoadTestRecorder>,
+) {
     while !recorder.is_over() {
         let sent = Instant::now();
         match connection.write(operation.clone()).await {
@@ -68,25 +72,25 @@ mod tests {
     use tonic::Status;
 
     use super::*;
-    use crate::LoadWriteError;
+    use crate::LoadTestWriteError;
 
     /// Counts the clients that write at the same time.
     #[derive(Default)]
-    struct MockLoadConnection {
+    struct MockLoadTestConnection {
         now: AtomicUsize,
         most: AtomicUsize,
         fails: bool,
     }
 
-    impl LoadConnection for MockLoadConnection {
-        fn write(&self, _: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
+    impl LoadTestConnection for MockLoadTestConnection {
+        fn write(&self, _: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
             async move {
                 let now = self.now.fetch_add(1, Ordering::SeqCst) + 1;
                 self.most.fetch_max(now, Ordering::SeqCst);
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 self.now.fetch_sub(1, Ordering::SeqCst);
                 if self.fails {
-                    Err(LoadWriteError::Call(Status::resource_exhausted("full")))
+                    Err(LoadTestWriteError::Call(Status::resource_exhausted("full")))
                 } else {
                     Ok(())
                 }
@@ -95,20 +99,20 @@ mod tests {
         }
     }
 
-    async fn run_against(servers: &[Arc<MockLoadConnection>], clients: usize) -> LoadOutcome {
-        let connections: Vec<Arc<dyn LoadConnection>> = servers
+    async fn run_against(servers: &[Arc<MockLoadTestConnection>], clients: usize) -> LoadOutcome {
+        let connections: Vec<Arc<dyn LoadTestConnection>> = servers
             .iter()
-            .map(|server| Arc::clone(server) as Arc<dyn LoadConnection>)
+            .map(|server| Arc::clone(server) as Arc<dyn LoadTestConnection>)
             .collect();
-        let span = LoadTimeSpan::from_now(Duration::from_millis(20), Duration::from_millis(200));
+        let span = LoadTestTimeSpan::from_now(Duration::from_millis(20), Duration::from_millis(200));
         run(&connections, clients, &Bytes::from_static(b"x"), span, |_| {}).await
     }
 
     #[tokio::test]
     async fn clients_share_connections_evenly_with_one_operation_each() {
         let servers = [
-            Arc::new(MockLoadConnection::default()),
-            Arc::new(MockLoadConnection::default()),
+            Arc::new(MockLoadTestConnection::default()),
+            Arc::new(MockLoadTestConnection::default()),
         ];
         let outcome = run_against(&servers, 5).await;
         let most = servers
@@ -121,9 +125,9 @@ mod tests {
 
     #[tokio::test]
     async fn failures_are_counted_and_retried_after_a_pause() {
-        let server = Arc::new(MockLoadConnection {
+        let server = Arc::new(MockLoadTestConnection {
             fails: true,
-            ..MockLoadConnection::default()
+            ..MockLoadTestConnection::default()
         });
         let outcome = run_against(&[server], 1).await;
         assert_eq!(outcome.acknowledged, 0);

@@ -7,7 +7,7 @@ use tonic::Status;
 
 /// Why an operation was not acknowledged.
 #[derive(Debug, thiserror::Error)]
-pub enum LoadWriteError {
+pub enum LoadTestWriteError {
     /// A submission through the SDK failed.
     #[error(transparent)]
     Client(raftlog_client::Error),
@@ -20,27 +20,27 @@ pub enum LoadWriteError {
 }
 
 /// A connection to a cluster. Several clients may write through it at the same time.
-pub trait LoadConnection: Send + Sync + 'static {
+pub trait LoadTestConnection: Send + Sync + 'static {
     /// Writes an operation and waits until the cluster has acknowledged it.
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>>;
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>>;
 }
 
-impl LoadConnection for Session {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
+impl LoadTestConnection for Session {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
         async move {
             let committed = self.submit(operation).await;
-            committed.map(drop).map_err(LoadWriteError::Client)
+            committed.map(drop).map_err(LoadTestWriteError::Client)
         }
         .boxed()
     }
 }
 
 /// Concurrent writes share messages.
-impl LoadConnection for Client {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
+impl LoadTestConnection for Client {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
         let committed = self.submit(Submission::new(operation));
         committed
-            .map(|committed| committed.map(drop).map_err(LoadWriteError::Client))
+            .map(|committed| committed.map(drop).map_err(LoadTestWriteError::Client))
             .boxed()
     }
 }

@@ -82,7 +82,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::{LoadConnection as _, UnaryClient};
+    use crate::{LoadTestConnection as _, LoadTestUnaryClient};
 
     #[tokio::test]
     async fn echo_answers_the_longest_operation_and_stops() {
@@ -90,7 +90,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
         let server = tokio::spawn(serve(listener, async { drop(stopped.await) }));
-        let bare = UnaryClient::connect(address).await.unwrap();
+        let bare = LoadTestUnaryClient::connect(address).await.unwrap();
         bare.write(Bytes::from(vec![0; raftlog_proto::OPERATION_BYTES_MAX]))
             .await
             .unwrap();

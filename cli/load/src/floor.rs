@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::oneshot};
 
-use crate::{LoadConnection as _, UnaryClient, echo, fsync, latency::LatencyHistogram};
+use crate::{LoadTestConnection as _, LoadTestUnaryClient, echo, fsync, latency::LatencyHistogram};
 
 /// Maximum number of echoes, and the maximum time for them.
 const ECHOES: u64 = 2000;
@@ -117,7 +117,9 @@ impl EchoServer {
 
     /// The median latency of consecutive echoes, in microseconds.
     async fn measure(&self, size: usize) -> Result<f64, LatencyFloorError> {
-        let caller = UnaryClient::connect(self.address).await.map_err(echo_error)?;
+        let caller = LoadTestUnaryClient::connect(self.address)
+            .await
+            .map_err(echo_error)?;
         let operation = Bytes::from(vec![b'x'; size]);
         for _ in 0..ECHOES_WARM_UP {
             caller.write(operation.clone()).await.map_err(echo_error)?;

@@ -20,9 +20,9 @@ const ROUNDS_WARM_UP: u32 = 10;
 const WRITE_BYTES: usize = 512;
 
 /// Directories that were created, innermost first. Dropping this removes those that are empty.
-struct CreatedDirectories(Vec<PathBuf>);
+struct DirectoryCleanupGuard(Vec<PathBuf>);
 
-impl CreatedDirectories {
+impl DirectoryCleanupGuard {
     /// Creates `directory` and its missing parents.
     fn create(directory: &Path) -> io::Result<Self> {
         let missing = directory
@@ -34,7 +34,7 @@ impl CreatedDirectories {
     }
 }
 
-impl Drop for CreatedDirectories {
+impl Drop for DirectoryCleanupGuard {
     fn drop(&mut self) {
         for directory in &self.0 {
             // This fails if another process has put files there meanwhile.
@@ -45,7 +45,7 @@ impl Drop for CreatedDirectories {
 
 /// The median time until a majority of `disks` concurrent fsyncs has completed, in microseconds.
 pub(crate) fn measure(disks: usize, directory: &Path) -> io::Result<f64> {
-    let _created = CreatedDirectories::create(directory)?;
+    let _created = DirectoryCleanupGuard::create(directory)?;
     let scratch = tempfile::Builder::new()
         .prefix("raftlog-floor-")
         .tempdir_in(directory)?;
@@ -169,12 +169,12 @@ mod tests {
     fn only_created_and_empty_directories_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let inner = directory.path().join("a/b");
-        drop(CreatedDirectories::create(&inner).unwrap());
+        drop(DirectoryCleanupGuard::create(&inner).unwrap());
         assert!(!directory.path().join("a").exists());
         std::fs::create_dir(directory.path().join("a")).unwrap();
-        drop(CreatedDirectories::create(&inner).unwrap());
+        drop(DirectoryCleanupGuard::create(&inner).unwrap());
         assert!(directory.path().join("a").exists() && !inner.exists());
-        let created = CreatedDirectories::create(&inner).unwrap();
+        let created = DirectoryCleanupGuard::create(&inner).unwrap();
         std::fs::write(inner.join("file"), "").unwrap();
         drop(created);
         assert!(inner.join("file").exists(), "files of other processes remain");

@@ -10,7 +10,7 @@ use std::{
 
 use tokio::task::JoinSet;
 
-use crate::{connection::LoadWriteError, latency::LatencyHistogram, span::LoadTimeSpan};
+use crate::{connection::LoadTestWriteError, latency::LatencyHistogram, span::LoadTestTimeSpan};
 
 /// Interval between calls of `tick`.
 const TICK: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ pub struct LoadOutcome {
     /// Number of operations that failed at any time.
     pub errors: u64,
     /// The first error.
-    pub first_error: Option<LoadWriteError>,
+    pub first_error: Option<LoadTestWriteError>,
 }
 
 impl LoadOutcome {
@@ -34,23 +34,23 @@ impl LoadOutcome {
         clippy::cast_precision_loss,
         reason = "a rate for people needs no more than 53 bits"
     )]
-    pub fn per_second(&self, span: &LoadTimeSpan) -> f64 {
+    pub fn per_second(&self, span: &LoadTestTimeSpan) -> f64 {
         self.acknowledged as f64 / span.measured().as_secs_f64()
     }
 }
 
 /// The recorder that the clients of a load share.
 #[derive(Debug)]
-pub(crate) struct LoadRecorder {
-    span: LoadTimeSpan,
+pub(crate) struct LoadTestRecorder {
+    span: LoadTestTimeSpan,
     latencies: LatencyHistogram,
     acknowledged: AtomicU64,
     errors: AtomicU64,
-    first_error: Mutex<Option<LoadWriteError>>,
+    first_error: Mutex<Option<LoadTestWriteError>>,
 }
 
-impl LoadRecorder {
-    pub(crate) fn new(span: LoadTimeSpan) -> Self {
+impl LoadTestRecorder {
+    pub(crate) fn new(span: LoadTestTimeSpan) -> Self {
         Self {
             span,
             latencies: LatencyHistogram::new(),
@@ -73,7 +73,7 @@ impl LoadRecorder {
         }
     }
 
-    pub(crate) fn record_failure(&self, error: LoadWriteError) {
+    pub(crate) fn record_failure(&self, error: LoadTestWriteError) {
         self.errors.fetch_add(1, Ordering::Relaxed);
         self.first_error
             .lock()
@@ -114,12 +114,12 @@ mod tests {
     fn operations_count_by_the_time_of_their_answer() {
         let now = Instant::now();
         let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).unwrap();
-        let span = LoadTimeSpan {
+        let span = LoadTestTimeSpan {
             begin: ago(20),
             from: ago(10),
             until: now + Duration::from_secs(1000),
         };
-        let recorder = LoadRecorder::new(span);
+        let recorder = LoadTestRecorder::new(span);
         recorder.record_success(ago(15));
         let outcome = recorder.into_outcome();
         assert_eq!((outcome.acknowledged, outcome.latencies.count()), (1, 1));
@@ -128,15 +128,15 @@ mod tests {
     #[test]
     fn first_error_is_kept() {
         let now = Instant::now();
-        let recorder = LoadRecorder::new(LoadTimeSpan {
+        let recorder = LoadTestRecorder::new(LoadTestTimeSpan {
             begin: now,
             from: now,
             until: now,
         });
         assert!(recorder.is_over());
         recorder.record_success(now);
-        recorder.record_failure(LoadWriteError::Call(Status::aborted("one")));
-        recorder.record_failure(LoadWriteError::Call(Status::aborted("two")));
+        recorder.record_failure(LoadTestWriteError::Call(Status::aborted("one")));
+        recorder.record_failure(LoadTestWriteError::Call(Status::aborted("two")));
         let outcome = recorder.into_outcome();
         assert_eq!((outcome.acknowledged, outcome.errors), (0, 2));
         assert_eq!(outcome.first_error.unwrap().to_string(), "Aborted: one");

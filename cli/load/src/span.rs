@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 /// The time span of a load: a warm-up, and then the measured time until the end.
 #[derive(Clone, Copy, Debug)]
-pub struct LoadTimeSpan {
+pub struct LoadTestTimeSpan {
     /// Start of the load.
     pub begin: Instant,
     /// Start of the measured time.
@@ -13,7 +13,7 @@ pub struct LoadTimeSpan {
     pub until: Instant,
 }
 
-impl LoadTimeSpan {
+impl LoadTestTimeSpan {
     /// A load that starts now, with a warm-up that is not measured.
     pub fn from_now(warm_up: Duration, duration: Duration) -> Self {
         let begin = Instant::now();
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn measured_time_excludes_the_warm_up_and_the_end() {
-        let span = LoadTimeSpan::from_now(Duration::from_secs(1), Duration::from_secs(2));
+        let span = LoadTestTimeSpan::from_now(Duration::from_secs(1), Duration::from_secs(2));
         for (milliseconds, expected) in [
             (0, false),
             (999, false),

@@ -10,19 +10,19 @@ use raftlog_client::{SEQUENCES_MAX, Session};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::{
-    connection::LoadWriteError,
-    recorder::{LoadOutcome, LoadRecorder, join},
-    span::LoadTimeSpan,
+    connection::LoadTestWriteError,
+    recorder::{LoadOutcome, LoadTestRecorder, join},
+    span::LoadTestTimeSpan,
 };
 
 /// Runs a stream for each session. Calls `tick` about ten times a second with the elapsed time.
 pub async fn run(
     sessions: Vec<Session>,
     operation: &Bytes,
-    span: LoadTimeSpan,
+    span: LoadTestTimeSpan,
     tick: impl FnMut(Duration),
 ) -> LoadOutcome {
-    let recorder = Arc::new(LoadRecorder::new(span));
+    let recorder = Arc::new(LoadTestRecorder::new(span));
     let mut tasks = JoinSet::new();
     for session in sessions {
         tasks.spawn(stream(session, operation.clone(), Arc::clone(&recorder)));
@@ -34,7 +34,7 @@ pub async fn run(
 }
 
 /// Keeps as many operations in progress as a stream allows.
-async fn stream(session: Session, operation: Bytes, recorder: Arc<LoadRecorder>) {
+async fn stream(session: Session, operation: Bytes, recorder: Arc<LoadTestRecorder>) {
     let (sender, mut receiver) = session.into_stream();
     let (times, mut sent_at) = mpsc::channel(usize::try_from(SEQUENCES_MAX).unwrap_or(1));
     let recorder = &*recorder;
@@ -60,7 +60,7 @@ async fn stream(session: Session, operation: Bytes, recorder: Arc<LoadRecorder>)
                         }
                     }
                 }
-                Err(error) => recorder.record_failure(LoadWriteError::Client(error)),
+                Err(error) => recorder.record_failure(LoadTestWriteError::Client(error)),
             }
             if recorder.is_over() {
                 return;

@@ -7,13 +7,13 @@ use futures::future::{BoxFuture, FutureExt as _};
 use raftlog_proto::v1::{SubmitClientRequestRequest, operations_client::OperationsClient};
 use tonic::transport::{Channel, Error};
 
-use crate::connection::{LoadConnection, LoadWriteError};
+use crate::connection::{LoadTestConnection, LoadTestWriteError};
 
 /// Calls `SubmitClientRequest` and does nothing else: no session, no deadline, no retries, and no search for the leader.
 #[derive(Clone, Debug)]
-pub struct UnaryClient(OperationsClient<Channel>);
+pub struct LoadTestUnaryClient(OperationsClient<Channel>);
 
-impl UnaryClient {
+impl LoadTestUnaryClient {
     /// Connects to the service Operations at `address`.
     pub async fn connect(address: SocketAddr) -> Result<Self, Error> {
         let endpoint = Channel::from_shared(format!("http://{address}")).expect("an address makes a URI");
@@ -22,15 +22,15 @@ impl UnaryClient {
     }
 }
 
-impl LoadConnection for UnaryClient {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
+impl LoadTestConnection for LoadTestUnaryClient {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
         async move {
             let request = SubmitClientRequestRequest {
                 operation,
                 ..Default::default()
             };
             let response = self.0.clone().submit_client_request(request).await;
-            response.map(drop).map_err(LoadWriteError::Call)
+            response.map(drop).map_err(LoadTestWriteError::Call)
         }
         .boxed()
     }

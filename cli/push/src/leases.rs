@@ -13,7 +13,7 @@ use raftlog_trace::{TRACEPARENT, TRACESTATE, TraceContext};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::circuit_breaker::{FailureAttribution, OutageEvidence, PushRequestPermit};
+use crate::circuit_breaker::{CircuitBreakerPermit, EndpointOutageCertainty, PushFailureAttribution};
 use crate::gate::CircuitBreakerGate;
 use crate::{PushWorkerConfig, PushWorkerMonitor};
 
@@ -52,17 +52,19 @@ impl FailedAttemptAction {
     fn after(
         kind: DeliveryFailureKind,
         operations: usize,
-        blame: FailureAttribution,
+        blame: PushFailureAttribution,
         backoff: Duration,
     ) -> Self {
         match (blame, kind) {
-            (FailureAttribution::Endpoint, _) => Self::Release,
-            (FailureAttribution::Queue, DeliveryFailureKind::Permanent) if operations == 1 => Self::Park,
+            (PushFailureAttribution::Endpoint, _) => Self::Release,
+            (PushFailureAttribution::Queue, DeliveryFailureKind::Permanent) if operations == 1 => Self::Park,
             // It is unknown which operation of the batch was rejected. The next leases have one operation each, so the right one is parked
             // then. They come at once, because waiting would not change the response.
-            (FailureAttribution::Queue, DeliveryFailureKind::Permanent) => Self::Retry(Some(Duration::ZERO)),
-            (FailureAttribution::Queue, _) if kind.retry_after().is_zero() => Self::Retry(None),
-            (FailureAttribution::Queue, _) => Self::Retry(Some(kind.retry_after().max(backoff))),
+            (PushFailureAttribution::Queue, DeliveryFailureKind::Permanent) => {
+                Self::Retry(Some(Duration::ZERO))
+            }
+            (PushFailureAttribution::Queue, _) if kind.retry_after().is_zero() => Self::Retry(None),
+            (PushFailureAttribution::Queue, _) => Self::Retry(Some(kind.retry_after().max(backoff))),
         }
     }
 
@@ -155,20 +157,20 @@ impl<E: DeliveryEndpoint> PushLeaseHandler<E> {
     /// Ends a lease after the failure of a request with this many operations.
     fn fail(
         &self,
-        turn: PushRequestPermit,
+        turn: CircuitBreakerPermit,
         failed: &DeliveryFailure,
         operations: usize,
         attempt: u32,
     ) -> Outcome {
         let sign = if failed.is_about_endpoint() {
-            OutageEvidence::Clear
+            EndpointOutageCertainty::Clear
         } else {
-            OutageEvidence::Ambiguous
+            EndpointOutageCertainty::Ambiguous
         };
         let next = self.gate.with_breaker(|probing, now| {
             let blame = if failed.kind == DeliveryFailureKind::Permanent {
                 probing.rejected(now, turn);
-                FailureAttribution::Queue
+                PushFailureAttribution::Queue
             } else {
                 probing.failed(now, turn, sign, failed.kind.retry_after())
             };
@@ -279,49 +281,49 @@ mod tests {
             (
                 DeliveryFailureKind::Permanent,
                 1,
-                FailureAttribution::Queue,
+                PushFailureAttribution::Queue,
                 FailedAttemptAction::Park,
             ),
             (
                 DeliveryFailureKind::Permanent,
                 2,
-                FailureAttribution::Queue,
+                PushFailureAttribution::Queue,
                 FailedAttemptAction::Retry(Some(zero)),
             ),
             (
                 DeliveryFailureKind::NoResponse,
                 1,
-                FailureAttribution::Queue,
+                PushFailureAttribution::Queue,
                 FailedAttemptAction::Retry(None),
             ),
             (
                 DeliveryFailureKind::Transient(zero),
                 2,
-                FailureAttribution::Queue,
+                PushFailureAttribution::Queue,
                 FailedAttemptAction::Retry(None),
             ),
             (
                 DeliveryFailureKind::Transient(seconds),
                 1,
-                FailureAttribution::Queue,
+                PushFailureAttribution::Queue,
                 FailedAttemptAction::Retry(Some(seconds)),
             ),
             (
                 DeliveryFailureKind::Transient(Duration::MAX),
                 1,
-                FailureAttribution::Queue,
+                PushFailureAttribution::Queue,
                 FailedAttemptAction::Retry(Some(RETRY_AFTER_MAX)),
             ),
             (
                 DeliveryFailureKind::Transient(shorter),
                 1,
-                FailureAttribution::Queue,
+                PushFailureAttribution::Queue,
                 FailedAttemptAction::Retry(Some(backoff)),
             ),
             (
                 DeliveryFailureKind::Transient(seconds),
                 1,
-                FailureAttribution::Endpoint,
+                PushFailureAttribution::Endpoint,
                 FailedAttemptAction::Release,
             ),
         ] {

@@ -23,22 +23,22 @@ mod web_ui;
 use std::process::ExitCode;
 
 use command_line::{kubectl, run};
-use process::binary::{self, LinkedBinary};
+use process::binary::{self, MulticallBinaryKind};
 
 /// Runs the binary that the process is called as.
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     let called_as = arguments.next().unwrap_or_default();
-    let binary = LinkedBinary::called_as(&called_as);
+    let binary = MulticallBinaryKind::called_as(&called_as);
     if let Err(message) = binary::end_with_parent() {
         return raftlog_process::exit::failed(binary.name(), &format!("{message:#}"));
     }
     let first = std::iter::once(called_as);
     match binary {
-        LinkedBinary::Raftctl => run::main(first.chain(arguments), None),
-        LinkedBinary::KubectlRaft => kubectl::main(arguments),
-        LinkedBinary::RaftNode => raftlog_server::main(first.chain(arguments)),
-        LinkedBinary::RaftReplicator => raftlog_replicator::main(first.chain(arguments)),
+        MulticallBinaryKind::Raftctl => run::main(first.chain(arguments), None),
+        MulticallBinaryKind::KubectlRaft => kubectl::main(arguments),
+        MulticallBinaryKind::RaftNode => raftlog_server::main(first.chain(arguments)),
+        MulticallBinaryKind::RaftReplicator => raftlog_replicator::main(first.chain(arguments)),
     }
 }
 

@@ -32,7 +32,7 @@ pub struct UiClusterState {
     /// A sentence without its period, if the consumers could not be checked.
     pub consumers_unchecked: Option<String>,
     /// The problems, the most important first.
-    pub findings: Vec<UiFinding>,
+    pub findings: Vec<UiHealthFinding>,
 }
 
 /// A consumer.
@@ -174,7 +174,7 @@ pub struct UiOperationDetails {
 
 /// Something that is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct UiFinding {
+pub struct UiHealthFinding {
     /// A name for scripts.
     pub problem: String,
     /// The cause.

@@ -14,7 +14,7 @@ mod sampler;
 mod server;
 
 pub use cluster::{
-    UiClusterState, UiConsumer, UiFinding, UiMember, UiOperation, UiOperationDetails, UiParkedQueue,
+    UiClusterState, UiConsumer, UiHealthFinding, UiMember, UiOperation, UiOperationDetails, UiParkedQueue,
 };
 pub use sampler::UiStateSource;
 pub use server::serve;

@@ -99,9 +99,9 @@ mod tests {
 
     use super::*;
 
-    struct CountingStateSource(Arc<AtomicU64>);
+    struct MockCountingUiStateSource(Arc<AtomicU64>);
 
-    impl UiStateSource for CountingStateSource {
+    impl UiStateSource for MockCountingUiStateSource {
         async fn matching(&self, _: &str) -> anyhow::Result<Vec<UiOperation>> {
             Ok(Vec::new())
         }
@@ -125,7 +125,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn few_operations_are_looked_up_at_a_time() {
-        let sampler = Arc::new(ClusterStateSampler::new(CountingStateSource(Arc::default())));
+        let sampler = Arc::new(ClusterStateSampler::new(
+            MockCountingUiStateSource(Arc::default()),
+        ));
         let requests: Vec<_> = (1..=50)
             .map(|index| {
                 let sampler = Arc::clone(&sampler);
@@ -143,7 +145,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_pages_share_a_state() {
         let count = Arc::new(AtomicU64::new(0));
-        let sampler = Arc::new(ClusterStateSampler::new(CountingStateSource(Arc::clone(&count))));
+        let sampler = Arc::new(ClusterStateSampler::new(MockCountingUiStateSource(Arc::clone(
+            &count,
+        ))));
         for round in 1..=3 {
             let requests: Vec<_> = (0..50)
                 .map(|_| {

@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf, time::Duration};
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
-use raftlog_load::LoadTimeSpan;
+use raftlog_load::LoadTestTimeSpan;
 use raftlog_proto::OPERATION_BYTES_MAX;
 
 use crate::server::flag;
@@ -53,8 +53,8 @@ pub(crate) struct LoadDurationFlags {
 }
 
 impl LoadDurationFlags {
-    pub(crate) fn span(&self) -> LoadTimeSpan {
-        LoadTimeSpan::from_now(self.warm_up, self.duration)
+    pub(crate) fn span(&self) -> LoadTestTimeSpan {
+        LoadTestTimeSpan::from_now(self.warm_up, self.duration)
     }
 
     /// The same durations, as flags of the Go load generator.

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_archive::names;
-use raftlog_archive::object::{ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, ReceivedTimeRange};
+use raftlog_archive::object::{ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition, ReceivedTimeRange};
 use raftlog_archive::segment::{self, ArchivedOperation};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_proto::v1::LoggedOperation;
@@ -27,7 +27,7 @@ pub(crate) fn decoded(bytes: &Bytes) -> bool {
             attributes_hash,
             ..ArchivePosition::at(1_000)
         };
-        let head = ArchiveObjectHead::new(
+        let head = ArchiveObjectHeader::new(
             ArchiveObjectKind::Segment,
             CLUSTER,
             ArchivePosition::at(0),
@@ -38,7 +38,7 @@ pub(crate) fn decoded(bytes: &Bytes) -> bool {
         object(&head.encode(bytes).into());
     }
     // A compressed body has to fit the positions in its head, so the input's own head is also used without the CRC of its body.
-    if let Ok(head) = ArchiveObjectHead::decode(bytes) {
+    if let Ok(head) = ArchiveObjectHeader::decode(bytes) {
         round_trip(&head, bytes.slice(head.format.head_bytes()..));
     }
     let metadata = NodeSnapshotMetadata::decode(bytes).inspect(|metadata| {
@@ -60,15 +60,15 @@ pub(crate) fn decoded(bytes: &Bytes) -> bool {
 }
 
 fn object(bytes: &Bytes) -> Option<()> {
-    let (head, body) = ArchiveObjectHead::split(bytes).ok()?;
+    let (head, body) = ArchiveObjectHeader::split(bytes).ok()?;
     round_trip(&head, body)
 }
 
-fn round_trip(head: &ArchiveObjectHead, body: Bytes) -> Option<()> {
+fn round_trip(head: &ArchiveObjectHeader, body: Bytes) -> Option<()> {
     let operations = segment::decode(head, body).ok()?;
     let assert_same = |written: Vec<u8>| {
         let again =
-            ArchiveObjectHead::split(&written.into()).and_then(|(head, body)| segment::decode(&head, body));
+            ArchiveObjectHeader::split(&written.into()).and_then(|(head, body)| segment::decode(&head, body));
         assert_eq!(again.ok().as_ref(), Some(&operations));
     };
     // Only a compressed segment can store tombstones.

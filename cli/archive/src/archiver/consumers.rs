@@ -10,7 +10,7 @@ use crate::{
     consumers, delivery,
     error::ArchiveError,
     level,
-    names::{self, ObservedTableRevision, TableTimeRecord},
+    names::{self, ConsumerTableChangeWindow, ObservedConsumerTableRevision},
     source::ArchiveSource,
 };
 
@@ -63,13 +63,13 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         let Some(table) = table.filter(|table| table.revision >= previous.revision) else {
             return Ok(());
         };
-        let observed = ObservedTableRevision {
+        let observed = ObservedConsumerTableRevision {
             revision: table.revision,
             index: table.index,
             time: asked,
         };
         if table.revision > previous.revision {
-            let sighting = TableTimeRecord {
+            let sighting = ConsumerTableChangeWindow {
                 time: (self.wall)(),
                 previous,
             };

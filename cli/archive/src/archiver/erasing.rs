@@ -6,7 +6,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use tokio::time::sleep;
 
-use super::{ArchiverEvent, ArchiverSession, ExponentialBackoff, LogCopier, RETRY_DELAYS};
+use super::{ArchiveLogUploader, ArchiverEvent, ArchiverSession, ExponentialBackoff, RETRY_DELAYS};
 use crate::{
     contents::ArchiveContents,
     erasures::{self, ErasuresByIndex, apply},
@@ -86,7 +86,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     pub(super) async fn erase_once(
         &self,
         contents: &ArchiveContents,
-        copying: &mut LogCopier<'_, S>,
+        copying: &mut ArchiveLogUploader<'_, S>,
     ) -> Result<(), ArchiveError> {
         self.check_bucket(contents).await;
         if contents.retains_all {

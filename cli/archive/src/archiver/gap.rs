@@ -8,7 +8,7 @@ use super::ArchiverSession;
 use crate::{
     error::ArchiveError,
     object::ArchivePosition,
-    snapshot::{SnapshotPlacement, UnarchivedSnapshot},
+    snapshot::{SnapshotPlacementInArchive, UnarchivedSnapshot},
     source::ArchiveSource,
 };
 
@@ -18,9 +18,9 @@ const GRACE_PERIOD: Duration = Duration::from_mins(5);
 
 /// The cluster and the operation that the archiver waits for, and since when. It outlasts sessions.
 #[derive(Default)]
-pub(super) struct GapGraceTimer(Cell<Option<((u64, u64), Instant)>>);
+pub(super) struct ArchiveGapGraceTimer(Cell<Option<((u64, u64), Instant)>>);
 
-impl GapGraceTimer {
+impl ArchiveGapGraceTimer {
     fn is_over(&self, cluster: u64, next: u64) -> bool {
         let awaited = (cluster, next);
         let known = self.0.get().filter(|(known, _)| *known == awaited);
@@ -31,7 +31,7 @@ impl GapGraceTimer {
 }
 
 /// A gap that may be written.
-pub(super) struct PreparedGap {
+pub(super) struct PendingArchiveGap {
     /// The last operation that all replicators have dropped, if that is known and before the snapshot.
     pub(super) dropped: Option<ArchivePosition>,
     /// The snapshot in the archive from which the cluster can be restored again.
@@ -40,7 +40,7 @@ pub(super) struct PreparedGap {
 
 impl<S: ArchiveSource> ArchiverSession<'_, S> {
     /// Makes sure that the operation `next` is lost, and archives a snapshot after it.
-    pub(super) async fn prepare_gap(&self, next: u64) -> Result<PreparedGap, ArchiveError> {
+    pub(super) async fn prepare_gap(&self, next: u64) -> Result<PendingArchiveGap, ArchiveError> {
         self.last_dropped(next).await?;
         let now = (self.wall)();
         let pending = UnarchivedSnapshot::take(self.source, self.cluster).await?;
@@ -52,12 +52,12 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
             )));
         }
         pending
-            .archive(self.store, now, SnapshotPlacement::AfterGap)
+            .archive(self.store, now, SnapshotPlacementInArchive::AfterGap)
             .await?;
         // The replicators may have dropped more during the upload.
         let dropped = self.last_dropped(next).await?;
         let dropped = dropped.filter(|last| (next..snapshot.index).contains(&last.index));
-        Ok(PreparedGap { dropped, snapshot })
+        Ok(PendingArchiveGap { dropped, snapshot })
     }
 
     /// Fails while a replicator may hold the operation `next`.

@@ -1,4 +1,4 @@
-//! Reads the log, and writes the objects that [`SegmentChain`] decides.
+//! Reads the log, and writes the objects that [`ArchiveSegmentBuilder`] decides.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use super::{
     resume::{self, ArchiverResumePoint},
 };
 use crate::{
-    chain::{EncodedLogObject, SegmentChain},
-    contents::ListedLogObject,
+    chain::{ArchiveSegmentBuilder, EncodedArchiveLogObject},
+    contents::ListedArchiveLogObject,
     erasures::ErasuresByIndex,
     error::{ArchiveError, unless_temporary},
-    names::LogObjectName,
-    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition},
+    names::ArchiveLogObjectName,
+    object::{ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition},
     segment::ArchivedOperation,
-    source::{ArchiveSource, SourceOperationStream as _, SourceReadEvent, SourceReadLimit},
+    source::{ArchiveSource, ArchiveSourceLogStream as _, ArchiveSourceReadEvent, ArchiveSourceReadLimit},
 };
 
 /// The end of the archive counts as known for at most this time. Later, retention of another archiver may have deleted the objects that
@@ -33,27 +33,27 @@ const PREVIOUS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 type CopyStepResult = Result<Option<ArchiverSessionEnd>, ArchiveError>;
 
 /// The part of a session that copies operations. Every call may be interrupted, because an interrupted write is like a lost response.
-pub(super) struct LogCopier<'a, S> {
+pub(super) struct ArchiveLogUploader<'a, S> {
     session: &'a ArchiverSession<'a, S>,
-    chain: SegmentChain,
+    chain: ArchiveSegmentBuilder,
     backoff: ExponentialBackoff,
     /// No write is tried before this time.
     retry_at: Instant,
     /// The last operation in the snapshot of the latest gap.
     gap_snapshot: u64,
     /// The name of the last object of the log.
-    last_object: Option<LogObjectName>,
+    last_object: Option<ArchiveLogObjectName>,
     /// The last operation in the archive before the latest gap, with or without its attributes.
     covered: u64,
     /// The erasures that were read, and have no rule yet. They are written at once, and before their operations.
     erasures: ErasuresByIndex,
 }
 
-impl<'a, S: ArchiveSource> LogCopier<'a, S> {
+impl<'a, S: ArchiveSource> ArchiveLogUploader<'a, S> {
     pub(super) fn new(session: &'a ArchiverSession<'a, S>, resume: ArchiverResumePoint) -> Self {
         Self {
             session,
-            chain: SegmentChain::new(
+            chain: ArchiveSegmentBuilder::new(
                 session.cluster,
                 resume.after,
                 session.settings.flush_interval,
@@ -82,10 +82,10 @@ impl<'a, S: ArchiveSource> LogCopier<'a, S> {
                 _ = awaited.changed() => None,
                 () = sleep_until(due.unwrap_or(self.retry_at)), if due.is_some() => self.try_write().await?,
                 next = operations.next() => match next {
-                    Ok(SourceReadEvent::Operations(read)) => self.take(read).await?,
-                    Ok(SourceReadEvent::End) => self.flush().await?.or(Some(ArchiverSessionEnd::Complete)),
-                    Ok(SourceReadEvent::SourceChanged) => self.flush().await?.or(Some(ArchiverSessionEnd::Outdated)),
-                    Ok(SourceReadEvent::NoLongerHeld) => {
+                    Ok(ArchiveSourceReadEvent::Operations(read)) => self.take(read).await?,
+                    Ok(ArchiveSourceReadEvent::End) => self.flush().await?.or(Some(ArchiverSessionEnd::Complete)),
+                    Ok(ArchiveSourceReadEvent::SourceChanged) => self.flush().await?.or(Some(ArchiverSessionEnd::Outdated)),
+                    Ok(ArchiveSourceReadEvent::NoLongerHeld) => {
                         let ended = self.write_gap().await?;
                         operations = self.read();
                         ended
@@ -123,9 +123,9 @@ impl<'a, S: ArchiveSource> LogCopier<'a, S> {
             ..
         } = self.session;
         let until = if settings.once {
-            SourceReadLimit::Current
+            ArchiveSourceReadLimit::Current
         } else {
-            SourceReadLimit::Stopped
+            ArchiveSourceReadLimit::Stopped
         };
         source.operations(*cluster, self.end().index + 1, until)
     }
@@ -243,7 +243,7 @@ impl<'a, S: ArchiveSource> LogCopier<'a, S> {
     }
 
     /// Creates the next object, or else continues after the object that has its name.
-    async fn create(&mut self, object: EncodedLogObject) -> CopyStepResult {
+    async fn create(&mut self, object: EncodedArchiveLogObject) -> CopyStepResult {
         if !self.may_continue().await? {
             return Ok(Some(ArchiverSessionEnd::Outdated));
         }
@@ -266,7 +266,7 @@ impl<'a, S: ArchiveSource> LogCopier<'a, S> {
         Ok(is_detached.then_some(ArchiverSessionEnd::Outdated))
     }
 
-    fn report(&self, head: &ArchiveObjectHead) {
+    fn report(&self, head: &ArchiveObjectHeader) {
         let report = self.session.report;
         let first = head.first();
         let last = head.after.index;
@@ -282,11 +282,11 @@ impl<'a, S: ArchiveSource> LogCopier<'a, S> {
     }
 
     /// Whether the object with this name ends at `end`. Returns true if the store fails or is slow.
-    async fn ends_at(&self, name: LogObjectName, end: ArchivePosition) -> bool {
+    async fn ends_at(&self, name: ArchiveLogObjectName, end: ArchivePosition) -> bool {
         let head = self
             .session
             .store
-            .read_head(self.session.cluster, ListedLogObject::whole(name, 0));
+            .read_head(self.session.cluster, ListedArchiveLogObject::whole(name, 0));
         match timeout(PREVIOUS_CHECK_TIMEOUT, head).await {
             Ok(Ok(head)) => head.after == end,
             Ok(Err(error)) => error.is_temporary() || error.is_unavailable(),

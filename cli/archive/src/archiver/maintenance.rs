@@ -4,14 +4,16 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ArchiverEvent, ArchiverSession, ArchiverStartTime, ExponentialBackoff, LogCopier, RETRY_DELAYS};
+use super::{
+    ArchiveLogUploader, ArchiverEvent, ArchiverSession, ArchiverStartTime, ExponentialBackoff, RETRY_DELAYS,
+};
 use crate::{
     contents::ArchiveContents,
     error::ArchiveError,
-    names::{self, SnapshotName},
+    names::{self, SnapshotObjectName},
     object::{ArchiveObjectFormat, ArchivePosition},
     retention,
-    snapshot::{self, SnapshotPlacement, UnarchivedSnapshot},
+    snapshot::{self, SnapshotPlacementInArchive, UnarchivedSnapshot},
     source::ArchiveSource,
 };
 
@@ -71,7 +73,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     pub(super) async fn maintain_once(
         &self,
         contents: &ArchiveContents,
-        copying: &mut LogCopier<'_, S>,
+        copying: &mut ArchiveLogUploader<'_, S>,
     ) -> Result<(), ArchiveError> {
         if !self.until_next_snapshot(contents).await.is_zero() {
             return Ok(());
@@ -90,7 +92,10 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     }
 
     /// Archives a snapshot, and the operations up to it, while nothing else copies them.
-    pub(super) async fn snapshot_once(&self, copying: &mut LogCopier<'_, S>) -> Result<(), ArchiveError> {
+    pub(super) async fn snapshot_once(
+        &self,
+        copying: &mut ArchiveLogUploader<'_, S>,
+    ) -> Result<(), ArchiveError> {
         let reach = async |index| {
             if copying.end().index < index {
                 copying.run().await?;
@@ -117,7 +122,9 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         self.check_history(&contents, position).await?;
         self.store_missed_rules(&contents).await?;
         self.note_retain_all().await?;
-        pending.archive(self.store, now, SnapshotPlacement::InLog).await?;
+        pending
+            .archive(self.store, now, SnapshotPlacementInArchive::InLog)
+            .await?;
         (self.report)(ArchiverEvent::Snapshot(position));
         Ok(())
     }
@@ -189,7 +196,8 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     /// set back. So is the first snapshot of feature level 3: its manifest tells earlier binaries that the archive continues where they do
     /// not look.
     async fn until_next_snapshot(&self, contents: &ArchiveContents) -> Duration {
-        let has_log = |newest: &&SnapshotName| contents.containing(newest.index.saturating_add(1)).is_some();
+        let has_log =
+            |newest: &&SnapshotObjectName| contents.containing(newest.index.saturating_add(1)).is_some();
         let Some(newest) = contents.snapshots.last().filter(has_log) else {
             return Duration::ZERO;
         };

@@ -28,17 +28,17 @@ use tokio::{
 
 use crate::{
     backend::CreateObjectOutcome,
-    chain::{ChainMismatchError, EncodedLogObject, SegmentChain},
+    chain::{ArchiveContinuityError, ArchiveSegmentBuilder, EncodedArchiveLogObject},
     delivery::ExecutorProgressRecord,
     error::ArchiveError,
     level,
-    names::{self, ObservedTableRevision},
-    object::{ArchiveObjectHead, ArchivePosition},
-    source::{ArchiveSource, SourceClusterInfo},
+    names::{self, ObservedConsumerTableRevision},
+    object::{ArchiveObjectHeader, ArchivePosition},
+    source::{ArchiveSource, ArchiveSourceClusterInfo},
     store::ArchiveStore,
 };
-use gap::GapGraceTimer;
-use log_copier::LogCopier;
+use gap::ArchiveGapGraceTimer;
+use log_copier::ArchiveLogUploader;
 
 /// The first and the longest delay after a failure.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
@@ -147,7 +147,7 @@ struct ArchiverSession<'a, S> {
     /// Length of all objects of the cluster.
     bytes: Cell<u64>,
     /// The last moment at which the cluster had the newest table of consumers in the archive. Its revision is 0 if there is none.
-    table: Cell<ObservedTableRevision>,
+    table: Cell<ObservedConsumerTableRevision>,
     /// The executor's progress that was archived last.
     progress: Cell<Option<ExecutorProgressRecord>>,
     /// The highest feature level that needs no further record.
@@ -170,7 +170,7 @@ struct ArchiverSession<'a, S> {
     uploading: Mutex<()>,
     /// Notified when the archive gets a rule.
     rule_stored: Notify,
-    gap_timer: &'a GapGraceTimer,
+    gap_timer: &'a ArchiveGapGraceTimer,
 }
 
 impl<S> ArchiverSession<'_, S> {
@@ -197,11 +197,11 @@ impl<S> ArchiverSession<'_, S> {
     /// Creates the next object of a chain, and continues after it, or else after the object that has its name. Returns that head.
     async fn append(
         &self,
-        chain: &mut SegmentChain,
-        EncodedLogObject { name: log, bytes }: EncodedLogObject,
-    ) -> Result<ArchiveObjectHead, ArchiveError> {
-        let own =
-            ArchiveObjectHead::decode(&bytes).map_err(|error| ArchiveError::permanent(error.to_string()))?;
+        chain: &mut ArchiveSegmentBuilder,
+        EncodedArchiveLogObject { name: log, bytes }: EncodedArchiveLogObject,
+    ) -> Result<ArchiveObjectHeader, ArchiveError> {
+        let own = ArchiveObjectHeader::decode(&bytes)
+            .map_err(|error| ArchiveError::permanent(error.to_string()))?;
         let name = log.path(self.cluster);
         let head = match self.store.create(&name, bytes.into()).await? {
             CreateObjectOutcome::Created => own,
@@ -210,7 +210,7 @@ impl<S> ArchiverSession<'_, S> {
         chain
             .advance(&head, (self.wall)())
             .map_err(|mismatch| match mismatch {
-                ChainMismatchError::Misplaced => self.store.corrupt(&name, &mismatch.to_string()),
+                ArchiveContinuityError::Misplaced => self.store.corrupt(&name, &mismatch.to_string()),
                 _ => ArchiveError::permanent(format!(
                     "cannot continue after {name} in {}: {mismatch}",
                     self.store.url()
@@ -240,7 +240,7 @@ impl<S: ArchiveSource, W: Fn() -> i64> ClusterArchiver<'_, S, W> {
             checked = self.store.check_create_only() => checked?,
         }
         let mut backoff = RETRIES;
-        let gap_timer = GapGraceTimer::default();
+        let gap_timer = ArchiveGapGraceTimer::default();
         loop {
             let begun = Instant::now();
             let ended = self.session(&mut stop, started, &gap_timer, &report).await;
@@ -285,11 +285,11 @@ impl<S: ArchiveSource, W: Fn() -> i64> ClusterArchiver<'_, S, W> {
         &self,
         stop: &mut (impl Future<Output = ()> + Unpin),
         started: ArchiverStartTime,
-        gap_timer: &GapGraceTimer,
+        gap_timer: &ArchiveGapGraceTimer,
         report: &dyn Fn(ArchiverEvent),
     ) -> Result<ArchiverSessionEnd, ArchiveError> {
         let find = async {
-            let SourceClusterInfo {
+            let ArchiveSourceClusterInfo {
                 cluster,
                 committed,
                 attributes_from,
@@ -304,42 +304,41 @@ impl<S: ArchiveSource, W: Fn() -> i64> ClusterArchiver<'_, S, W> {
             found = find => found?,
         };
         let end = resume.after;
-        let session =
-            ArchiverSession {
-                source: self.source,
-                store: self.store,
-                settings: self.settings,
-                wall: &self.wall,
-                started,
-                report,
-                cluster,
-                attributes_from: Cell::new(attributes_from),
-                rules_searched: Cell::new(0),
-                bytes: Cell::new(0),
-                table: Cell::new(contents.tables.last().map_or_else(
-                    ObservedTableRevision::default,
-                    |table| ObservedTableRevision {
-                        revision: table.revision,
-                        index: table.index,
-                        time: 0,
-                    },
-                )),
-                progress: Cell::new(contents.progress),
-                level: Cell::new(level::highest(contents.levels.iter())),
-                seen_level: Cell::new(level::highest(contents.levels.iter())),
-                table_fails: Cell::new(false),
-                arrived: Notify::new(),
-                archived: watch::Sender::new(end.index),
-                awaited: watch::Sender::new(0),
-                needs_snapshot: watch::Sender::new(false),
-                snapshot_tried: Notify::new(),
-                uploading: Mutex::new(()),
-                rule_stored: Notify::new(),
-                gap_timer,
-            };
+        let session = ArchiverSession {
+            source: self.source,
+            store: self.store,
+            settings: self.settings,
+            wall: &self.wall,
+            started,
+            report,
+            cluster,
+            attributes_from: Cell::new(attributes_from),
+            rules_searched: Cell::new(0),
+            bytes: Cell::new(0),
+            table: Cell::new(contents.tables.last().map_or_else(
+                ObservedConsumerTableRevision::default,
+                |table| ObservedConsumerTableRevision {
+                    revision: table.revision,
+                    index: table.index,
+                    time: 0,
+                },
+            )),
+            progress: Cell::new(contents.progress),
+            level: Cell::new(level::highest(contents.levels.iter())),
+            seen_level: Cell::new(level::highest(contents.levels.iter())),
+            table_fails: Cell::new(false),
+            arrived: Notify::new(),
+            archived: watch::Sender::new(end.index),
+            awaited: watch::Sender::new(0),
+            needs_snapshot: watch::Sender::new(false),
+            snapshot_tried: Notify::new(),
+            uploading: Mutex::new(()),
+            rule_stored: Notify::new(),
+            gap_timer,
+        };
         report(ArchiverEvent::Begun(cluster, end));
         session.set_size(contents.bytes);
-        let mut copying = LogCopier::new(&session, resume);
+        let mut copying = ArchiveLogUploader::new(&session, resume);
         let copy = async {
             // From here on, the regular check of the archive asks again.
             if !contents.retains_all && committed.index > 0 {

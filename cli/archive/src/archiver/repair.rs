@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{ArchiverEvent, ArchiverSession, ExponentialBackoff, LogCopier, RETRIES};
+use super::{ArchiveLogUploader, ArchiverEvent, ArchiverSession, ExponentialBackoff, RETRIES};
 use crate::{
-    chain::{ChainMismatchError, SegmentChain},
+    chain::{ArchiveContinuityError, ArchiveSegmentBuilder},
     contents::ArchiveContents,
     error::ArchiveError,
-    scan::{ArchiveHole, ArchiveScan},
+    scan::{ArchiveHole, ArchiveScanResult},
     segment::ArchivedOperation,
-    source::{ArchiveSource, SourceOperationStream as _, SourceReadEvent, SourceReadLimit},
+    source::{ArchiveSource, ArchiveSourceLogStream as _, ArchiveSourceReadEvent, ArchiveSourceReadLimit},
 };
 
 /// Interval between checks of the objects from the newest snapshot on.
@@ -28,15 +28,15 @@ const SNAPSHOT_DELAYS: ExponentialBackoff =
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The part of the archive that is checked.
-struct RepairScope {
+struct ArchiveRepairScope {
     /// Its first object of the log.
     from: u64,
     /// The latest scan, whose heads need not be read again.
-    scan: ArchiveScan,
+    scan: ArchiveScanResult,
 }
 
 /// The result of a check, after all holes were filled that can be.
-enum RepairOutcome {
+enum ArchiveRepairOutcome {
     Restorable,
     /// Only a new snapshot helps.
     Unrestorable(ArchiveError),
@@ -63,18 +63,18 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         };
         loop {
             let pause = match self.repair(&mut scope, &mut report).await {
-                Ok(RepairOutcome::Restorable) => {
+                Ok(ArchiveRepairOutcome::Restorable) => {
                     report(ArchiverEvent::Restorable);
                     retries = RETRIES;
                     snapshots = SNAPSHOT_DELAYS;
                     snapshot_due = Instant::now();
                     INTERVAL
                 }
-                Ok(RepairOutcome::Shortened(error)) => {
+                Ok(ArchiveRepairOutcome::Shortened(error)) => {
                     report(ArchiverEvent::Unrestorable(error.clone()));
                     return error;
                 }
-                Ok(RepairOutcome::Unrestorable(error)) => {
+                Ok(ArchiveRepairOutcome::Unrestorable(error)) => {
                     report(ArchiverEvent::Unrestorable(error));
                     if snapshot_due <= Instant::now() {
                         self.needs_snapshot.send_replace(true);
@@ -101,11 +101,11 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     pub(super) async fn repair_once(
         &self,
         contents: &ArchiveContents,
-        copying: &mut LogCopier<'_, S>,
+        copying: &mut ArchiveLogUploader<'_, S>,
     ) -> Result<(), ArchiveError> {
         let mut scope = self.widest_scope(contents).await;
         let mut verdict = self.repair(&mut scope, &mut |_| {}).await?;
-        if let RepairOutcome::Unrestorable(error) = verdict {
+        if let ArchiveRepairOutcome::Unrestorable(error) = verdict {
             (self.report)(ArchiverEvent::Unrestorable(error.clone()));
             self.snapshot_once(copying).await.map_err(|why| {
                 ArchiveError::temporary(format!("{error}; there is no new snapshot: {why}"))
@@ -113,34 +113,34 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
             verdict = self.repair(&mut scope, &mut |_| {}).await?;
         }
         match verdict {
-            RepairOutcome::Restorable => Ok(()),
-            RepairOutcome::Unrestorable(error) | RepairOutcome::Shortened(error) => Err(error),
+            ArchiveRepairOutcome::Restorable => Ok(()),
+            ArchiveRepairOutcome::Unrestorable(error) | ArchiveRepairOutcome::Shortened(error) => Err(error),
         }
     }
 
     /// Begins at the newest snapshot, or at the oldest operation that the cluster has if that is older.
-    async fn widest_scope(&self, contents: &ArchiveContents) -> RepairScope {
+    async fn widest_scope(&self, contents: &ArchiveContents) -> ArchiveRepairScope {
         let dropped = self.source.dropped(self.cluster, 1).await.last;
         let oldest = contents.containing(dropped.map_or(0, |last| last.index));
-        RepairScope {
+        ArchiveRepairScope {
             from: oldest.map_or(0, |listed| listed.name.first).min(base(contents)),
-            scan: ArchiveScan::default(),
+            scan: ArchiveScanResult::default(),
         }
     }
 
     /// Checks the archive, and fills its holes. `report` is told if that has to happen before the end can be restored.
     async fn repair(
         &self,
-        scope: &mut RepairScope,
+        scope: &mut ArchiveRepairScope,
         report: &mut dyn FnMut(ArchiverEvent),
-    ) -> Result<RepairOutcome, ArchiveError> {
+    ) -> Result<ArchiveRepairOutcome, ArchiveError> {
         let archived = *self.archived.borrow();
         self.rescan(scope).await?;
         if !scope.scan.contents.retains_all {
             self.note_retain_all().await?;
         }
         if scope.scan.ends_before(archived) {
-            return Ok(RepairOutcome::Shortened(ArchiveError::temporary(format!(
+            return Ok(ArchiveRepairOutcome::Shortened(ArchiveError::temporary(format!(
                 "objects of cluster {:016x} have disappeared from {}, and are archived again as far as the cluster has them: check the \
                  lifecycle rules and the other users of the store",
                 self.cluster,
@@ -170,16 +170,16 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
                 .defects
                 .iter()
                 .find(|defect| defect.error.is_newer_format());
-            return newer.map_or(Ok(RepairOutcome::Unrestorable(error)), |defect| {
+            return newer.map_or(Ok(ArchiveRepairOutcome::Unrestorable(error)), |defect| {
                 Err(defect.error.clone())
             });
         }
         scope.from = base(&scope.scan.contents);
-        Ok(RepairOutcome::Restorable)
+        Ok(ArchiveRepairOutcome::Restorable)
     }
 
     /// If the newest objects do not suffice for a restore, all are looked at: an older snapshot may serve.
-    async fn rescan(&self, scope: &mut RepairScope) -> Result<(), ArchiveError> {
+    async fn rescan(&self, scope: &mut ArchiveRepairScope) -> Result<(), ArchiveError> {
         let store = self.store;
         let cluster = self.cluster;
         scope.scan = scope.scan.rescan_from(store, cluster, scope.from).await?;
@@ -191,7 +191,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     }
 
     /// The reason why the end of the archive cannot be restored; `None` if it can be.
-    fn problem(&self, survey: &ArchiveScan) -> Option<ArchiveError> {
+    fn problem(&self, survey: &ArchiveScanResult) -> Option<ArchiveError> {
         if survey.is_end_restorable() {
             return None;
         }
@@ -215,10 +215,10 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
     async fn fill(&self, hole: &ArchiveHole) -> Result<bool, ArchiveError> {
         let first = hole.before.index + 1;
         let time = hole.received.unwrap_or_else(self.wall);
-        let mut chain = SegmentChain::new(self.cluster, hole.before, Duration::ZERO, time);
+        let mut chain = ArchiveSegmentBuilder::new(self.cluster, hole.before, Duration::ZERO, time);
         let mut operations = self
             .source
-            .operations(self.cluster, first, SourceReadLimit::Stopped);
+            .operations(self.cluster, first, ArchiveSourceReadLimit::Stopped);
         let mut is_held = true;
         while is_held && chain.last().index < hole.last {
             let next = timeout(STALL_TIMEOUT, operations.next()).await.map_err(|_| {
@@ -228,7 +228,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
                     self.store.url()
                 ))
             })?;
-            let SourceReadEvent::Operations(read) = next? else {
+            let ArchiveSourceReadEvent::Operations(read) = next? else {
                 is_held = false;
                 continue;
             };
@@ -241,7 +241,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
                     self.store_rule(operation.position.index, &erasure).await?;
                 }
                 match chain.push(operation, Duration::ZERO) {
-                    Err(ChainMismatchError::Attributes { .. }) if chain.last().attributes_hash == 0 => {
+                    Err(ArchiveContinuityError::Attributes { .. }) if chain.last().attributes_hash == 0 => {
                         return Ok(false);
                     }
                     taken => taken?,
@@ -256,7 +256,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         Ok(is_held)
     }
 
-    async fn write_all(&self, chain: &mut SegmentChain) -> Result<(), ArchiveError> {
+    async fn write_all(&self, chain: &mut ArchiveSegmentBuilder) -> Result<(), ArchiveError> {
         while let Some(segment) = chain.segment(self.seen_level.get())? {
             self.append(chain, segment).await?;
         }

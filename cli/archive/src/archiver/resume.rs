@@ -4,7 +4,7 @@
 use crate::{
     contents::ArchiveContents,
     error::ArchiveError,
-    names::LogObjectName,
+    names::ArchiveLogObjectName,
     object::ArchivePosition,
     segment::position_at,
     store::{ArchiveStore, REWRITE_REMEDY},
@@ -15,7 +15,7 @@ use crate::{
 pub(super) struct ArchiverResumePoint {
     pub(super) after: ArchivePosition,
     /// The object that ends with it, if any.
-    pub(super) object: Option<LogObjectName>,
+    pub(super) object: Option<ArchiveLogObjectName>,
 }
 
 /// `attributes_from` is the first operation of the cluster with attributes, or 0.

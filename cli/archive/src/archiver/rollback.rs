@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use crate::{
     error::ArchiveError,
     object::ArchivePosition,
-    source::{ArchiveSource, SourceOperationStream as _, SourceReadEvent, SourceReadLimit},
+    source::{ArchiveSource, ArchiveSourceLogStream as _, ArchiveSourceReadEvent, ArchiveSourceReadLimit},
     store::ArchiveStore,
 };
 
@@ -24,10 +24,10 @@ pub(super) async fn check(
         // The replicator may lag, so the leader has to confirm it. Without a leader, the reader of the log asks again later.
         Ordering::Less => {
             source
-                .operations(cluster, end.index, SourceReadLimit::Current)
+                .operations(cluster, end.index, ArchiveSourceReadLimit::Current)
                 .next()
                 .await
-                == Ok(SourceReadEvent::End)
+                == Ok(ArchiveSourceReadEvent::End)
         }
     };
     if !is_set_back {

@@ -17,10 +17,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{ReplicatorFinder, SourceReplicators, temporary};
+use super::{ArchiveSourceReplicators, ReplicatorFinder, temporary};
 use crate::{
     error::ArchiveError,
-    source::{SourceOperationStream, SourceReadEvent, SourceReadLimit},
+    source::{ArchiveSourceLogStream, ArchiveSourceReadEvent, ArchiveSourceReadLimit},
 };
 
 /// Number of groups of operations that are read ahead of the archiver.
@@ -37,13 +37,13 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const CHECKS_UNTIL_SEARCH: u32 = 5;
 
 /// The state of the task that reads a cluster's log.
-pub(super) struct LogReadTask {
-    pub(super) replicators: SourceReplicators,
+pub(super) struct ArchiverLogReadTask {
+    pub(super) replicators: ArchiveSourceReplicators,
     pub(super) finder: Arc<dyn ReplicatorFinder>,
     pub(super) cluster: u64,
 }
 
-impl LogReadTask {
+impl ArchiverLogReadTask {
     /// Waits until the operation `next` cannot be expected from these replicators: they belong to another cluster, the cluster has lost the
     /// operation before it, or it has new replicators.
     async fn wait_until_outdated(&self, next: u64) {
@@ -70,47 +70,51 @@ impl LogReadTask {
     /// only lag, so the leader has to confirm the loss.
     async fn is_rolled_back(&self, committed: u64, next: u64) -> bool {
         let last = next.saturating_sub(1);
-        committed < last && matches!(self.watch(last, SourceReadLimit::Current).next().await, Ok(None))
+        committed < last
+            && matches!(
+                self.watch(last, ArchiveSourceReadLimit::Current).next().await,
+                Ok(None)
+            )
     }
 
     /// Watches the log from this index on, and does not allow stale reads.
-    fn watch(&self, from: u64, until: SourceReadLimit) -> Watch {
+    fn watch(&self, from: u64, until: ArchiveSourceReadLimit) -> Watch {
         let selection = Selection::new().from_index(from);
         self.replicators
             .log
-            .watch_selected(selection, until == SourceReadLimit::Current)
+            .watch_selected(selection, until == ArchiveSourceReadLimit::Current)
     }
 
     /// Sends groups of operations. Returns the reason why there are no more.
     async fn read(
         &self,
         from: u64,
-        until: SourceReadLimit,
+        until: ArchiveSourceReadLimit,
         sender: &mpsc::Sender<SourceReadResult>,
     ) -> SourceReadResult {
         let mut watch = self.watch(from, until);
         let mut next = from;
         let mut pace = CommitRateMeter::new(Instant::now());
         loop {
-            let mut group = ReadAheadGroup::default();
+            let mut group = ArchiverReadAheadBatch::default();
             let end = tokio::select! {
                 end = group.fill(&mut watch) => end,
-                () = self.wait_until_outdated(next) => return Ok(SourceReadEvent::SourceChanged),
+                () = self.wait_until_outdated(next) => return Ok(ArchiveSourceReadEvent::SourceChanged),
             };
             let is_busy = pace.is_busy(group.operations.len(), Instant::now());
             next = watch.next_index().unwrap_or(from);
-            let pauses = is_busy && group.is_current && until == SourceReadLimit::Stopped;
+            let pauses = is_busy && group.is_current && until == ArchiveSourceReadLimit::Stopped;
             if pauses {
                 // The new watch connects only when it is read.
                 watch = self.watch(next, until);
             }
             if let Some(replicator) = &group.replicator {
                 if self.replicators.status(replicator).await?.cluster_id != self.cluster {
-                    return Ok(SourceReadEvent::SourceChanged);
+                    return Ok(ArchiveSourceReadEvent::SourceChanged);
                 }
                 // This task is aborted together with the receiver.
                 let _ = sender
-                    .send(Ok(SourceReadEvent::Operations(group.operations)))
+                    .send(Ok(ArchiveSourceReadEvent::Operations(group.operations)))
                     .await;
             }
             if let Some(end) = end {
@@ -123,11 +127,11 @@ impl LogReadTask {
     }
 }
 
-type SourceReadResult = Result<SourceReadEvent, ArchiveError>;
+type SourceReadResult = Result<ArchiveSourceReadEvent, ArchiveError>;
 
 /// The operations of consecutive messages.
 #[derive(Default)]
-struct ReadAheadGroup {
+struct ArchiverReadAheadBatch {
     operations: Vec<LoggedOperation>,
     /// The sender of the last message.
     replicator: Option<Endpoint>,
@@ -135,16 +139,18 @@ struct ReadAheadGroup {
     is_current: bool,
 }
 
-impl ReadAheadGroup {
+impl ArchiverReadAheadBatch {
     /// Reads until the group is full or current. Returns the end of the watch, if that comes first.
     async fn fill(&mut self, watch: &mut Watch) -> Option<SourceReadResult> {
         let mut bytes = 0;
         while bytes < GROUP_BYTES && !self.is_current {
             let batch = match watch.next().await {
                 Ok(Some(batch)) => batch,
-                Ok(None) => return Some(Ok(SourceReadEvent::End)),
-                Err(ClientError::NoLongerHeld { .. }) => return Some(Ok(SourceReadEvent::NoLongerHeld)),
-                Err(ClientError::OtherPast(_)) => return Some(Ok(SourceReadEvent::SourceChanged)),
+                Ok(None) => return Some(Ok(ArchiveSourceReadEvent::End)),
+                Err(ClientError::NoLongerHeld { .. }) => {
+                    return Some(Ok(ArchiveSourceReadEvent::NoLongerHeld));
+                }
+                Err(ClientError::OtherPast(_)) => return Some(Ok(ArchiveSourceReadEvent::SourceChanged)),
                 Err(error) => return Some(Err(temporary(&error))),
             };
             bytes += batch
@@ -191,7 +197,7 @@ pub struct ClusterLogReader {
 }
 
 impl ClusterLogReader {
-    pub(super) fn start(reading: LogReadTask, from: u64, until: SourceReadLimit) -> Self {
+    pub(super) fn start(reading: ArchiverLogReadTask, from: u64, until: ArchiveSourceReadLimit) -> Self {
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let task = tokio::spawn(async move {
             let end = Box::pin(reading.read(from, until, &sender)).await;
@@ -207,7 +213,7 @@ impl Drop for ClusterLogReader {
     }
 }
 
-impl SourceOperationStream for ClusterLogReader {
+impl ArchiveSourceLogStream for ClusterLogReader {
     async fn next(&mut self) -> SourceReadResult {
         let read = self.receiver.recv().await;
         read.unwrap_or_else(|| Err(ArchiveError::temporary("the log was read to its end")))

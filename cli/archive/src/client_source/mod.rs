@@ -26,12 +26,12 @@ use crate::{
     level::ReachedFeatureLevel,
     object::ArchivePosition,
     source::{
-        ArchiveSource, DroppedOperations, SnapshotDataStream, SourceClusterInfo, SourceReadLimit,
-        SourceSnapshotInfo,
+        ArchiveSource, ArchiveSourceClusterInfo, ArchiveSourceReadLimit, ArchiveSourceSnapshotInfo,
+        CompactedLogPrefix, SnapshotDataStream,
     },
 };
-use log_reader::{ClusterLogReader, LogReadTask};
-pub use replicators::{ReplicatorFinder, SourceReplicators};
+use log_reader::{ArchiverLogReadTask, ClusterLogReader};
+pub use replicators::{ArchiveSourceReplicators, ReplicatorFinder};
 
 /// Time limit for each pause of a download.
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -44,16 +44,20 @@ const INTERRUPTIONS_MAX: u32 = 20;
 
 /// The nodes and replicators of a cluster.
 #[derive(Debug)]
-pub struct ClusterSource {
+pub struct ClusterArchiveSource {
     client: Client,
     finder: Arc<dyn ReplicatorFinder>,
     /// The replicators that were found last.
-    replicators: Mutex<SourceReplicators>,
+    replicators: Mutex<ArchiveSourceReplicators>,
 }
 
-impl ClusterSource {
+impl ClusterArchiveSource {
     /// The source keeps these replicators until `finder` finds others.
-    pub fn new(client: Client, replicators: SourceReplicators, finder: Arc<dyn ReplicatorFinder>) -> Self {
+    pub fn new(
+        client: Client,
+        replicators: ArchiveSourceReplicators,
+        finder: Arc<dyn ReplicatorFinder>,
+    ) -> Self {
         Self {
             client,
             finder,
@@ -66,11 +70,11 @@ impl ClusterSource {
         Ok(self.replicators().any_status().await?.commit_index)
     }
 
-    fn replicators(&self) -> SourceReplicators {
+    fn replicators(&self) -> ArchiveSourceReplicators {
         self.lock().clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, SourceReplicators> {
+    fn lock(&self) -> MutexGuard<'_, ArchiveSourceReplicators> {
         self.replicators.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -98,11 +102,11 @@ fn temporary(error: &ClientError) -> ArchiveError {
     ArchiveError::temporary(error.to_string())
 }
 
-impl ArchiveSource for ClusterSource {
+impl ArchiveSource for ClusterArchiveSource {
     type Operations = ClusterLogReader;
     type Data = ArchiverSnapshotDownload;
 
-    async fn cluster(&self) -> Result<SourceClusterInfo, ArchiveError> {
+    async fn cluster(&self) -> Result<ArchiveSourceClusterInfo, ArchiveError> {
         // Without any node, the known replicators may still serve the log.
         if let Ok(found) = self.finder.find().await {
             *self.lock() = found;
@@ -113,7 +117,7 @@ impl ArchiveSource for ClusterSource {
             running_hash: status.commit_hash,
             attributes_hash: status.commit_attributes_hash,
         };
-        Ok(SourceClusterInfo {
+        Ok(ArchiveSourceClusterInfo {
             cluster: status.cluster_id,
             committed,
             attributes_from: status.attributes_from,
@@ -124,12 +128,12 @@ impl ArchiveSource for ClusterSource {
         self.replicators().any_retains_all(cluster).await
     }
 
-    async fn dropped(&self, cluster: u64, next: u64) -> DroppedOperations {
+    async fn dropped(&self, cluster: u64, next: u64) -> CompactedLogPrefix {
         self.replicators().dropped(cluster, next).await
     }
 
-    fn operations(&self, cluster: u64, from: u64, until: SourceReadLimit) -> ClusterLogReader {
-        let reading = LogReadTask {
+    fn operations(&self, cluster: u64, from: u64, until: ArchiveSourceReadLimit) -> ClusterLogReader {
+        let reading = ArchiverLogReadTask {
             replicators: self.replicators(),
             finder: Arc::clone(&self.finder),
             cluster,
@@ -230,7 +234,7 @@ impl ArchiveSource for ClusterSource {
         ExecutorProgressRecord::of(&statuses)
     }
 
-    async fn snapshot(&self) -> Result<(SourceSnapshotInfo, ArchiverSnapshotDownload), ArchiveError> {
+    async fn snapshot(&self) -> Result<(ArchiveSourceSnapshotInfo, ArchiverSnapshotDownload), ArchiveError> {
         let taken = self.client.take_snapshot().await;
         let (response, node) = taken.map_err(|error| temporary(&error))?;
         let manifest = response.snapshot.ok_or_else(|| {
@@ -258,7 +262,7 @@ impl ArchiveSource for ClusterSource {
             bytes: manifest.bytes,
             stream: None,
         };
-        let taken = SourceSnapshotInfo {
+        let taken = ArchiveSourceSnapshotInfo {
             position: ArchivePosition {
                 index: response.index,
                 running_hash: response.running_hash,

@@ -8,18 +8,18 @@ use raftlog_proto::v1::GetLogStatusResponse;
 
 use super::{STATUS_TIMEOUT, temporary};
 use crate::{
-    backend::ArchiveFuture, error::ArchiveError, object::ArchivePosition, source::DroppedOperations,
+    backend::ArchiveFuture, error::ArchiveError, object::ArchivePosition, source::CompactedLogPrefix,
 };
 
 /// Finds the replicators of a cluster, which change with its members.
 pub trait ReplicatorFinder: Debug + Send + Sync {
     /// The present replicators.
-    fn find(&self) -> ArchiveFuture<'_, SourceReplicators>;
+    fn find(&self) -> ArchiveFuture<'_, ArchiveSourceReplicators>;
 }
 
 /// The replicators of a cluster.
 #[derive(Debug, Clone)]
-pub struct SourceReplicators {
+pub struct ArchiveSourceReplicators {
     /// Reads from them.
     pub log: OperationLog,
     /// Their addresses.
@@ -28,7 +28,7 @@ pub struct SourceReplicators {
     pub unknown: Vec<String>,
 }
 
-impl SourceReplicators {
+impl ArchiveSourceReplicators {
     /// Prefers a replicator whose node runs: others may be left from the cluster before a recovery.
     pub(super) async fn any_status(&self) -> Result<GetLogStatusResponse, ArchiveError> {
         let mut result = Err(ArchiveError::permanent(
@@ -63,7 +63,7 @@ impl SourceReplicators {
     }
 
     /// Asks all replicators which operations of the cluster they have dropped.
-    pub(super) async fn dropped(&self, cluster: u64, next: u64) -> DroppedOperations {
+    pub(super) async fn dropped(&self, cluster: u64, next: u64) -> CompactedLogPrefix {
         let requests = self.endpoints.iter().map(|replicator| async move {
             let status = self.log.status_of(replicator, STATUS_TIMEOUT).await;
             (replicator, status)
@@ -82,7 +82,7 @@ fn dropped(
     responses: Vec<(&Endpoint, Result<GetLogStatusResponse, raftlog_client::Error>)>,
     cluster: u64,
     next: u64,
-) -> DroppedOperations {
+) -> CompactedLogPrefix {
     let mut positions = Vec::new();
     let mut may_be_held = None;
     for (replicator, response) in responses {
@@ -103,7 +103,7 @@ fn dropped(
         }
     }
     let last = positions.into_iter().min_by_key(|position| position.index);
-    DroppedOperations { last, may_be_held }
+    CompactedLogPrefix { last, may_be_held }
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@ use object_store::azure::{AzureConfigKey as Key, MicrosoftAzure, MicrosoftAzureB
 
 use super::{
     BucketOptions, address,
-    bucket::{BucketAction, BucketBackend, retries, unusable},
+    bucket::{BucketAction, CloudObjectStore, retries, unusable},
     checked::CheckedCredentialProvider,
     client::{CloudHttpClient, TrustedCas},
     options::{EnvVarLookup, first_set},
-    rejection::CloudRejection,
+    rejection::CloudErrorResponse,
 };
 use crate::{ArchiveError, BucketLocation};
 
@@ -28,7 +28,7 @@ pub(super) fn open(
     location: &BucketLocation,
     options: &BucketOptions,
     variable: EnvVarLookup<'_>,
-) -> Result<BucketBackend<MicrosoftAzure>, ArchiveError> {
+) -> Result<CloudObjectStore<MicrosoftAzure>, ArchiveError> {
     let (account, endpoint) = account(options, variable)?;
     let builder = MicrosoftAzureBuilder::new()
         .with_account(account)
@@ -51,7 +51,7 @@ pub(super) fn open(
         .with_http_connector(http)
         .with_credentials(Arc::new(checked))
         .build();
-    BucketBackend::new(
+    CloudObjectStore::new(
         store.map_err(|error| unusable(location, &error))?,
         location,
         &endpoint,
@@ -217,7 +217,7 @@ fn with_managed_identity(
     })
 }
 
-fn explain(rejection: &CloudRejection, _: BucketAction) -> Option<String> {
+fn explain(rejection: &CloudErrorResponse, _: BucketAction) -> Option<String> {
     let advice = match (rejection.status, rejection.code.as_str()) {
         (_, "ContainerNotFound") => "create the container, or check the URL and the storage account",
         (_, "AuthorizationPermissionMismatch") => {

@@ -14,7 +14,7 @@ use object_store::{
     RetryConfig, UpdateVersion, path::Path,
 };
 
-use super::{failure::CloudRequestError, rejection::CloudRejection};
+use super::{failure::CloudRequestError, rejection::CloudErrorResponse};
 use crate::{
     ArchiveError, BucketLocation,
     backend::{ArchiveFuture, CreateObjectOutcome, ObjectStoreBackend, ReplaceObjectOutcome},
@@ -44,7 +44,7 @@ pub(super) enum BucketAction {
 }
 
 /// Explains a rejection with the terms of a provider, and says what to do next. `None` if it knows nothing about it.
-pub(super) type ExplainRejectionFn = fn(&CloudRejection, BucketAction) -> Option<String>;
+pub(super) type ExplainRejectionFn = fn(&CloudErrorResponse, BucketAction) -> Option<String>;
 
 /// Whether the store has rejected the form of a request.
 fn is_invalid(error: &StoreError) -> bool {
@@ -72,7 +72,7 @@ impl EtagForm {
 
 /// It is generic, so that a binary does not contain the calls of `ObjectStore` that archives have no use for.
 #[derive(Debug)]
-pub(super) struct BucketBackend<S> {
+pub(super) struct CloudObjectStore<S> {
     store: S,
     /// The same store with a checksum in each write, and whether that has turned out to be needed.
     checksummed: Option<(S, AtomicBool)>,
@@ -84,7 +84,7 @@ pub(super) struct BucketBackend<S> {
     explain: ExplainRejectionFn,
 }
 
-impl<S: ObjectStore> BucketBackend<S> {
+impl<S: ObjectStore> CloudObjectStore<S> {
     /// `server` is for messages, and tells a bucket from its mirror.
     pub(super) fn new(
         store: S,
@@ -195,7 +195,7 @@ impl<S: ObjectStore> BucketBackend<S> {
     }
 }
 
-impl<S: ObjectStore> ObjectStoreBackend for BucketBackend<S> {
+impl<S: ObjectStore> ObjectStoreBackend for CloudObjectStore<S> {
     fn url(&self) -> &str {
         &self.url
     }
@@ -270,7 +270,8 @@ impl<S: ObjectStore> ObjectStoreBackend for BucketBackend<S> {
                 found.bytes().await
             };
             // An empty object has no range.
-            let is_empty = |rejection: &CloudRejection| rejection.status == StatusCode::RANGE_NOT_SATISFIABLE;
+            let is_empty =
+                |rejection: &CloudErrorResponse| rejection.status == StatusCode::RANGE_NOT_SATISFIABLE;
             match read.await {
                 Ok(object) => Ok(Some(object)),
                 Err(StoreError::NotFound { .. }) => Ok(None),
@@ -337,7 +338,7 @@ mod tests {
         let at = |server| {
             let objects = object_store::memory::InMemory::new();
             crate::ArchiveStore::new(std::sync::Arc::new(
-                BucketBackend::new(objects, &location, server, |_, _| None).unwrap(),
+                CloudObjectStore::new(objects, &location, server, |_, _| None).unwrap(),
             ))
         };
         assert!(at("a").is_same_as(&at("a")));

@@ -26,7 +26,7 @@ use raftlog_tls::{secrets, web};
 use reqwest::{Body, Client, ClientBuilder, Request, Url, redirect};
 use rustls::{ClientConfig, pki_types::CertificateDer};
 
-use super::{failure::CloudRequestError, rejection::CloudRejection};
+use super::{failure::CloudRequestError, rejection::CloudErrorResponse};
 use crate::{ArchiveError, object::OBJECT_BYTES_MAX};
 
 /// Time limit for a request and its response: enough for the largest object at 150 kB/s.
@@ -191,7 +191,7 @@ impl CloudHttpClient {
             return Ok((parts, body));
         }
         let text = secrets::hide(&body, sent.iter().map(String::as_str));
-        let rejection = CloudRejection::new(parts.status, &parts.headers, &text);
+        let rejection = CloudErrorResponse::new(parts.status, &parts.headers, &text);
         let kind = if rejection.is_transient() {
             HttpErrorKind::Request
         } else {
@@ -261,7 +261,7 @@ impl sdk::HttpClient for CloudHttpClient {
 }
 
 /// Whether a response only says that an object exists, or that it does not.
-fn is_interpreted(rejection: &CloudRejection) -> bool {
+fn is_interpreted(rejection: &CloudErrorResponse) -> bool {
     matches!(
         (rejection.status, rejection.code.as_str()),
         (StatusCode::NOT_MODIFIED | StatusCode::PRECONDITION_FAILED, _)

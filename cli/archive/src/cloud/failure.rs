@@ -5,14 +5,14 @@ use std::error::Error;
 use raftlog_text::{causes, one_line, root_cause};
 use rustls::CertificateError;
 
-use super::rejection::{CloudRejection, TEXT_LENGTH_MAX};
+use super::rejection::{CloudErrorResponse, TEXT_LENGTH_MAX};
 
 /// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CloudRequestError {
     /// The store has rejected it. The next step depends on the provider and on the request.
     #[error("it answers {0}")]
-    Rejected(CloudRejection),
+    Rejected(CloudErrorResponse),
     /// Any other reason, also a rejection of credentials, with the next step.
     #[error("{0}")]
     Explained(String),
@@ -50,7 +50,7 @@ impl CloudRequestError {
     }
 
     /// The response of the store, if that is the cause of an error.
-    pub(super) fn rejection<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a CloudRejection> {
+    pub(super) fn rejection<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a CloudErrorResponse> {
         match causes(error).find_map(|cause| cause.downcast_ref::<Self>())? {
             Self::Rejected(rejection) => Some(rejection),
             Self::Explained(_) => None,

@@ -21,12 +21,12 @@ use serde_json::Value;
 
 use super::{
     BucketOptions, address,
-    bucket::{BucketAction, BucketBackend, retries, unusable},
+    bucket::{BucketAction, CloudObjectStore, retries, unusable},
     checked::CheckedCredentialProvider,
     client::{CloudHttpClient, TrustedCas},
     failure::CloudRequestError,
     options::{self, EnvVarLookup, first_set},
-    rejection::CloudRejection,
+    rejection::CloudErrorResponse,
 };
 use crate::{ArchiveError, BucketLocation};
 
@@ -42,7 +42,7 @@ pub(super) fn open(
     location: &BucketLocation,
     options: &BucketOptions,
     variable: EnvVarLookup<'_>,
-) -> Result<BucketBackend<GoogleCloudStorage>, ArchiveError> {
+) -> Result<CloudObjectStore<GoogleCloudStorage>, ArchiveError> {
     let http = CloudHttpClient::new(TrustedCas::SYSTEM)?;
     let builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&location.bucket)
@@ -71,7 +71,7 @@ pub(super) fn open(
         builder = builder.with_base_url(endpoint.trim_end_matches('/'));
     }
     let store = builder.build().map_err(|error| unusable(location, &error))?;
-    BucketBackend::new(
+    CloudObjectStore::new(
         store,
         location,
         endpoint.as_deref().unwrap_or("Google Cloud Storage"),
@@ -213,7 +213,7 @@ impl CredentialProvider for GcpMetadataProvider {
     }
 }
 
-fn explain(rejection: &CloudRejection, action: BucketAction) -> Option<String> {
+fn explain(rejection: &CloudErrorResponse, action: BucketAction) -> Option<String> {
     let advice = match (rejection.status, rejection.code.as_str(), action) {
         (_, "NoSuchBucket", _) => "create the bucket, or check the URL",
         (StatusCode::UNAUTHORIZED, ..) => "check the credentials, and the clock of this host",

@@ -11,7 +11,7 @@ pub(super) const TEXT_LENGTH_MAX: usize = 500;
 
 /// A server's error response. Each text is a single line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct CloudRejection {
+pub(super) struct CloudErrorResponse {
     pub(super) status: StatusCode,
     /// The name of the error; empty if it has none.
     pub(super) code: String,
@@ -21,7 +21,7 @@ pub(super) struct CloudRejection {
     pub(super) region: Option<String>,
 }
 
-impl CloudRejection {
+impl CloudErrorResponse {
     /// Reads the XML of stores and of STS, and the JSON of OAuth and of SSO. `body` must not contain secrets.
     pub(super) fn new(status: StatusCode, headers: &HeaderMap, body: &str) -> Self {
         let json: Value = serde_json::from_str(body).unwrap_or_default();
@@ -82,7 +82,7 @@ impl CloudRejection {
     }
 }
 
-impl fmt::Display for CloudRejection {
+impl fmt::Display for CloudErrorResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.status)?;
         if !self.code.is_empty() {
@@ -121,8 +121,8 @@ fn element(document: &str, name: &str) -> Option<String> {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::cloud) fn rejection(status: u16, body: &str) -> CloudRejection {
-        CloudRejection::new(StatusCode::from_u16(status).unwrap(), &HeaderMap::new(), body)
+    pub(in crate::cloud) fn rejection(status: u16, body: &str) -> CloudErrorResponse {
+        CloudErrorResponse::new(StatusCode::from_u16(status).unwrap(), &HeaderMap::new(), body)
     }
 
     #[test]

@@ -11,10 +11,10 @@ use raftlog_raft::ids::OperationIndex;
 use super::{ArchiveErasureRules, ErasuresByIndex};
 use crate::{
     backend::ReplaceObjectOutcome,
-    contents::{ArchiveContents, ListedLogObject, covering},
+    contents::{ArchiveContents, ListedArchiveLogObject, covering},
     error::{ArchiveError, unless_temporary},
-    names::{self, LogObjectName, ParsedObjectName, SnapshotName},
-    object::ArchiveObjectHead,
+    names::{self, ArchiveLogObjectName, ParsedObjectName, SnapshotObjectName},
+    object::ArchiveObjectHeader,
     read_ahead, retention,
     segment::{self, ArchiveSegment},
     snapshot,
@@ -54,7 +54,7 @@ pub(crate) async fn to_log(
 }
 
 /// The objects in which one of the erasures may select an operation.
-fn affected(log: &[ListedLogObject], erasures: &ErasuresByIndex) -> BTreeSet<LogObjectName> {
+fn affected(log: &[ListedArchiveLogObject], erasures: &ErasuresByIndex) -> BTreeSet<ArchiveLogObjectName> {
     let lasts = log.iter().skip(1).map(|next| next.first - 1).chain([u64::MAX]);
     let selected = log.iter().zip(lasts).filter(|(listed, last)| {
         erasures
@@ -67,14 +67,14 @@ fn affected(log: &[ListedLogObject], erasures: &ErasuresByIndex) -> BTreeSet<Log
 async fn to_segment(
     store: &ArchiveStore,
     cluster: u64,
-    name: LogObjectName,
+    name: ArchiveLogObjectName,
     rules: &ArchiveErasureRules,
 ) -> Result<(), ArchiveError> {
     let path = name.path(cluster);
     let undecodable = |error| store.undecodable(&path, &error);
     for _ in 0..ATTEMPTS_MAX {
         let old = store.read_existing(&path).await?;
-        let (head, body) = ArchiveObjectHead::split(&old).map_err(undecodable)?;
+        let (head, body) = ArchiveObjectHeader::split(&old).map_err(undecodable)?;
         let mut segment = ArchiveSegment::decode(&head, body).map_err(undecodable)?;
         if !rules.mask(&mut segment) {
             return Ok(());
@@ -160,7 +160,7 @@ impl SnapshotErasurePlan {
             )));
         }
         // Later data without a manifest may belong to a snapshot that another archiver is writing.
-        let is_abandoned = |name: SnapshotName| {
+        let is_abandoned = |name: SnapshotObjectName| {
             (first..last).contains(&name.index) && complete.binary_search(&name).is_err()
         };
         let parts = all
@@ -186,7 +186,7 @@ impl SnapshotErasurePlan {
 async fn is_free_of_erased_data(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
     last: u64,
 ) -> Result<bool, ArchiveError> {
     let (manifest, metadata) = snapshot::read_metadata(store, cluster, name).await?;

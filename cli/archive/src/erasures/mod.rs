@@ -20,7 +20,7 @@ use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use crate::{
     contents::ArchiveContents,
     error::{ArchiveError, unless_temporary},
-    names::{self, ErasureRuleName},
+    names::{self, ErasureRuleObjectName},
     object::{ArchiveObjectFormat, SegmentEncoding},
     read_ahead,
     segment::ArchiveSegment,
@@ -96,7 +96,7 @@ pub(crate) async fn write(
     now: i64,
 ) -> Result<(), ArchiveError> {
     let (_, data) = erasure.encode();
-    let name = ErasureRuleName {
+    let name = ErasureRuleObjectName {
         index,
         time: now.max(0),
         crc: crc32fast::hash(&data),
@@ -118,7 +118,7 @@ pub(crate) async fn note_applied(store: &ArchiveStore, cluster: u64, index: u64)
 pub(crate) async fn read(
     store: &ArchiveStore,
     cluster: u64,
-    names: impl Iterator<Item = ErasureRuleName>,
+    names: impl Iterator<Item = ErasureRuleObjectName>,
 ) -> Result<ErasuresByIndex, ArchiveError> {
     let reads = names.map(|name| {
         let store = store.clone();
@@ -132,7 +132,7 @@ pub(crate) async fn read(
 async fn read_one(
     store: &ArchiveStore,
     cluster: u64,
-    name: ErasureRuleName,
+    name: ErasureRuleObjectName,
 ) -> Result<ErasureSelection, ArchiveError> {
     let path = name.path(cluster);
     let data = store.read_existing(&path).await?;

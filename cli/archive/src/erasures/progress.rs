@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{ErasuresByIndex, read};
 use crate::{
-    contents::{ArchiveContents, ErasureRuleNames, covering},
+    contents::{ArchiveContents, ArchivedErasureRuleListing, covering},
     descendants::recorded_fork,
     error::ArchiveError,
     object::ArchivePosition,
@@ -57,7 +57,7 @@ pub async fn progress_of_rules(
     Ok(of_rules(&store.rule_names(cluster).await?, index))
 }
 
-fn of_rules(rules: &ErasureRuleNames, index: u64) -> ArchiveErasureProgress {
+fn of_rules(rules: &ArchivedErasureRuleListing, index: u64) -> ArchiveErasureProgress {
     if !rules.stored.contains_key(&index) {
         return ArchiveErasureProgress::NotStored;
     }

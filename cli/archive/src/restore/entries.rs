@@ -10,7 +10,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 
-use super::RestoreErasure;
+use super::RestoreErasureSelection;
 use crate::{error::ArchiveError, segment::ArchivedOperation};
 
 /// The end of a log that is being rebuilt.
@@ -21,7 +21,7 @@ pub(super) struct LogRebuilder {
     has_all_attributes: bool,
     /// No operation was erased yet, so the running hash has to be that of the archived cluster.
     has_all_data: bool,
-    erasure: RestoreErasure,
+    erasure: RestoreErasureSelection,
     /// The session stamp for the next operation.
     stamp: Option<SessionStamp>,
     new: Vec<LogEntry>,
@@ -38,7 +38,7 @@ impl LogRebuilder {
             state,
             has_all_attributes,
             has_all_data: true,
-            erasure: RestoreErasure::default(),
+            erasure: RestoreErasureSelection::default(),
             stamp: None,
             new: Vec::new(),
             mark: 0,
@@ -47,7 +47,7 @@ impl LogRebuilder {
     }
 
     /// Erases these of the next operations. `has_all_data` is false if the log begins with other hashes than the archived cluster had.
-    pub(super) fn erase(&mut self, erasure: RestoreErasure, has_all_data: bool) {
+    pub(super) fn erase(&mut self, erasure: RestoreErasureSelection, has_all_data: bool) {
         self.erasure = erasure;
         self.has_all_data = has_all_data;
     }

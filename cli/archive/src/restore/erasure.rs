@@ -25,7 +25,7 @@ use crate::{
 
 /// The operations to erase.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RestoreErasure {
+pub struct RestoreErasureSelection {
     /// All operations with one of these subjects, of which none is empty.
     pub subjects: BTreeSet<String>,
     /// The operations with these indexes.
@@ -41,10 +41,10 @@ pub struct RestoreErasureMatches {
     pub unmatched: Vec<String>,
     /// The hashes of the archived cluster may depend on erased data from this operation on.
     pub(super) hashes_from: u64,
-    pub(super) erasure: RestoreErasure,
+    pub(super) erasure: RestoreErasureSelection,
 }
 
-impl RestoreErasure {
+impl RestoreErasureSelection {
     pub(super) fn matches(&self, operation: &ArchivedOperation) -> bool {
         self.indexes.contains(&operation.position.index) || self.subjects.contains(operation.subject())
     }
@@ -62,7 +62,7 @@ impl RestoreErasure {
 impl ArchiveRestore<'_> {
     /// Makes [`ArchiveRestore::write`] erase these operations. It reads all operations that could be restored, and fails rather than erase less than
     /// was asked for.
-    pub async fn erase(&mut self, erasure: RestoreErasure) -> Result<(), ArchiveError> {
+    pub async fn erase(&mut self, erasure: RestoreErasureSelection) -> Result<(), ArchiveError> {
         self.check_erasable(&erasure)?;
         let mut unmatched = erasure.subjects.clone();
         let mut count = 0;
@@ -101,7 +101,7 @@ impl ArchiveRestore<'_> {
         Ok(())
     }
 
-    fn check_erasable(&self, erasure: &RestoreErasure) -> Result<(), ArchiveError> {
+    fn check_erasable(&self, erasure: &RestoreErasureSelection) -> Result<(), ArchiveError> {
         let target = self.target.index;
         if self.is_replayed() {
             return Err(ArchiveError::permanent(

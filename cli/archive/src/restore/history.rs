@@ -1,7 +1,7 @@
 //! Chooses how many of the latest operations are restored for the executors `log`, `none`, `http` and `exec`. These need no restored
 //! operation themselves, but clients may want to read them.
 
-use crate::contents::ListedLogObject;
+use crate::contents::ListedArchiveLogObject;
 
 /// Maximum size of these operations in the log.
 const BYTES_MAX: u64 = 256 << 20;
@@ -13,7 +13,7 @@ const ENTRY_BYTES: u64 = 64;
 /// The operation after which the restored log begins: 0, `target`, or the first operation of an object in `log`, which ends with the
 /// target and has no gap. The snapshot before the log needs the term of that operation.
 /// Without `volume_bytes`, all of `log` is restored.
-pub(super) fn begins_after(log: &[ListedLogObject], target: u64, volume_bytes: Option<u64>) -> u64 {
+pub(super) fn begins_after(log: &[ListedArchiveLogObject], target: u64, volume_bytes: Option<u64>) -> u64 {
     let bytes_max = volume_bytes.map_or(u64::MAX, |volume| BYTES_MAX.min(volume / VOLUME_DIVISOR));
     let mut bytes = 0_u64;
     let fitting = log.iter().rev().take_while(|listed| {
@@ -23,7 +23,7 @@ pub(super) fn begins_after(log: &[ListedLogObject], target: u64, volume_bytes: O
     });
     match fitting.last() {
         None => target,
-        Some(ListedLogObject { first: 1, .. }) => 0,
+        Some(ListedArchiveLogObject { first: 1, .. }) => 0,
         Some(listed) => listed.first,
     }
 }
@@ -31,13 +31,13 @@ pub(super) fn begins_after(log: &[ListedLogObject], target: u64, volume_bytes: O
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{names::LogObjectName, object::ArchiveObjectFormat};
+    use crate::{names::ArchiveLogObjectName, object::ArchiveObjectFormat};
 
     #[test]
     fn latest_objects_are_restored_as_far_as_they_fit() {
         let log = [1, 11, 21].map(|first| {
-            ListedLogObject::whole(
-                LogObjectName {
+            ListedArchiveLogObject::whole(
+                ArchiveLogObjectName {
                     format: ArchiveObjectFormat::Plain,
                     first,
                 },

@@ -44,14 +44,14 @@ use raftlog_time::UnixMicros;
 
 use crate::{
     consumers::{self, ExportedConsumerTable, StoredConsumers},
-    contents::{self, ArchiveContents, ListedLogObject},
+    contents::{self, ArchiveContents, ListedArchiveLogObject},
     delivery::{self, ArchivedDeliveryState, DeliveryExecutorKind},
     erasures::ArchiveErasureRules,
     error::{ArchiveError, unless_temporary},
-    names::{self, SnapshotName},
+    names::{self, SnapshotObjectName},
     object::{ArchiveObjectFormat, ArchivePosition},
     operations,
-    scan::{ArchiveDefect, ArchiveScan},
+    scan::{ArchiveDefect, ArchiveScanResult},
     segment::ArchiveSegment,
     snapshot::{self, ArchivedSnapshotManifest, NodeSnapshotMetadata, read_metadata, read_replicated_state},
     store::ArchiveStore,
@@ -59,10 +59,10 @@ use crate::{
 use buffered::BufferedDisk;
 use directory::{NodeDirectoryWriter, RestoredSnapshotWriter};
 use entries::LogRebuilder;
-pub use erasure::{RestoreErasure, RestoreErasureMatches};
+pub use erasure::{RestoreErasureMatches, RestoreErasureSelection};
 pub use rules::UndoneErasureCounts;
+use tables::ArchivedConsumerTableLookup;
 pub use tables::ConsumerRestoreCaveats;
-use tables::ConsumerTableSearch;
 pub use target::RestoreTarget;
 use target::RestoreTargetResolver;
 
@@ -77,7 +77,7 @@ pub struct ArchiveRestore<'a> {
     store: &'a ArchiveStore,
     contents: ArchiveContents,
     /// The log of `contents`, with the lengths that its objects would have without compression.
-    uncompressed: Vec<ListedLogObject>,
+    uncompressed: Vec<ListedArchiveLogObject>,
     /// The archived cluster.
     pub cluster: u64,
     /// The last operation that is restored.
@@ -132,7 +132,7 @@ pub struct ArchiveRestore<'a> {
 /// A snapshot in the archive.
 #[derive(Debug)]
 struct ArchivedSnapshot {
-    name: SnapshotName,
+    name: SnapshotObjectName,
     manifest: ArchivedSnapshotManifest,
     metadata: NodeSnapshotMetadata,
     state: ReplicatedState,
@@ -148,7 +148,7 @@ struct RestoredLogStart {
 
 /// Restored operations that an archiver of an earlier version may have written without their attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RangeWithoutAttributes {
+pub struct RestoredRangeWithoutMetadata {
     /// The first of them.
     pub first: u64,
     /// The last of them. Operations between the two may have their attributes.
@@ -175,7 +175,7 @@ impl<'a> ArchiveRestore<'a> {
         cluster: u64,
         target: RestoreTarget,
     ) -> Result<Self, ArchiveError> {
-        let survey = ArchiveScan::of(store, cluster).await?;
+        let survey = ArchiveScanResult::of(store, cluster).await?;
         let contents = &survey.contents;
         let no_snapshot = || match survey.defects.iter().find(|defect| !defect.is_in_log) {
             Some(defect) => defect
@@ -205,7 +205,7 @@ impl<'a> ArchiveRestore<'a> {
         let nearest = nearest.ok_or_else(no_snapshot)?;
         let mut problems = survey.defects.iter().map(ArchiveDefect::describe).collect();
         let in_snapshot = nearest.consumers(store, cluster)?;
-        let search = ConsumerTableSearch {
+        let search = ArchivedConsumerTableLookup {
             store,
             contents,
             resolver: &choice,
@@ -316,7 +316,7 @@ impl<'a> ArchiveRestore<'a> {
     }
 
     /// The operations that are restored without their attributes.
-    pub fn without_attributes(&self) -> Option<RangeWithoutAttributes> {
+    pub fn without_attributes(&self) -> Option<RestoredRangeWithoutMetadata> {
         // An executor without state gets a snapshot that is made of the operation before the log.
         let start = self.log_begins_after(LARGEST_VOLUME) + u64::from(self.is_replayed());
         let ranges = self
@@ -325,7 +325,7 @@ impl<'a> ArchiveRestore<'a> {
             .map(|range| start.max(*range.start())..=self.target.index.min(*range.end()));
         let mut ranges = ranges.filter(|range| !range.is_empty());
         let first = ranges.next()?;
-        Some(RangeWithoutAttributes {
+        Some(RestoredRangeWithoutMetadata {
             first: *first.start(),
             last: *ranges.next_back().unwrap_or(first).end(),
             is_certain: self.attributes_from.is_some(),
@@ -784,7 +784,7 @@ fn missing(store: &ArchiveStore, contents: &ArchiveContents, index: u64) -> Arch
 async fn first_matching(
     store: &ArchiveStore,
     contents: &ArchiveContents,
-    names: impl Iterator<Item = &SnapshotName>,
+    names: impl Iterator<Item = &SnapshotObjectName>,
 ) -> Result<Option<ArchivedSnapshot>, ArchiveError> {
     let cluster = contents.cluster;
     for &name in names {

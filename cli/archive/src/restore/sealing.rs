@@ -11,7 +11,7 @@ use raftlog_storage::DiskBackend;
 
 use crate::{
     error::ArchiveError,
-    segment::{ArchiveSegment, compressed::StoredBlock},
+    segment::{ArchiveSegment, compressed::CompressedSegmentBlock},
 };
 
 /// Shorter blocks, which the archive of a quiet cluster has, take less space if they are compressed again together.
@@ -57,8 +57,12 @@ impl<'a> RestoredChunkWriter<'a> {
         self.add(&operations, &segment.blocks)
     }
 
-    fn add(&mut self, mut rest: &[LogOperation], blocks: &[StoredBlock]) -> Result<(), ArchiveError> {
-        for StoredBlock { block, stored } in blocks {
+    fn add(
+        &mut self,
+        mut rest: &[LogOperation],
+        blocks: &[CompressedSegmentBlock],
+    ) -> Result<(), ArchiveError> {
+        for CompressedSegmentBlock { block, stored } in blocks {
             let count = rest.partition_point(|operation| operation.index <= block.last.index);
             let (own, later) = rest.split_at(count);
             rest = later;

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The search for the consumers at a target.
-pub(super) struct ConsumerTableSearch<'a> {
+pub(super) struct ArchivedConsumerTableLookup<'a> {
     pub(super) store: &'a ArchiveStore,
     pub(super) contents: &'a ArchiveContents,
     pub(super) resolver: &'a RestoreTargetResolver<'a>,
@@ -30,7 +30,7 @@ pub(super) struct ConsumerTableSearch<'a> {
     pub(super) index: u64,
 }
 
-/// The result of a [`ConsumerTableSearch`].
+/// The result of a [`ArchivedConsumerTableLookup`].
 #[derive(Debug, Default)]
 pub(super) struct RestoredConsumers {
     /// `None` if the archive shows no table.
@@ -58,7 +58,7 @@ pub struct ConsumerRestoreCaveats {
     pub lacks_tables: bool,
 }
 
-impl ConsumerTableSearch<'_> {
+impl ArchivedConsumerTableLookup<'_> {
     /// `snapshot` is the table of the nearest snapshot. A table that cannot be read adds a line to `problems`, and its neighbour takes its
     /// place.
     pub(super) async fn run(

@@ -4,9 +4,9 @@ use raftlog_time::UnixMicros;
 
 use crate::{
     error::{ArchiveError, unless_temporary},
-    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind},
+    object::{ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind},
     operations,
-    scan::{ArchiveScan, ArchivedChain},
+    scan::{ArchiveScanResult, ContiguousArchiveRange},
     segment::ArchivedOperation,
     store::ArchiveStore,
 };
@@ -36,12 +36,12 @@ pub(super) fn effective_time(own: Option<UnixMicros>, received: i64) -> i64 {
 /// Resolves a target to one of the operations that a cluster can be restored to.
 pub(super) struct RestoreTargetResolver<'a> {
     store: &'a ArchiveStore,
-    scan: &'a ArchiveScan,
-    chains: Vec<ArchivedChain>,
+    scan: &'a ArchiveScanResult,
+    chains: Vec<ContiguousArchiveRange>,
 }
 
 impl<'a> RestoreTargetResolver<'a> {
-    pub(super) fn new(store: &'a ArchiveStore, scan: &'a ArchiveScan) -> Self {
+    pub(super) fn new(store: &'a ArchiveStore, scan: &'a ArchiveScanResult) -> Self {
         Self {
             store,
             scan,
@@ -55,13 +55,16 @@ impl<'a> RestoreTargetResolver<'a> {
     }
 
     /// The index of the target, and its chain.
-    pub(super) async fn find(&self, target: RestoreTarget) -> Result<(u64, ArchivedChain), ArchiveError> {
+    pub(super) async fn find(
+        &self,
+        target: RestoreTarget,
+    ) -> Result<(u64, ContiguousArchiveRange), ArchiveError> {
         let index = match target {
             RestoreTarget::Last => self.index_of_last()?,
             RestoreTarget::Index(index) => index,
             RestoreTarget::Time(time) => self.index_at(time).await?,
         };
-        let is_offered = |chain: &&ArchivedChain| {
+        let is_offered = |chain: &&ContiguousArchiveRange| {
             let offered = chain.restorable(&self.scan.contents.snapshots);
             offered.is_some_and(|offered| offered.contains(&index))
         };
@@ -78,7 +81,7 @@ impl<'a> RestoreTargetResolver<'a> {
 
     /// The last operation up to `index` that ends a submission. Each segment does, and so does each snapshot.
     pub(super) async fn round_down(&self, index: u64) -> Result<u64, ArchiveError> {
-        let is_inside = |head: &&ArchiveObjectHead| {
+        let is_inside = |head: &&ArchiveObjectHeader| {
             (head.format, head.kind) == (ArchiveObjectFormat::Attributes, ArchiveObjectKind::Segment)
                 && index < head.after.index
         };
@@ -108,7 +111,10 @@ impl<'a> RestoreTargetResolver<'a> {
         Ok(unless_temporary(self.index_at(before).await)?.unwrap_or(0))
     }
 
-    async fn operations_of(&self, head: &ArchiveObjectHead) -> Result<Vec<ArchivedOperation>, ArchiveError> {
+    async fn operations_of(
+        &self,
+        head: &ArchiveObjectHeader,
+    ) -> Result<Vec<ArchivedOperation>, ArchiveError> {
         operations::of_object(self.store, &self.scan.contents, head.first()).await
     }
 
@@ -129,7 +135,7 @@ impl<'a> RestoreTargetResolver<'a> {
     /// The last operation up to this time. The archiver's clock jumps, so the search goes back from the end.
     async fn index_at(&self, time: i64) -> Result<u64, ArchiveError> {
         // Gaps of earlier archivers have no time.
-        let has_begun = |head: &&ArchiveObjectHead| {
+        let has_begun = |head: &&ArchiveObjectHeader| {
             effective_time(Some(head.log_times.0), head.times.earliest) <= time
                 && (head.kind, head.times.latest) != (ArchiveObjectKind::Gap, 0)
         };
@@ -164,7 +170,7 @@ impl<'a> RestoreTargetResolver<'a> {
     }
 
     /// The last operation of an object up to this time, and its [`effective_time`].
-    async fn last_by(&self, head: &ArchiveObjectHead, time: i64) -> Result<(u64, i64), ArchiveError> {
+    async fn last_by(&self, head: &ArchiveObjectHeader, time: i64) -> Result<(u64, i64), ArchiveError> {
         let whole = (
             head.after.index,
             effective_time(Some(head.log_times.1), head.times.latest),

@@ -2,15 +2,15 @@
 
 use std::ops::RangeInclusive;
 
-use super::ArchiveScan;
+use super::ArchiveScanResult;
 use crate::{
-    names::SnapshotName,
-    object::{ArchiveObjectHead, ArchiveObjectKind, ReceivedTimeRange},
+    names::SnapshotObjectName,
+    object::{ArchiveObjectHeader, ArchiveObjectKind, ReceivedTimeRange},
 };
 
 /// Operations without gaps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ArchivedChain {
+pub(crate) struct ContiguousArchiveRange {
     /// The first archived operation.
     pub(crate) first: u64,
     /// The last archived operation. A chain that consists of a snapshot only ends before its first operation.
@@ -19,9 +19,9 @@ pub(crate) struct ArchivedChain {
     pub(crate) times: ReceivedTimeRange,
 }
 
-impl ArchivedChain {
+impl ContiguousArchiveRange {
     /// The chain without operations at the end of a gap, or at a snapshot.
-    fn after(head: &ArchiveObjectHead) -> Self {
+    fn after(head: &ArchiveObjectHeader) -> Self {
         Self {
             first: head.after.index + 1,
             last: head.after.index,
@@ -30,21 +30,21 @@ impl ArchivedChain {
     }
 
     /// The operations that a cluster can be restored to.
-    pub(crate) fn restorable(&self, snapshots: &[SnapshotName]) -> Option<RangeInclusive<u64>> {
+    pub(crate) fn restorable(&self, snapshots: &[SnapshotObjectName]) -> Option<RangeInclusive<u64>> {
         self.restorable_from(snapshots).map(|from| from..=self.last)
     }
 
     /// Its snapshots.
     pub(crate) fn snapshots<'a>(
         &self,
-        all: &'a [SnapshotName],
-    ) -> impl DoubleEndedIterator<Item = &'a SnapshotName> {
+        all: &'a [SnapshotObjectName],
+    ) -> impl DoubleEndedIterator<Item = &'a SnapshotObjectName> {
         let range = self.first.saturating_sub(1)..=self.last;
         all.iter().filter(move |name| range.contains(&name.index))
     }
 
     /// The first operation that a cluster can be restored to.
-    pub(crate) fn restorable_from(&self, snapshots: &[SnapshotName]) -> Option<u64> {
+    pub(crate) fn restorable_from(&self, snapshots: &[SnapshotObjectName]) -> Option<u64> {
         match self.first {
             // A chain from operation 1 on needs a snapshot only for the members and the executor, and any snapshot records these.
             1 if !snapshots.is_empty() => Some(1),
@@ -54,11 +54,11 @@ impl ArchivedChain {
 }
 
 /// The chains of these heads of the log. A gap ends a chain, and so does an object that is not among them.
-fn chains(heads: &[ArchiveObjectHead]) -> Vec<ArchivedChain> {
-    let mut chains: Vec<ArchivedChain> = Vec::new();
+fn chains(heads: &[ArchiveObjectHeader]) -> Vec<ContiguousArchiveRange> {
+    let mut chains: Vec<ContiguousArchiveRange> = Vec::new();
     for head in heads {
         match chains.last_mut() {
-            _ if head.kind == ArchiveObjectKind::Gap => chains.push(ArchivedChain::after(head)),
+            _ if head.kind == ArchiveObjectKind::Gap => chains.push(ContiguousArchiveRange::after(head)),
             Some(open) if open.last == head.before.index => {
                 if open.last < open.first {
                     open.times = head.times;
@@ -66,7 +66,7 @@ fn chains(heads: &[ArchiveObjectHead]) -> Vec<ArchivedChain> {
                 open.last = head.after.index;
                 open.times.latest = head.times.latest;
             }
-            _ => chains.push(ArchivedChain {
+            _ => chains.push(ContiguousArchiveRange {
                 first: head.first(),
                 last: head.after.index,
                 times: head.times,
@@ -76,10 +76,10 @@ fn chains(heads: &[ArchiveObjectHead]) -> Vec<ArchivedChain> {
     chains
 }
 
-impl ArchiveScan {
+impl ArchiveScanResult {
     /// The chains of the archive. A snapshot between or after the chains of the log is a chain of its own. A snapshot before the log is
     /// not, because retention deletes such snapshots next.
-    pub(crate) fn chains(&self) -> Vec<ArchivedChain> {
+    pub(crate) fn chains(&self) -> Vec<ContiguousArchiveRange> {
         let mut chains = chains(&self.heads);
         let start = self.contents.log.first().map_or(0, |listed| listed.first);
         for (name, (head, _manifest)) in &self.snapshots {
@@ -89,7 +89,7 @@ impl ArchiveScan {
                     .get(at)
                     .is_none_or(|chain| chain.first > head.after.index + 1)
             {
-                chains.insert(at, ArchivedChain::after(head));
+                chains.insert(at, ContiguousArchiveRange::after(head));
             }
         }
         chains
@@ -105,7 +105,7 @@ mod tests {
     fn gaps_and_missing_objects_separate_chains() {
         let head = |kind, first: u64, last| {
             let position = ArchivePosition::at;
-            ArchiveObjectHead::new(
+            ArchiveObjectHeader::new(
                 kind,
                 1,
                 position(first - 1),
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn restorable_operations_begin_with_the_first_or_with_a_snapshot() {
-        let snapshots: Vec<_> = [4, 8].map(|index| SnapshotName { index, crc: 0 }).into();
+        let snapshots: Vec<_> = [4, 8].map(|index| SnapshotObjectName { index, crc: 0 }).into();
         for (first, last, from) in [
             (1, 9, Some(1)),
             (5, 9, Some(4)),
@@ -157,7 +157,7 @@ mod tests {
             (9, 12, Some(8)),
             (10, 12, None),
         ] {
-            let chain = ArchivedChain {
+            let chain = ContiguousArchiveRange {
                 first,
                 last,
                 times: ReceivedTimeRange::default(),

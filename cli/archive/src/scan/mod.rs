@@ -9,29 +9,29 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use futures::TryStreamExt as _;
 
 use crate::{
-    contents::{ArchiveContents, ListedLogObject},
+    contents::{ArchiveContents, ListedArchiveLogObject},
     error::{ArchiveError, unless_temporary},
-    names::{self, LogObjectName, SnapshotName},
-    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition},
+    names::{self, ArchiveLogObjectName, SnapshotObjectName},
+    object::{ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition},
     read_ahead,
     snapshot::{self, ArchivedSnapshotManifest, PART_BYTES},
     store::ArchiveStore,
 };
 
-pub(crate) use chains::ArchivedChain;
+pub(crate) use chains::ContiguousArchiveRange;
 
 /// An archive that seems incomplete is listed at most this often: objects may be created or deleted during a scan.
 const LISTINGS_MAX: usize = 4;
 
 /// The result of a scan of a cluster's objects.
 #[derive(Debug, Default)]
-pub(crate) struct ArchiveScan {
+pub(crate) struct ArchiveScanResult {
     /// The names, without those of corrupt snapshots.
     pub(crate) contents: ArchiveContents,
     /// The intact heads of the log, in order.
-    pub(crate) heads: Vec<ArchiveObjectHead>,
+    pub(crate) heads: Vec<ArchiveObjectHeader>,
     /// The snapshots that have a manifest and all parts.
-    pub(crate) snapshots: BTreeMap<SnapshotName, (ArchiveObjectHead, ArchivedSnapshotManifest)>,
+    pub(crate) snapshots: BTreeMap<SnapshotObjectName, (ArchiveObjectHeader, ArchivedSnapshotManifest)>,
     /// The defects of the log in order, and then those of snapshots.
     pub(crate) defects: Vec<ArchiveDefect>,
 }
@@ -70,7 +70,7 @@ pub(crate) struct ArchiveHole {
     pub(crate) received: Option<i64>,
 }
 
-impl ArchiveScan {
+impl ArchiveScanResult {
     /// Sends a request for each object of the log and for each manifest. Fails only if the store does.
     pub(crate) async fn of(store: &ArchiveStore, cluster: u64) -> Result<Self, ArchiveError> {
         Self::default().rescan_from(store, cluster, 0).await
@@ -119,11 +119,11 @@ impl ArchiveScan {
     async fn read_log(
         &mut self,
         store: &ArchiveStore,
-        known: &[ArchiveObjectHead],
+        known: &[ArchiveObjectHeader],
     ) -> Result<(), ArchiveError> {
         let ArchiveContents { cluster, ref log, .. } = self.contents;
         let reads = log.iter().map(|&listed| {
-            let at = known.binary_search_by_key(&listed.first, ArchiveObjectHead::first);
+            let at = known.binary_search_by_key(&listed.first, ArchiveObjectHeader::first);
             let known = at.ok().and_then(|at| known.get(at)).copied();
             let store = store.clone();
             let known = known.filter(|head| {
@@ -148,11 +148,11 @@ impl ArchiveScan {
                 error,
             });
         };
-        while let Some((ListedLogObject { name, first, .. }, mut read)) = heads.try_next().await? {
+        while let Some((ListedArchiveLogObject { name, first, .. }, mut read)) = heads.try_next().await? {
             let end = ends.next().unwrap_or(u64::MAX);
             if let Some(last) = last.take() {
                 if last.index + 1 < first {
-                    let missing = LogObjectName {
+                    let missing = ArchiveLogObjectName {
                         first: last.index + 1,
                         ..name
                     };
@@ -229,7 +229,7 @@ impl ArchiveScan {
                 Some(from) if from <= end + 1 => ArchiveObjectFormat::Attributes,
                 _ => ArchiveObjectFormat::Plain,
             };
-            let name = LogObjectName {
+            let name = ArchiveLogObjectName {
                 format,
                 first: end + 1,
             };
@@ -244,11 +244,11 @@ impl ArchiveScan {
     }
 
     /// The objects of the log, with the lengths that they would have without compression.
-    pub(crate) fn uncompressed_log(&self) -> Vec<ListedLogObject> {
-        let uncompressed = |listed: &ListedLogObject| ListedLogObject {
+    pub(crate) fn uncompressed_log(&self) -> Vec<ListedArchiveLogObject> {
+        let uncompressed = |listed: &ListedArchiveLogObject| ListedArchiveLogObject {
             bytes: self
                 .head_of(listed.first)
-                .map_or(listed.bytes, ArchiveObjectHead::uncompressed_bytes),
+                .map_or(listed.bytes, ArchiveObjectHeader::uncompressed_bytes),
             ..*listed
         };
         self.contents.log.iter().map(uncompressed).collect()
@@ -265,13 +265,13 @@ impl ArchiveScan {
             .snapshots
             .values()
             .map(|(_, manifest)| manifest.attributes_from);
-        let is_first = |head: &&ArchiveObjectHead| {
+        let is_first = |head: &&ArchiveObjectHeader| {
             (head.format, head.kind, head.before.attributes_hash)
                 == (ArchiveObjectFormat::Attributes, ArchiveObjectKind::Segment, 0)
         };
         stated
             .find(|from| *from > 0)
-            .or_else(|| self.heads.iter().find(is_first).map(ArchiveObjectHead::first))
+            .or_else(|| self.heads.iter().find(is_first).map(ArchiveObjectHeader::first))
     }
 
     /// The operations from this index on that are in plain segments, in order.
@@ -299,7 +299,7 @@ impl ArchiveScan {
     /// Whether no object of the log can have this operation or a later one.
     pub(crate) fn ends_before(&self, index: u64) -> bool {
         let last = self.contents.log.last().map(|listed| listed.first);
-        last == self.heads.last().map(ArchiveObjectHead::first) && self.end() < index
+        last == self.heads.last().map(ArchiveObjectHeader::first) && self.end() < index
     }
 
     /// The holes, in order. Operations that are missing before the first object count only from the newest snapshot on, because retention
@@ -326,7 +326,7 @@ impl ArchiveScan {
     }
 
     /// The intact head of the object that has this operation.
-    pub(crate) fn head_of(&self, index: u64) -> Option<&ArchiveObjectHead> {
+    pub(crate) fn head_of(&self, index: u64) -> Option<&ArchiveObjectHeader> {
         let at = self.heads.partition_point(|head| head.after.index < index);
         self.heads.get(at).filter(|head| head.first() <= index)
     }
@@ -341,8 +341,8 @@ impl ArchiveScan {
 async fn read_head(
     store: &ArchiveStore,
     cluster: u64,
-    listed: ListedLogObject,
-) -> Result<ArchiveObjectHead, ArchiveError> {
+    listed: ListedArchiveLogObject,
+) -> Result<ArchiveObjectHeader, ArchiveError> {
     let head = store.read_head(cluster, listed).await?;
     if head.object_bytes() != listed.bytes {
         let why = format!("it has {} bytes instead of {}", listed.bytes, head.object_bytes());
@@ -355,7 +355,7 @@ async fn read_head(
 fn check_parts(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
     manifest: &ArchivedSnapshotManifest,
     lengths: &BTreeMap<&str, u64>,
 ) -> Result<(), ArchiveError> {

@@ -12,7 +12,7 @@ use raftlog_replicate_log::OperationPosition;
 
 use super::{ArchiveSegment, ArchivedOperation, unzigzag, zigzag};
 use crate::object::{
-    ArchiveObjectFormat, ArchiveObjectHead, OBJECT_BYTES_MAX, OPERATION_OVERHEAD, ObjectDecodeError,
+    ArchiveObjectFormat, ArchiveObjectHeader, OBJECT_BYTES_MAX, OPERATION_OVERHEAD, ObjectDecodeError,
     SEGMENT_BYTES, SegmentEncoding,
 };
 
@@ -21,7 +21,7 @@ const OPERATIONS_MAX: usize = SEGMENT_BYTES / OPERATION_OVERHEAD;
 
 /// A block with its compressed bytes.
 #[derive(Debug)]
-pub(crate) struct StoredBlock {
+pub(crate) struct CompressedSegmentBlock {
     pub(crate) block: ChunkBlock,
     pub(crate) stored: Bytes,
 }
@@ -30,16 +30,19 @@ pub(crate) struct StoredBlock {
 struct CompressedSegmentBody {
     /// A time for each operation in the blocks.
     received: Vec<i64>,
-    blocks: Vec<StoredBlock>,
+    blocks: Vec<CompressedSegmentBlock>,
 }
 
 /// The compressed form of the segment with that head. `None` if a reader would not get these operations back.
-pub(super) fn encode(uncompressed: &ArchiveObjectHead, operations: &[ArchivedOperation]) -> Option<Vec<u8>> {
+pub(super) fn encode(
+    uncompressed: &ArchiveObjectHeader,
+    operations: &[ArchivedOperation],
+) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     put_times(operations, &mut body);
     let before = uncompressed.before.with_term(operations.first()?.term);
     put_chunks(uncompressed.cluster, before, operations, &mut body).ok()?;
-    let head = ArchiveObjectHead {
+    let head = ArchiveObjectHeader {
         encoding: SegmentEncoding::Compressed {
             uncompressed_bytes: uncompressed.object_bytes().try_into().ok()?,
         },
@@ -81,11 +84,11 @@ fn put_chunks(
 }
 
 /// Expands a body.
-pub(super) fn expand(head: &ArchiveObjectHead, body: Bytes) -> Result<ArchiveSegment, ObjectDecodeError> {
+pub(super) fn expand(head: &ArchiveObjectHeader, body: Bytes) -> Result<ArchiveSegment, ObjectDecodeError> {
     let CompressedSegmentBody { received, blocks } = split(head, body)?;
     let mut operations = Vec::with_capacity(received.len());
     let mut times = received.into_iter();
-    for StoredBlock { block, stored } in &blocks {
+    for CompressedSegmentBlock { block, stored } in &blocks {
         for (operation, received) in block.decompress(stored.clone())?.zip(&mut times) {
             let operation = operation?;
             if operation.attributes.is_some() != (head.format == ArchiveObjectFormat::Attributes) {
@@ -108,7 +111,7 @@ pub(super) fn expand(head: &ArchiveObjectHead, body: Bytes) -> Result<ArchiveSeg
     })
 }
 
-fn split(head: &ArchiveObjectHead, mut body: Bytes) -> Result<CompressedSegmentBody, ObjectDecodeError> {
+fn split(head: &ArchiveObjectHeader, mut body: Bytes) -> Result<CompressedSegmentBody, ObjectDecodeError> {
     let count = usize::try_from(head.after.index.saturating_sub(head.before.index)).unwrap_or(usize::MAX);
     if count > OPERATIONS_MAX {
         return Err(corrupt("it has more operations than any segment"));
@@ -121,7 +124,7 @@ fn split(head: &ArchiveObjectHead, mut body: Bytes) -> Result<CompressedSegmentB
         if chunk.owner != head.cluster || position != chunk.before.into() {
             return Err(corrupt("it has a chunk of another segment"));
         }
-        blocks.extend(own_blocks.into_iter().map(|block| StoredBlock {
+        blocks.extend(own_blocks.into_iter().map(|block| CompressedSegmentBlock {
             block,
             stored: body.slice(block.extent()),
         }));
@@ -170,9 +173,9 @@ mod tests {
     use crate::object::ArchivePosition;
     use crate::segment::{self, tests::with_data};
 
-    fn written(operations: &[ArchivedOperation]) -> (ArchiveObjectHead, Bytes) {
+    fn written(operations: &[ArchivedOperation]) -> (ArchiveObjectHeader, Bytes) {
         let object = segment::encode_compressed(4, ArchivePosition::default(), operations);
-        ArchiveObjectHead::split(&object.unwrap().into()).unwrap()
+        ArchiveObjectHeader::split(&object.unwrap().into()).unwrap()
     }
 
     fn repeated(count: u64, bytes: usize) -> Vec<ArchivedOperation> {
@@ -225,7 +228,7 @@ mod tests {
             }
         }
         assert!(segment::decode(&head, written(&repeated(12, 101)).1).is_err());
-        assert!(segment::decode(&ArchiveObjectHead { cluster: 5, ..head }, body).is_err());
+        assert!(segment::decode(&ArchiveObjectHeader { cluster: 5, ..head }, body).is_err());
     }
 
     #[test]
@@ -243,7 +246,7 @@ mod tests {
                 "it has more operations than any segment",
             ),
         ] {
-            let read = expand(&ArchiveObjectHead { after, ..head }, body.clone().into());
+            let read = expand(&ArchiveObjectHeader { after, ..head }, body.clone().into());
             assert_eq!(read.err(), Some(corrupt(why)));
         }
     }

@@ -27,7 +27,7 @@ use raftlog_time::UnixMicros;
 use crate::{
     error::ArchiveError,
     object::{
-        ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, ObjectDecodeError,
+        ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition, ObjectDecodeError,
         ReceivedTimeRange, SegmentEncoding,
     },
 };
@@ -38,10 +38,10 @@ const NUMBERS_BYTES: usize = 12;
 /// An object of the log that was read and checked.
 #[derive(Debug)]
 pub(crate) struct ArchiveSegment {
-    pub(crate) head: ArchiveObjectHead,
+    pub(crate) head: ArchiveObjectHeader,
     pub(crate) operations: Vec<ArchivedOperation>,
     /// All blocks of a compressed object, also if `operations` are only a part of it.
-    pub(crate) blocks: Vec<compressed::StoredBlock>,
+    pub(crate) blocks: Vec<compressed::CompressedSegmentBlock>,
 }
 
 /// A committed operation, and when the archiver received it.
@@ -231,14 +231,14 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[ArchivedOpera
         received = operation.received;
     }
     let (start, body) = object.split_at_mut(head_bytes);
-    let head = ArchiveObjectHead {
+    let head = ArchiveObjectHeader {
         log_times: log_times(operations),
         encoding: if operations.iter().any(ArchivedOperation::has_many_headers) {
             SegmentEncoding::ManyHeaders
         } else {
             SegmentEncoding::Basic
         },
-        ..ArchiveObjectHead::new(
+        ..ArchiveObjectHeader::new(
             ArchiveObjectKind::Segment,
             cluster,
             before,
@@ -259,7 +259,7 @@ pub fn encode_compressed(
     operations: &[ArchivedOperation],
 ) -> Option<Vec<u8>> {
     let uncompressed = encode(cluster, before, operations)?;
-    let head = ArchiveObjectHead::decode(&uncompressed).ok()?;
+    let head = ArchiveObjectHeader::decode(&uncompressed).ok()?;
     if operations.iter().any(|operation| operation.is_erased) {
         return compressed::encode(&head, operations);
     }
@@ -291,7 +291,7 @@ fn log_times(operations: &[ArchivedOperation]) -> (UnixMicros, UnixMicros) {
 
 impl ArchiveSegment {
     /// Reads an object of the log whose head was checked with its body. A gap has no operations.
-    pub(crate) fn decode(head: &ArchiveObjectHead, body: Bytes) -> Result<Self, ObjectDecodeError> {
+    pub(crate) fn decode(head: &ArchiveObjectHeader, body: Bytes) -> Result<Self, ObjectDecodeError> {
         let uncompressed = |operations| Self {
             head: *head,
             operations,
@@ -315,12 +315,12 @@ impl ArchiveSegment {
 }
 
 /// Reads the operations of an object of the log, and checks them.
-pub fn decode(head: &ArchiveObjectHead, body: Bytes) -> Result<Vec<ArchivedOperation>, ObjectDecodeError> {
+pub fn decode(head: &ArchiveObjectHeader, body: Bytes) -> Result<Vec<ArchivedOperation>, ObjectDecodeError> {
     Ok(ArchiveSegment::decode(head, body)?.operations)
 }
 
 /// Checks that the operations end as the head says.
-fn check(head: &ArchiveObjectHead, operations: &[ArchivedOperation]) -> Result<(), ObjectDecodeError> {
+fn check(head: &ArchiveObjectHeader, operations: &[ArchivedOperation]) -> Result<(), ObjectDecodeError> {
     let position = operations.last().map_or(head.before, |last| last.position);
     if position != head.after {
         return Err(ObjectDecodeError::Corrupt(format!(
@@ -346,7 +346,7 @@ fn check(head: &ArchiveObjectHead, operations: &[ArchivedOperation]) -> Result<(
 
 /// Decodes an uncompressed body.
 fn get_operations(
-    head: &ArchiveObjectHead,
+    head: &ArchiveObjectHeader,
     mut body: Bytes,
 ) -> Result<Vec<ArchivedOperation>, ObjectDecodeError> {
     let mut position = head.before;
@@ -411,7 +411,7 @@ fn unzigzag(number: u64) -> i64 {
 
 /// Whether this object of the log has that position.
 pub(crate) fn has_position(
-    head: &ArchiveObjectHead,
+    head: &ArchiveObjectHeader,
     operations: &[ArchivedOperation],
     position: ArchivePosition,
 ) -> bool {
@@ -420,7 +420,7 @@ pub(crate) fn has_position(
 
 /// The position after an operation, if this object of the log knows it.
 pub(crate) fn position_at(
-    head: &ArchiveObjectHead,
+    head: &ArchiveObjectHeader,
     operations: &[ArchivedOperation],
     index: u64,
 ) -> Option<ArchivePosition> {
@@ -511,7 +511,7 @@ pub(crate) mod tests {
             assert_eq!(again.as_ref(), Ok(operation));
         }
         let segment = Bytes::from(encode(4, log[0].position, written).unwrap());
-        let (head, body) = ArchiveObjectHead::split(&segment).unwrap();
+        let (head, body) = ArchiveObjectHeader::split(&segment).unwrap();
         assert_eq!(head.log_times, (UnixMicros(1_000_002), UnixMicros(1_000_012)));
         assert_eq!(decode(&head, body.clone()).as_deref(), Ok(written));
         // Without the checksum of the body, only the times of receipt can change unnoticed.
@@ -543,7 +543,7 @@ pub(crate) mod tests {
             operation.received = time;
         }
         let segment = Bytes::from(encode(4, before, &written).unwrap());
-        let (head, body) = ArchiveObjectHead::split(&segment).unwrap();
+        let (head, body) = ArchiveObjectHeader::split(&segment).unwrap();
         assert_eq!((head.first(), head.after.index, head.cluster), (8, 37, 4));
         assert_eq!((head.times.earliest, head.times.latest), (i64::MIN, i64::MAX));
         assert_eq!(decode(&head, body), Ok(written));
@@ -555,12 +555,12 @@ pub(crate) mod tests {
         let before = ArchivePosition::default();
         let written = operations(before, 3, 0);
         let segment = Bytes::from(encode(4, before, &written).unwrap());
-        let (head, body) = ArchiveObjectHead::split(&segment).unwrap();
+        let (head, body) = ArchiveObjectHeader::split(&segment).unwrap();
         let other_before = ArchivePosition {
             running_hash: 1,
             ..before
         };
-        let other = |before, after| ArchiveObjectHead {
+        let other = |before, after| ArchiveObjectHeader {
             before,
             after,
             ..head

@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use crate::{
     contents::ArchiveContents,
     error::{ArchiveError, unless_temporary},
-    names::{self, SnapshotName},
-    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition},
+    names::{self, SnapshotObjectName},
+    object::{ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition},
     read_ahead,
     segment::position_at,
     store::ArchiveStore,
 };
-pub(crate) use upload::{SnapshotPlacement, UnarchivedSnapshot};
+pub(crate) use upload::{SnapshotPlacementInArchive, UnarchivedSnapshot};
 
 /// Length of all parts but the last.
 pub const PART_BYTES: usize = 8 << 20;
@@ -172,11 +172,12 @@ pub async fn matches_log(
 pub async fn read_manifest(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
-) -> Result<(ArchiveObjectHead, ArchivedSnapshotManifest), ArchiveError> {
+    name: SnapshotObjectName,
+) -> Result<(ArchiveObjectHeader, ArchivedSnapshotManifest), ArchiveError> {
     let path = names::manifest(cluster, name);
     let object = store.read_existing(&path).await?;
-    let (head, body) = ArchiveObjectHead::split(&object).map_err(|error| store.undecodable(&path, &error))?;
+    let (head, body) =
+        ArchiveObjectHeader::split(&object).map_err(|error| store.undecodable(&path, &error))?;
     let manifest: ArchivedSnapshotManifest = serde_json::from_slice(&body)
         .map_err(|error| store.corrupt(&path, &format!("it is not a manifest: {error}")))?;
     let named = (ArchiveObjectKind::Snapshot, cluster, name.index, name.crc);
@@ -190,7 +191,7 @@ pub async fn read_manifest(
 pub(crate) fn parts(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
     manifest: &ArchivedSnapshotManifest,
 ) -> impl Stream<Item = Result<Bytes, ArchiveError>> + Unpin {
     let manifest = Arc::new(manifest.clone());
@@ -206,7 +207,7 @@ pub(crate) fn parts(
 pub(crate) async fn check(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
     manifest: &ArchivedSnapshotManifest,
     seen: &mut dyn FnMut(u64),
 ) -> Result<(), ArchiveError> {
@@ -221,7 +222,7 @@ pub(crate) async fn check(
 pub async fn read_part(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
     manifest: &ArchivedSnapshotManifest,
     number: usize,
 ) -> Result<Bytes, ArchiveError> {
@@ -250,7 +251,7 @@ pub fn metadata(manifest: &ArchivedSnapshotManifest) -> Option<NodeSnapshotMetad
 pub(crate) async fn read_metadata(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
 ) -> Result<(ArchivedSnapshotManifest, NodeSnapshotMetadata), ArchiveError> {
     let (head, manifest) = read_manifest(store, cluster, name).await?;
     let corrupt = |why| store.corrupt(&names::manifest(cluster, name), why);
@@ -271,7 +272,7 @@ pub(crate) async fn read_metadata(
 pub(crate) async fn read_replicated_state(
     store: &ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
     manifest: &ArchivedSnapshotManifest,
     metadata: NodeSnapshotMetadata,
 ) -> Result<ReplicatedState, ArchiveError> {

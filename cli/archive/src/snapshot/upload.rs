@@ -11,15 +11,17 @@ use super::{
 use crate::{
     backend::CreateObjectOutcome,
     error::ArchiveError,
-    names::{self, SnapshotName},
-    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, ReceivedTimeRange},
-    source::{ArchiveSource, SnapshotDataStream, SourceSnapshotInfo},
+    names::{self, SnapshotObjectName},
+    object::{
+        ArchiveObjectFormat, ArchiveObjectHeader, ArchiveObjectKind, ArchivePosition, ReceivedTimeRange,
+    },
+    source::{ArchiveSource, ArchiveSourceSnapshotInfo, SnapshotDataStream},
     store::ArchiveStore,
 };
 
 /// The place of a new snapshot in relation to the archived log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SnapshotPlacement {
+pub(crate) enum SnapshotPlacementInArchive {
     /// The archived log has reached the last operation of the snapshot.
     InLog,
     /// The snapshot ends after operations that are lost, and their gap is written next.
@@ -28,7 +30,7 @@ pub(crate) enum SnapshotPlacement {
 
 /// A snapshot that a node has taken, and that is not in the archive yet.
 pub(crate) struct UnarchivedSnapshot<D> {
-    taken: SourceSnapshotInfo,
+    taken: ArchiveSourceSnapshotInfo,
     metadata: NodeSnapshotMetadata,
     data: D,
 }
@@ -71,7 +73,7 @@ impl<D: SnapshotDataStream> UnarchivedSnapshot<D> {
         self,
         store: &ArchiveStore,
         now: i64,
-        place: SnapshotPlacement,
+        place: SnapshotPlacementInArchive,
     ) -> Result<(), ArchiveError> {
         let Self {
             taken,
@@ -79,7 +81,7 @@ impl<D: SnapshotDataStream> UnarchivedSnapshot<D> {
             mut data,
         } = self;
         let cluster = metadata.cluster;
-        let name = SnapshotName {
+        let name = SnapshotObjectName {
             index: taken.position.index,
             crc: taken.manifest.crc,
         };
@@ -105,7 +107,7 @@ impl<D: SnapshotDataStream> UnarchivedSnapshot<D> {
             .map_err(|error| ArchiveError::permanent(format!("cannot write a manifest: {error}")))?;
         let before = ArchivePosition::at(taken.position.index.saturating_sub(1));
         let times = ReceivedTimeRange::at(now);
-        let mut head = ArchiveObjectHead::new(
+        let mut head = ArchiveObjectHeader::new(
             ArchiveObjectKind::Snapshot,
             cluster,
             before,
@@ -125,10 +127,10 @@ impl<D: SnapshotDataStream> UnarchivedSnapshot<D> {
 }
 
 fn manifest(
-    taken: &SourceSnapshotInfo,
+    taken: &ArchiveSourceSnapshotInfo,
     parts: Vec<u32>,
     state: &ReplicatedState,
-    place: SnapshotPlacement,
+    place: SnapshotPlacementInArchive,
 ) -> ArchivedSnapshotManifest {
     let SnapshotManifest {
         last_log_index,
@@ -146,7 +148,7 @@ fn manifest(
         parts,
         executor: taken.executor.clone(),
         parent: state.parent.map(ParentClusterView::from),
-        is_in_log: place == SnapshotPlacement::InLog,
+        is_in_log: place == SnapshotPlacementInArchive::InLog,
         attributes_from: state.attributes_from.0,
     }
 }
@@ -155,7 +157,7 @@ fn manifest(
 struct SnapshotUpload<'a> {
     store: &'a ArchiveStore,
     cluster: u64,
-    name: SnapshotName,
+    name: SnapshotObjectName,
     part: BytesMut,
     parts: Vec<u32>,
     received: u64,
@@ -168,7 +170,7 @@ impl<'a> SnapshotUpload<'a> {
     fn new(
         store: &'a ArchiveStore,
         cluster: u64,
-        name: SnapshotName,
+        name: SnapshotObjectName,
         manifest: &SnapshotManifest,
         state_bytes: u64,
     ) -> Self {

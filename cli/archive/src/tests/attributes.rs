@@ -9,10 +9,10 @@ use super::{
     *,
 };
 use crate::{
-    names::LogObjectName,
+    names::ArchiveLogObjectName,
     object::{ArchiveObjectFormat, HEAD_BYTES},
     operations,
-    restore::RangeWithoutAttributes,
+    restore::RestoredRangeWithoutMetadata,
     retention,
 };
 
@@ -44,7 +44,7 @@ pub(super) async fn read(
 ) -> Vec<LoggedOperation> {
     let contents = store.contents(CLUSTER).await.unwrap();
     let mut all = Vec::new();
-    let mut take = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| {
+    let mut take = |_: &ArchiveObjectHeader, operations: Vec<ArchivedOperation>| {
         all.extend(operations.into_iter().map(LoggedOperation::from));
         Ok::<_, ArchiveError>(())
     };
@@ -221,7 +221,7 @@ async fn operations_of_a_released_archiver_are_archived_again_with_their_attribu
     archive_as_released(&store, 6, 14).await;
     archive_as_released(&store, 14, 20).await;
     let restore = prepare(&store, RestoreTarget::Last).await;
-    let doubtful = RangeWithoutAttributes {
+    let doubtful = RestoredRangeWithoutMetadata {
         first: 7,
         last: 20,
         is_certain: false,
@@ -250,7 +250,7 @@ async fn operations_of_a_released_archiver_are_archived_again_with_their_attribu
         .collect();
     assert_eq!(
         left,
-        [LogObjectName {
+        [ArchiveLogObjectName {
             format: ArchiveObjectFormat::Attributes,
             first: 8
         }
@@ -291,7 +291,7 @@ async fn operations_that_stay_without_attributes_are_restored_with_a_warning() {
         let restore = prepare(&store, RestoreTarget::Index(chains[0].1.min(22))).await;
         assert_eq!(
             restore.without_attributes(),
-            Some(RangeWithoutAttributes {
+            Some(RestoredRangeWithoutMetadata {
                 first: 8,
                 last,
                 is_certain: true
@@ -310,7 +310,7 @@ async fn released_archiver_after_a_current_archiver_extends_the_archive() {
     let restore = prepare(&store, RestoreTarget::Last).await;
     assert_eq!(
         restore.without_attributes(),
-        Some(RangeWithoutAttributes {
+        Some(RestoredRangeWithoutMetadata {
             first: 11,
             last: 20,
             is_certain: true
@@ -328,7 +328,7 @@ async fn lost_segment_with_attributes_is_named_and_archived_again() {
     for operations in [10, 20, 30] {
         archive(&cluster(operations, 1, "log"), &store).await;
     }
-    let name = LogObjectName {
+    let name = ArchiveLogObjectName {
         format: ArchiveObjectFormat::Attributes,
         first: 11,
     }

@@ -22,7 +22,7 @@ use super::attributes::{cluster, prepare, replay};
 use super::faults::HOUR;
 use super::{CLUSTER, InMemoryObjectStore, archive, store, verified};
 use crate::consumers::{self, ExportedConsumerTable, StoredConsumers};
-use crate::names::{ObservedTableRevision, TableTimeRecord};
+use crate::names::{ConsumerTableChangeWindow, ObservedConsumerTableRevision};
 use crate::{ArchiveStore, restore::RestoreTarget, retention};
 
 const FIRST: At = At::First(true);
@@ -262,11 +262,11 @@ async fn history(steps: &[TableHistoryStep]) -> ArchiveStore {
     let cluster = cluster(30, 1, "log");
     *cluster.retains_all.lock().unwrap() = Some(true);
     archive(&cluster, &store).await;
-    let mut previous = ObservedTableRevision::default();
+    let mut previous = ObservedConsumerTableRevision::default();
     for (revision, &(index, hour, start, position)) in (1..).zip(steps) {
         let consumers = [("c".into(), started(start, position, None))].into();
         previous.time = (hour - 1) * HOUR;
-        let sighting = TableTimeRecord {
+        let sighting = ConsumerTableChangeWindow {
             time: hour * HOUR,
             previous,
         };
@@ -420,9 +420,9 @@ async fn a_filter_that_has_changed_around_the_target_is_reported() {
         revision: 2,
         consumers: [("c".into(), with_settings(&settings, 30, None))].into(),
     };
-    let sighting = TableTimeRecord {
+    let sighting = ConsumerTableChangeWindow {
         time: 2 * HOUR,
-        previous: ObservedTableRevision::default(),
+        previous: ObservedConsumerTableRevision::default(),
     };
     consumers::write(&store, CLUSTER, table, sighting).await.unwrap();
     assert!(

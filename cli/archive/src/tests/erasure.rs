@@ -2,11 +2,11 @@
 
 use super::attributes::{archive_as_released, cluster, prepare, replay};
 use super::{CLUSTER, archive, store, store_snapshot};
-use crate::restore::{RestoreErasure, RestoreTarget};
+use crate::restore::{RestoreErasureSelection, RestoreTarget};
 use crate::{ArchiveStore, retention, segment};
 
-fn erasure(subjects: &[&str], indexes: &[u64]) -> RestoreErasure {
-    RestoreErasure {
+fn erasure(subjects: &[&str], indexes: &[u64]) -> RestoreErasureSelection {
+    RestoreErasureSelection {
         subjects: subjects.iter().map(ToString::to_string).collect(),
         indexes: indexes.iter().copied().collect(),
     }

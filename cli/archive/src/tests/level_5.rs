@@ -9,7 +9,7 @@ use raftlog_storage::{
 use rand::{SeedableRng as _, rngs::StdRng};
 
 use super::{attributes::prepare, *};
-use crate::{object::SegmentEncoding, restore::RestoreErasure};
+use crate::{object::SegmentEncoding, restore::RestoreErasureSelection};
 
 /// A cluster that retains all operations. Each has 4 KiB, so a block has eight.
 fn cluster(operations: u64, executor: &'static str) -> MockArchiveSource {
@@ -165,9 +165,9 @@ async fn no_block_with_an_erased_operation_is_copied() {
     let (_, store) = archived("log").await;
     for index in [1, 8, 34] {
         let mut restore = prepare(&store, RestoreTarget::Last).await;
-        let erasure = RestoreErasure {
+        let erasure = RestoreErasureSelection {
             indexes: [index].into(),
-            ..RestoreErasure::default()
+            ..RestoreErasureSelection::default()
         };
         restore.erase(erasure).await.unwrap();
         compare(&restore).await;

@@ -40,13 +40,13 @@ use crate::{
     consumers::ExportedConsumerTable,
     delivery::ExecutorProgressRecord,
     inventory, names,
-    object::{ArchiveObjectHead, ArchivePosition},
+    object::{ArchiveObjectHeader, ArchivePosition},
     restore::{ArchiveRestore, RestoreTarget},
     segment::{self, ArchivedOperation},
     snapshot::{NodeSnapshotMetadata, UnarchivedSnapshot},
     source::{
-        ArchiveSource, DroppedOperations, SnapshotDataStream, SourceClusterInfo, SourceOperationStream,
-        SourceReadEvent, SourceReadLimit, SourceSnapshotInfo,
+        ArchiveSource, ArchiveSourceClusterInfo, ArchiveSourceLogStream, ArchiveSourceReadEvent,
+        ArchiveSourceReadLimit, ArchiveSourceSnapshotInfo, CompactedLogPrefix, SnapshotDataStream,
     },
     verify,
 };
@@ -105,10 +105,10 @@ impl MockArchiveSource {
     }
 }
 
-struct MockOperationStream(Mutex<Vec<Result<SourceReadEvent, ArchiveError>>>);
+struct MockOperationStream(Mutex<Vec<Result<ArchiveSourceReadEvent, ArchiveError>>>);
 
-impl SourceOperationStream for MockOperationStream {
-    async fn next(&mut self) -> Result<SourceReadEvent, ArchiveError> {
+impl ArchiveSourceLogStream for MockOperationStream {
+    async fn next(&mut self) -> Result<ArchiveSourceReadEvent, ArchiveError> {
         // Lets the other archiver run.
         tokio::task::yield_now().await;
         let next = self.0.lock().unwrap().pop();
@@ -131,8 +131,8 @@ impl ArchiveSource for MockArchiveSource {
     type Operations = MockOperationStream;
     type Data = MockSnapshotStream;
 
-    async fn cluster(&self) -> Result<SourceClusterInfo, ArchiveError> {
-        Ok(SourceClusterInfo {
+    async fn cluster(&self) -> Result<ArchiveSourceClusterInfo, ArchiveError> {
+        Ok(ArchiveSourceClusterInfo {
             cluster: CLUSTER,
             committed: self.last().position,
             attributes_from: self.attributes_from(),
@@ -143,9 +143,9 @@ impl ArchiveSource for MockArchiveSource {
         *self.retains_all.lock().unwrap()
     }
 
-    async fn dropped(&self, _cluster: u64, _next: u64) -> DroppedOperations {
+    async fn dropped(&self, _cluster: u64, _next: u64) -> CompactedLogPrefix {
         let mut positions = self.log.iter().map(|operation| operation.position);
-        DroppedOperations {
+        CompactedLogPrefix {
             last: positions.find(|position| Some(position.index) == self.dropped),
             may_be_held: self
                 .has_unreachable_replicator
@@ -153,9 +153,9 @@ impl ArchiveSource for MockArchiveSource {
         }
     }
 
-    fn operations(&self, _cluster: u64, from: u64, until: SourceReadLimit) -> MockOperationStream {
+    fn operations(&self, _cluster: u64, from: u64, until: ArchiveSourceReadLimit) -> MockOperationStream {
         if from < self.first {
-            return MockOperationStream(Mutex::new(vec![Ok(SourceReadEvent::NoLongerHeld)]));
+            return MockOperationStream(Mutex::new(vec![Ok(ArchiveSourceReadEvent::NoLongerHeld)]));
         }
         let later: Vec<_> = self
             .log
@@ -166,12 +166,13 @@ impl ArchiveSource for MockArchiveSource {
             let logged = batch
                 .iter()
                 .map(|&operation| LoggedOperation::from(operation.clone()));
-            Ok(SourceReadEvent::Operations(logged.collect()))
+            Ok(ArchiveSourceReadEvent::Operations(logged.collect()))
         });
         let end = if self.is_lost {
             Some(Err(ArchiveError::temporary("no replicator answers")))
         } else {
-            (until == SourceReadLimit::Current || !self.is_live).then_some(Ok(SourceReadEvent::End))
+            (until == ArchiveSourceReadLimit::Current || !self.is_live)
+                .then_some(Ok(ArchiveSourceReadEvent::End))
         };
         let mut next: Vec<_> = batches.chain(end).collect();
         next.reverse();
@@ -195,7 +196,7 @@ impl ArchiveSource for MockArchiveSource {
         self.progress
     }
 
-    async fn snapshot(&self) -> Result<(SourceSnapshotInfo, MockSnapshotStream), ArchiveError> {
+    async fn snapshot(&self) -> Result<(ArchiveSourceSnapshotInfo, MockSnapshotStream), ArchiveError> {
         let last = self.snapshot.as_ref().unwrap_or(self.last());
         let mut data = if self.executor == "state-machine" {
             STATE.to_vec()
@@ -233,7 +234,7 @@ impl ArchiveSource for MockArchiveSource {
             replicated_state.feature_level = FeatureLevel::OUTPUTS;
         }
         replicated_state.encode(&mut data);
-        let taken = SourceSnapshotInfo {
+        let taken = ArchiveSourceSnapshotInfo {
             position: last.position,
             manifest: SnapshotManifest {
                 last_log_index,
@@ -255,7 +256,7 @@ fn at_millis(time: i64) -> RestoreTarget {
 }
 
 /// The head of the object of the log that has this operation.
-async fn head_at(store: &ArchiveStore, index: u64) -> ArchiveObjectHead {
+async fn head_at(store: &ArchiveStore, index: u64) -> ArchiveObjectHeader {
     let listed = store.contents(CLUSTER).await.unwrap().containing(index);
     store.read_head(CLUSTER, listed.unwrap()).await.unwrap()
 }
@@ -442,7 +443,7 @@ async fn failure(cluster: &MockArchiveSource, store: &ArchiveStore) -> String {
 async fn store_snapshot(cluster: &MockArchiveSource, store: &ArchiveStore) {
     let pending = UnarchivedSnapshot::take(cluster, CLUSTER).await.unwrap();
     pending
-        .archive(store, 1000, crate::snapshot::SnapshotPlacement::AfterGap)
+        .archive(store, 1000, crate::snapshot::SnapshotPlacementInArchive::AfterGap)
         .await
         .unwrap();
 }

@@ -33,15 +33,15 @@ pub(crate) struct QueueBackoffRange {
 
 /// The permission for one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PushRequestPermit {
-    purpose: PushRequestPurpose,
+pub(crate) struct CircuitBreakerPermit {
+    purpose: CircuitBreakerPermitKind,
     /// The first operation of the request.
     pub(crate) index: u64,
     began: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PushRequestPurpose {
+enum CircuitBreakerPermitKind {
     Normal,
     /// The endpoint is down, and its wait has passed.
     Probe,
@@ -51,7 +51,7 @@ enum PushRequestPurpose {
 
 /// How clearly a failure points to the endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OutageEvidence {
+pub(crate) enum EndpointOutageCertainty {
     /// Such as no response, or the status 503.
     Clear,
     /// Such as the status 500, which both a bad operation and a lost database cause.
@@ -60,7 +60,7 @@ pub(crate) enum OutageEvidence {
 
 /// The party that a failure counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FailureAttribution {
+pub(crate) enum PushFailureAttribution {
     /// The failure counts as a failed attempt of the operation. That includes failures that point to the endpoint, up to and including the
     /// one that makes it count as down.
     Queue,
@@ -72,14 +72,14 @@ pub(crate) enum FailureAttribution {
 #[derive(Clone, Copy, Debug)]
 struct PushEndpointFailure {
     at: Instant,
-    evidence: OutageEvidence,
+    evidence: EndpointOutageCertainty,
     /// The end of the pause that the endpoint has requested with `Retry-After`; `at` if there is none.
     retry_not_before: Instant,
 }
 
 /// A queue whose latest request has failed in a way that may point to the endpoint.
 #[derive(Debug)]
-struct FailingQueueState {
+struct FailingPushQueueState {
     /// When its operation first failed.
     since: Instant,
     /// A probe has skipped it in this outage.
@@ -93,7 +93,7 @@ pub(crate) struct CircuitBreaker {
     outage: Option<EndpointOutage>,
     /// The latest failures in a row, of fewer than [`QUEUES_FAILED_MAX`] queues. Empty during an outage.
     streak: BTreeMap<u64, PushEndpointFailure>,
-    failing: BTreeMap<u64, FailingQueueState>,
+    failing: BTreeMap<u64, FailingPushQueueState>,
     /// The latest time at which a request began that has succeeded.
     last_success_at: Option<Instant>,
     /// The number of further rejections after which the endpoint is not up. `None` before the first response.
@@ -131,12 +131,12 @@ impl CircuitBreaker {
     }
 
     /// Permits a request that begins with this operation. Without a permit, its lease is released.
-    pub(crate) fn acquire_permit(&mut self, now: Instant, index: u64) -> Option<PushRequestPermit> {
+    pub(crate) fn acquire_permit(&mut self, now: Instant, index: u64) -> Option<CircuitBreakerPermit> {
         let purpose = match &mut self.outage {
             Some(outage) => outage.admit(now, self.failing.get_mut(&index))?,
-            None => PushRequestPurpose::Normal,
+            None => CircuitBreakerPermitKind::Normal,
         };
-        Some(PushRequestPermit {
+        Some(CircuitBreakerPermit {
             purpose,
             index,
             began: now,
@@ -162,14 +162,14 @@ impl CircuitBreaker {
     }
 
     /// Notes that a request has succeeded.
-    pub(crate) fn accepted(&mut self, now: Instant, turn: PushRequestPermit) {
+    pub(crate) fn accepted(&mut self, now: Instant, turn: CircuitBreakerPermit) {
         self.last_success_at = self.last_success_at.max(Some(turn.began));
         self.rejections_left = Some(REJECTIONS_MAX);
         self.record_response(now, turn);
     }
 
     /// Notes that the endpoint has permanently rejected the operations of a request.
-    pub(crate) fn rejected(&mut self, now: Instant, turn: PushRequestPermit) {
+    pub(crate) fn rejected(&mut self, now: Instant, turn: CircuitBreakerPermit) {
         self.count_rejection();
         self.record_response(now, turn);
     }
@@ -179,7 +179,7 @@ impl CircuitBreaker {
     }
 
     /// Ends the streak and the outage. The response to an earlier request does not cancel a pause that the endpoint has requested.
-    fn record_response(&mut self, now: Instant, turn: PushRequestPermit) {
+    fn record_response(&mut self, now: Instant, turn: CircuitBreakerPermit) {
         self.failing.remove(&turn.index);
         self.streak
             .retain(|_, failure| turn.began <= failure.at && now < failure.retry_not_before);
@@ -190,10 +190,10 @@ impl CircuitBreaker {
     pub(crate) fn failed(
         &mut self,
         now: Instant,
-        turn: PushRequestPermit,
-        evidence: OutageEvidence,
+        turn: CircuitBreakerPermit,
+        evidence: EndpointOutageCertainty,
         retry_after: Duration,
-    ) -> FailureAttribution {
+    ) -> PushFailureAttribution {
         let failure = PushEndpointFailure {
             at: now,
             evidence,
@@ -204,20 +204,20 @@ impl CircuitBreaker {
             return outage.failed(turn.purpose, failure, self.backoff);
         }
         // The endpoint has worked since this operation first failed, so the operation is at fault.
-        if evidence == OutageEvidence::Ambiguous && self.last_success_at > Some(failing_since) {
+        if evidence == EndpointOutageCertainty::Ambiguous && self.last_success_at > Some(failing_since) {
             self.count_rejection();
-            return FailureAttribution::Queue;
+            return PushFailureAttribution::Queue;
         }
         self.streak.insert(turn.index, failure);
         if self.streak.len() >= QUEUES_FAILED_MAX {
             self.begin_outage(failure);
         }
-        FailureAttribution::Queue
+        PushFailureAttribution::Queue
     }
 
     /// Notes that a queue fails, and returns since when.
     fn record_failing_queue(&mut self, now: Instant, index: u64) -> Instant {
-        let new = FailingQueueState {
+        let new = FailingPushQueueState {
             since: now,
             was_skipped: false,
         };

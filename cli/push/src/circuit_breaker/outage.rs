@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use raftlog_time::ExponentialBackoff;
 
 use super::{
-    FailingQueueState, FailureAttribution, OutageEvidence, PushEndpointFailure, PushRequestPurpose,
-    QueueBackoffRange,
+    CircuitBreakerPermitKind, EndpointOutageCertainty, FailingPushQueueState, PushEndpointFailure,
+    PushFailureAttribution, QueueBackoffRange,
 };
 
 /// The wait for a canary, and the shortest wait for a probe, so that a short backoff of queues does not hammer the endpoint.
@@ -30,7 +30,7 @@ const CANARIES_MAX: u32 = 256;
 #[derive(Debug)]
 pub(super) struct EndpointOutage {
     /// How clearly the latest failure points to the endpoint.
-    evidence: OutageEvidence,
+    evidence: EndpointOutageCertainty,
     /// The end of the pause that the endpoint has requested. Until then no request begins, and no response ends the outage.
     pub(super) retry_not_before: Instant,
     probe_at: Instant,
@@ -65,17 +65,17 @@ impl EndpointOutage {
     pub(super) fn admit(
         &mut self,
         now: Instant,
-        failing: Option<&mut FailingQueueState>,
-    ) -> Option<PushRequestPurpose> {
+        failing: Option<&mut FailingPushQueueState>,
+    ) -> Option<CircuitBreakerPermitKind> {
         if now >= self.probe_at {
             // Many subjects that always get 404 look like an outage too, and the healthy queues behind them would wait for a probe of each.
             if let Some(failing) =
-                failing.filter(|it| self.evidence == OutageEvidence::Clear && !it.was_skipped)
+                failing.filter(|it| self.evidence == EndpointOutageCertainty::Clear && !it.was_skipped)
             {
                 failing.was_skipped = true;
                 return None;
             }
-            return Some(PushRequestPurpose::Probe);
+            return Some(CircuitBreakerPermitKind::Probe);
         }
         if now < self.poll_at {
             return None;
@@ -83,40 +83,40 @@ impl EndpointOutage {
         let is_scout = failing.is_none() && self.may_send_canary(now);
         self.canaries += u32::from(is_scout);
         self.schedule_poll(now);
-        is_scout.then_some(PushRequestPurpose::Canary)
+        is_scout.then_some(CircuitBreakerPermitKind::Canary)
     }
 
     pub(super) fn failed(
         &mut self,
-        purpose: PushRequestPurpose,
+        purpose: CircuitBreakerPermitKind,
         failure: PushEndpointFailure,
         waits: QueueBackoffRange,
-    ) -> FailureAttribution {
+    ) -> PushFailureAttribution {
         self.evidence = failure.evidence;
         self.retry_not_before = self.retry_not_before.max(failure.retry_not_before);
         self.probe_at = self.probe_at.max(failure.retry_not_before);
         self.schedule_poll(failure.at);
         // Only a failed probe lengthens the wait. The requests that were under way fail together, and would drive it to its limit.
-        if purpose != PushRequestPurpose::Probe {
-            return FailureAttribution::Endpoint;
+        if purpose != CircuitBreakerPermitKind::Probe {
+            return PushFailureAttribution::Endpoint;
         }
         self.schedule_probe(failure.at, waits);
         match failure.evidence {
-            OutageEvidence::Clear => FailureAttribution::Endpoint,
-            OutageEvidence::Ambiguous => FailureAttribution::Queue,
+            EndpointOutageCertainty::Clear => PushFailureAttribution::Endpoint,
+            EndpointOutageCertainty::Ambiguous => PushFailureAttribution::Queue,
         }
     }
 
     fn may_send_canary(&self, now: Instant) -> bool {
-        self.evidence == OutageEvidence::Ambiguous
+        self.evidence == EndpointOutageCertainty::Ambiguous
             && self.canaries < CANARIES_MAX
             && now >= self.retry_not_before
     }
 
     fn schedule_probe(&mut self, now: Instant, waits: QueueBackoffRange) {
         let longest_min = match self.evidence {
-            OutageEvidence::Clear => LONGEST_WAIT_MIN,
-            OutageEvidence::Ambiguous => LONGEST_AMBIGUOUS_WAIT_MIN,
+            EndpointOutageCertainty::Clear => LONGEST_WAIT_MIN,
+            EndpointOutageCertainty::Ambiguous => LONGEST_AMBIGUOUS_WAIT_MIN,
         };
         let backoff = ExponentialBackoff::new(waits.first.max(WAIT_MIN), waits.longest.max(longest_min));
         self.rounds += 1;

@@ -20,7 +20,7 @@ impl CircuitBreakerFixture {
         }
     }
 
-    fn permit(&mut self, index: u64) -> PushRequestPermit {
+    fn permit(&mut self, index: u64) -> CircuitBreakerPermit {
         self.breaker.acquire_permit(self.now, index).unwrap()
     }
 
@@ -40,16 +40,21 @@ impl CircuitBreakerFixture {
     }
 
     /// Lets a request for each of these operations fail, as an attempt that counts.
-    fn fail(&mut self, indexes: impl IntoIterator<Item = u64>, sign: OutageEvidence, retry_after: Duration) {
+    fn fail(
+        &mut self,
+        indexes: impl IntoIterator<Item = u64>,
+        sign: EndpointOutageCertainty,
+        retry_after: Duration,
+    ) {
         for index in indexes {
             let turn = self.permit(index);
             let blame = self.breaker.failed(self.now, turn, sign, retry_after);
-            assert_eq!(blame, FailureAttribution::Queue, "{index}");
+            assert_eq!(blame, PushFailureAttribution::Queue, "{index}");
         }
     }
 
     /// Waits until the worker takes a lease, and gives it one of this operation.
-    fn lease(&mut self, index: u64) -> Option<PushRequestPermit> {
+    fn lease(&mut self, index: u64) -> Option<CircuitBreakerPermit> {
         if let Some(next) = self.breaker.next_limit_increase(self.now) {
             assert_eq!(self.limit(), 0);
             self.now = next;
@@ -64,8 +69,8 @@ impl CircuitBreakerFixture {
         &mut self,
         span: Duration,
         indexes: impl Iterator<Item = u64>,
-        sign: OutageEvidence,
-    ) -> Vec<(Duration, FailureAttribution)> {
+        sign: EndpointOutageCertainty,
+    ) -> Vec<(Duration, PushFailureAttribution)> {
         let start = self.now;
         let mut requests = Vec::new();
         for index in indexes {
@@ -83,7 +88,7 @@ impl CircuitBreakerFixture {
 
 #[test]
 fn it_takes_ten_different_queues_in_a_row() {
-    for sign in [OutageEvidence::Clear, OutageEvidence::Ambiguous] {
+    for sign in [EndpointOutageCertainty::Clear, EndpointOutageCertainty::Ambiguous] {
         let mut fixture = CircuitBreakerFixture::new(SECOND, MINUTE);
         assert_eq!(fixture.breaker.endpoint(), EndpointState::Unknown);
         fixture.fail((0..9).cycle().take(100), sign, Duration::ZERO);
@@ -107,18 +112,19 @@ fn it_takes_ten_different_queues_in_a_row() {
 fn only_probes_lengthen_the_wait_and_a_success_ends_them() {
     let mut fixture = CircuitBreakerFixture::new(SECOND, 8 * SECOND);
     for _ in 0..2 {
-        let under_way: Vec<PushRequestPermit> = (10..25).map(|index| fixture.permit(index)).collect();
-        fixture.fail(0..10, OutageEvidence::Clear, Duration::ZERO);
+        let under_way: Vec<CircuitBreakerPermit> = (10..25).map(|index| fixture.permit(index)).collect();
+        fixture.fail(0..10, EndpointOutageCertainty::Clear, Duration::ZERO);
         for turn in under_way {
-            let blame = fixture
-                .breaker
-                .failed(fixture.now, turn, OutageEvidence::Clear, Duration::ZERO);
-            assert_eq!(blame, FailureAttribution::Endpoint);
+            let blame =
+                fixture
+                    .breaker
+                    .failed(fixture.now, turn, EndpointOutageCertainty::Clear, Duration::ZERO);
+            assert_eq!(blame, PushFailureAttribution::Endpoint);
         }
         let probes =
-            [1, 3, 7, 15, 23].map(|seconds| (Duration::from_secs(seconds), FailureAttribution::Endpoint));
+            [1, 3, 7, 15, 23].map(|seconds| (Duration::from_secs(seconds), PushFailureAttribution::Endpoint));
         assert_eq!(
-            fixture.outage(30 * SECOND, 0..1_000, OutageEvidence::Clear),
+            fixture.outage(30 * SECOND, 0..1_000, EndpointOutageCertainty::Clear),
             probes
         );
         let turn = fixture.lease(1_000).unwrap();
@@ -133,10 +139,10 @@ fn only_probes_lengthen_the_wait_and_a_success_ends_them() {
 #[test]
 fn probes_pass_each_failing_queue_once_in_an_outage() {
     let mut fixture = CircuitBreakerFixture::new(SECOND, SECOND);
-    fixture.fail([10, 11], OutageEvidence::Clear, Duration::ZERO);
+    fixture.fail([10, 11], EndpointOutageCertainty::Clear, Duration::ZERO);
     fixture.accept(11);
     for _ in 0..2 {
-        fixture.fail(0..10, OutageEvidence::Clear, Duration::ZERO);
+        fixture.fail(0..10, EndpointOutageCertainty::Clear, Duration::ZERO);
         let granted = [0, 10, 11, 12, 0].map(|index| fixture.lease(index).is_some());
         assert_eq!(granted, [false, false, true, true, true]);
         fixture.accept(12);
@@ -147,16 +153,16 @@ fn probes_pass_each_failing_queue_once_in_an_outage() {
 fn late_successes_neither_prevent_nor_end_a_pause_that_the_endpoint_has_asked_for() {
     let mut fixture = CircuitBreakerFixture::new(SECOND, SECOND);
     let start = fixture.now;
-    let mut under_way: Vec<PushRequestPermit> = (100..115).map(|index| fixture.permit(index)).collect();
+    let mut under_way: Vec<CircuitBreakerPermit> = (100..115).map(|index| fixture.permit(index)).collect();
     for index in 0..10 {
-        fixture.fail([index], OutageEvidence::Clear, MINUTE);
+        fixture.fail([index], EndpointOutageCertainty::Clear, MINUTE);
         fixture.breaker.accepted(fixture.now, under_way.pop().unwrap());
     }
     fixture.breaker.rejected(fixture.now, under_way.pop().unwrap());
     let shorter = under_way.pop().unwrap();
     fixture
         .breaker
-        .failed(fixture.now, shorter, OutageEvidence::Ambiguous, SECOND);
+        .failed(fixture.now, shorter, EndpointOutageCertainty::Ambiguous, SECOND);
     assert_eq!(fixture.breaker.endpoint(), EndpointState::Down);
     let probe = (200..210).find_map(|index| fixture.lease(index)).unwrap();
     assert_eq!(fixture.now - start, MINUTE);
@@ -168,7 +174,7 @@ fn late_successes_neither_prevent_nor_end_a_pause_that_the_endpoint_has_asked_fo
 fn a_long_pause_is_reported_to_the_cluster_without_a_request() {
     let mut fixture = CircuitBreakerFixture::new(SECOND, SECOND);
     let start = fixture.now;
-    fixture.fail(0..10, OutageEvidence::Clear, 5 * MINUTE);
+    fixture.fail(0..10, EndpointOutageCertainty::Clear, 5 * MINUTE);
     assert_eq!(fixture.lease(10), None);
     assert_eq!((fixture.now - start, fixture.limit()), (30 * SECOND, 0));
     fixture.breaker.report_again(fixture.now);
@@ -179,19 +185,25 @@ fn a_long_pause_is_reported_to_the_cluster_without_a_request() {
 #[test]
 fn the_shortest_backoff_leaves_fewer_than_100_requests_in_a_minute() {
     let mut fixture = CircuitBreakerFixture::new(MILLISECOND, MILLISECOND);
-    fixture.fail(0..10, OutageEvidence::Clear, Duration::ZERO);
+    fixture.fail(0..10, EndpointOutageCertainty::Clear, Duration::ZERO);
     let under_way = 63;
-    assert!(10 + under_way + fixture.outage(MINUTE, 0..1_000, OutageEvidence::Clear).len() < 100);
+    assert!(
+        10 + under_way
+            + fixture
+                .outage(MINUTE, 0..1_000, EndpointOutageCertainty::Clear)
+                .len()
+            < 100
+    );
 }
 
 #[test]
 fn after_doubtful_signs_only_probes_count_as_attempts_and_scouts_are_limited() {
     let mut fixture = CircuitBreakerFixture::new(SECOND, MINUTE);
-    fixture.fail(0..10, OutageEvidence::Ambiguous, Duration::ZERO);
-    let requests = fixture.outage(4 * MINUTE, 10..100_000, OutageEvidence::Ambiguous);
+    fixture.fail(0..10, EndpointOutageCertainty::Ambiguous, Duration::ZERO);
+    let requests = fixture.outage(4 * MINUTE, 10..100_000, EndpointOutageCertainty::Ambiguous);
     let counted = requests
         .iter()
-        .filter(|(_, blame)| *blame == FailureAttribution::Queue);
+        .filter(|(_, blame)| *blame == PushFailureAttribution::Queue);
     let counted: Vec<u64> = counted.map(|(time, _)| time.as_secs()).collect();
     assert_eq!(counted, [1, 3, 7, 15, 31, 63, 123, 183]);
     assert_eq!(requests.len(), counted.len() + 256);
@@ -201,15 +213,15 @@ fn after_doubtful_signs_only_probes_count_as_attempts_and_scouts_are_limited() {
 fn a_scout_finds_a_healthy_queue_and_then_bad_operations_are_no_outage() {
     let mut fixture = CircuitBreakerFixture::new(MINUTE, MINUTE);
     let start = fixture.now;
-    fixture.fail(0..10, OutageEvidence::Ambiguous, Duration::ZERO);
-    let requests = fixture.outage(MINUTE, 0..30, OutageEvidence::Ambiguous);
+    fixture.fail(0..10, EndpointOutageCertainty::Ambiguous, Duration::ZERO);
+    let requests = fixture.outage(MINUTE, 0..30, EndpointOutageCertainty::Ambiguous);
     assert_eq!(requests.len(), 20);
     let scout = fixture.lease(30).unwrap();
     assert!(fixture.now - start < 10 * SECOND);
     fixture.breaker.accepted(fixture.now, scout);
     fixture.fail(
         (0..30).cycle().take(100),
-        OutageEvidence::Ambiguous,
+        EndpointOutageCertainty::Ambiguous,
         Duration::ZERO,
     );
     assert_eq!(
@@ -223,9 +235,9 @@ fn a_late_success_does_not_show_that_operations_are_bad() {
     let mut fixture = CircuitBreakerFixture::new(SECOND, MINUTE);
     let early = fixture.permit(100);
     fixture.now += MILLISECOND;
-    fixture.fail(0..10, OutageEvidence::Ambiguous, Duration::ZERO);
+    fixture.fail(0..10, EndpointOutageCertainty::Ambiguous, Duration::ZERO);
     fixture.breaker.accepted(fixture.now, early);
-    fixture.fail(0..10, OutageEvidence::Ambiguous, Duration::ZERO);
+    fixture.fail(0..10, EndpointOutageCertainty::Ambiguous, Duration::ZERO);
     assert_eq!(fixture.breaker.endpoint(), EndpointState::Down);
 }
 
@@ -249,7 +261,7 @@ fn an_endpoint_that_rejects_everything_is_not_up_and_is_not_paused() {
         [EndpointState::Up, EndpointState::Up, EndpointState::Failing]
     );
     fixture.accept(24);
-    fixture.fail(30..40, OutageEvidence::Clear, Duration::ZERO);
+    fixture.fail(30..40, EndpointOutageCertainty::Clear, Duration::ZERO);
     let probe = fixture.lease(40).unwrap();
     fixture.breaker.rejected(fixture.now, probe);
     assert_eq!(

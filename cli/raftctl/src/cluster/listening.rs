@@ -66,13 +66,13 @@ async fn any_accepts(endpoints: &[Endpoint]) -> bool {
 
 /// The endpoints that a command tries to reach, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct EndpointWait {
+pub(crate) struct EndpointConnectWait {
     endpoints: Vec<Endpoint>,
     /// `None` if it tries until it is stopped.
     limit: Option<Duration>,
 }
 
-impl EndpointWait {
+impl EndpointConnectWait {
     /// Returns `None` if the command fails soon without a cluster.
     pub(crate) fn new(endpoints: &[Endpoint], limit: Option<Duration>) -> Option<Self> {
         let is_short = limit.is_some_and(|limit| limit < LIMIT_MIN);
@@ -96,7 +96,7 @@ impl EndpointWait {
 }
 
 /// Runs a command, and reports in a line on stderr if it waits because nothing listens at its endpoints.
-pub(crate) async fn report<T>(wait: Option<EndpointWait>, command: impl Future<Output = T>) -> T {
+pub(crate) async fn report<T>(wait: Option<EndpointConnectWait>, command: impl Future<Output = T>) -> T {
     let Some(wait) = wait else {
         return command.await;
     };

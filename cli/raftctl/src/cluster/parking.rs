@@ -64,7 +64,7 @@ pub(crate) struct ParkedOperationView {
 
 /// The responses of replicators to a request for parked operations.
 #[derive(Debug, Default)]
-pub(crate) struct ParkedListing {
+pub(crate) struct ParkedOperationListing {
     /// By index.
     pub(crate) parked: Vec<ParkedOperationView>,
     /// The outcomes of the operations that were selected by index: each index, the node that knows, and the outcome.
@@ -203,13 +203,16 @@ impl TargetReplicators {
     }
 
     /// The selected operations of all replicators that respond, and the failure of the others.
-    pub(crate) async fn list(&self, selection: &ParkedSelection) -> (ParkedListing, Result<(), CliError>) {
+    pub(crate) async fn list(
+        &self,
+        selection: &ParkedSelection,
+    ) -> (ParkedOperationListing, Result<(), CliError>) {
         let responses = self
             .call_each(&self.nodes, |client, node| {
                 list_all_pages(client, node, selection.clone())
             })
             .await;
-        let mut all = ParkedListing::default();
+        let mut all = ParkedOperationListing::default();
         let mut errors = Vec::new();
         for (node, response) in responses {
             match response {
@@ -244,9 +247,9 @@ impl TargetReplicators {
     }
 
     /// The outcomes that any member knows. They stand in for those of a leader's replicator that is catching up.
-    async fn outcomes_at_members(&self, selection: &ParkedSelection) -> ParkedListing {
+    async fn outcomes_at_members(&self, selection: &ParkedSelection) -> ParkedOperationListing {
         let copies = self.copies_at(&self.members, selection).await;
-        ParkedListing {
+        ParkedOperationListing {
             parked: Vec::new(),
             outcomes: copies.into_iter().flat_map(|listing| listing.outcomes).collect(),
             on_leader: true,
@@ -254,7 +257,7 @@ impl TargetReplicators {
     }
 
     /// The lists of the replicators of these nodes, as far as they respond in time.
-    async fn copies_at(&self, nodes: &[u32], selection: &ParkedSelection) -> Vec<ParkedListing> {
+    async fn copies_at(&self, nodes: &[u32], selection: &ParkedSelection) -> Vec<ParkedOperationListing> {
         let limit = RESPONSE_TIMEOUT.min(self.client.options().timeout);
         let ask = |client, node| tokio::time::timeout(limit, list_all_pages(client, node, selection.clone()));
         let responses = self.call_each(nodes, ask).await.into_iter();
@@ -282,7 +285,7 @@ impl TargetReplicators {
         let mut errors = Vec::new();
         for (node, response) in self.call_each(&self.nodes, send).await {
             match response {
-                Ok(response) => effects.push(ReplicatorControlResult {
+                Ok(response) => effects.push(ReplicatorCommandResult {
                     node: response.node,
                     operations: response.operations,
                     on_leader: response.on_leader,
@@ -299,7 +302,7 @@ impl TargetReplicators {
             return exit_result(errors, failed);
         }
         let operations = effects.iter().map(|effect| effect.operations).max().unwrap_or(0);
-        let done = ExecutorControlReport {
+        let done = ExecutorCommandReport {
             operations,
             replicators: &effects,
         };
@@ -335,14 +338,14 @@ impl TargetReplicators {
 }
 
 #[derive(Serialize)]
-struct ExecutorControlReport<'a> {
+struct ExecutorCommandReport<'a> {
     /// The highest number of operations that the command has affected at one replicator.
     operations: u64,
-    replicators: &'a [ReplicatorControlResult],
+    replicators: &'a [ReplicatorCommandResult],
 }
 
 #[derive(Serialize)]
-struct ReplicatorControlResult {
+struct ReplicatorCommandResult {
     node: u32,
     operations: u64,
     /// It executes for the whole cluster.
@@ -355,9 +358,9 @@ pub(crate) async fn find(
     health: &ClusterHealth<'_>,
     indexes: Vec<u64>,
     timeout: Duration,
-) -> ParkedListing {
+) -> ParkedOperationListing {
     let Ok(client) = client(common, timeout) else {
-        return ParkedListing::default();
+        return ParkedOperationListing::default();
     };
     let selection = ParkedSelection {
         indexes,
@@ -388,7 +391,7 @@ async fn list_all_pages(
     client: Client,
     node: u32,
     selection: ParkedSelection,
-) -> Result<ParkedListing, Error> {
+) -> Result<ParkedOperationListing, Error> {
     let mut parked: Vec<ParkedOperationView> = Vec::new();
     loop {
         let after_index = parked.last().map_or(0, |last| last.index);
@@ -407,7 +410,7 @@ async fn list_all_pages(
         parked.extend(later.map(|operation| ParkedOperationView::of(operation, page.node)));
         if !page.more || parked.len() == before {
             let known = |(index, outcome): (u64, i32)| Some((index, page.node, outcome.try_into().ok()?));
-            return Ok(ParkedListing {
+            return Ok(ParkedOperationListing {
                 parked,
                 outcomes: page.outcomes.into_iter().filter_map(known).collect(),
                 on_leader: page.on_leader,

@@ -39,7 +39,7 @@ pub(crate) struct ClusterStatusCollector {
 }
 
 /// The statuses and errors that are known so far.
-struct CollectedStatuses {
+struct CollectedNodeStatuses {
     nodes: Vec<NodeObservation>,
     /// No member responds at the address that it advertises, so the errors at those addresses say nothing about members.
     is_outside: bool,
@@ -87,9 +87,9 @@ impl ClusterStatusCollector {
     }
 
     /// Asks the endpoints, then the members that they list, and then a member for those that are unreachable.
-    async fn collect(&self) -> CollectedStatuses {
+    async fn collect(&self) -> CollectedNodeStatuses {
         let nodes = cluster_status::fetch(&self.client, self.timeout, self.origin).await;
-        let mut gathered = CollectedStatuses {
+        let mut gathered = CollectedNodeStatuses {
             is_outside: self.origin != EndpointOrigin::Forwarded && !nodes.iter().any(is_at_own_address),
             nodes,
             down: BTreeSet::new(),
@@ -146,7 +146,7 @@ impl ClusterStatusCollector {
     }
 }
 
-impl CollectedStatuses {
+impl CollectedNodeStatuses {
     /// The endpoint of a member that responds, and the members to ask it for.
     fn unreachable_members(&self) -> Option<(Endpoint, Vec<Member>)> {
         let health = ClusterHealth::new(&self.nodes);

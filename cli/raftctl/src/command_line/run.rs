@@ -6,7 +6,7 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, parser::ValueSo
 use raftlog_client::Options;
 
 use crate::{
-    cluster::listening::{self, EndpointWait},
+    cluster::listening::{self, EndpointConnectWait},
     command_line::usage,
     commands::{
         RaftctlArgs, RaftctlCommand, archive, bench, cert, client, completions, consumer, context, deliver,
@@ -146,13 +146,15 @@ async fn run(common: &CommandContext, command: RaftctlCommand) -> Result<(), Cli
 }
 
 /// The endpoints that a command waits for, and for how long; `None` if it uses no cluster, or fails soon without one.
-fn wait(common: &CommandContext, command: &RaftctlCommand) -> Option<EndpointWait> {
+fn wait(common: &CommandContext, command: &RaftctlCommand) -> Option<EndpointConnectWait> {
     let nodes = &common.endpoints;
     let replicators = common.replicators.as_ref().unwrap_or(nodes);
     let (endpoints, limit) = match command {
         // The nodes of a demo start at the same time as its client.
         RaftctlCommand::Client(_) if binary::is_part_of_demo() => return None,
-        RaftctlCommand::Client(_) | RaftctlCommand::Deliver(_) => return EndpointWait::new(nodes, None),
+        RaftctlCommand::Client(_) | RaftctlCommand::Deliver(_) => {
+            return EndpointConnectWait::new(nodes, None);
+        }
         RaftctlCommand::Submit(submit) => (nodes, submit.timeout),
         RaftctlCommand::Import(import) => (nodes, import.timeout),
         RaftctlCommand::Query(query) => (nodes, query.timeout),
@@ -184,7 +186,7 @@ fn wait(common: &CommandContext, command: &RaftctlCommand) -> Option<EndpointWai
         | RaftctlCommand::Completions { .. }
         | RaftctlCommand::Version => return None,
     };
-    EndpointWait::new(endpoints, Some(limit))
+    EndpointConnectWait::new(endpoints, Some(limit))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::{
     settings::{
         common::EndpointList,
         flags::{CommonFlags, file_name},
-        saved_clusters::{ContextFile, FILE_VARIABLE, SavedClusters, unknown},
+        saved_clusters::{ClusterContextsFile, FILE_VARIABLE, SavedClusters, unknown},
     },
     terminal::{
         failure::CliError,
@@ -50,7 +50,7 @@ struct SavedClusterView<'a> {
 }
 
 pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), CliError> {
-    let context_file = ContextFile::find().ok_or_else(|| {
+    let context_file = ClusterContextsFile::find().ok_or_else(|| {
         CliError::failed(format!(
             "there is no home directory to save clusters in: set {FILE_VARIABLE} to a file"
         ))

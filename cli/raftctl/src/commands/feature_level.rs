@@ -73,7 +73,7 @@ struct MemberFeatureLevels {
 }
 
 #[derive(Serialize)]
-struct RaisedLevelView {
+struct FeatureLevelRaiseReport {
     previous_level: u32,
     feature_level: u32,
     /// Effects of the raised feature level on the history; one line each.
@@ -212,7 +212,7 @@ async fn raise(common: &CommandContext, timeout: Duration) -> Result<(), CliErro
             response.level
         )));
     }
-    let raised = RaisedLevelView {
+    let raised = FeatureLevelRaiseReport {
         previous_level: response.previous_level,
         feature_level: response.level,
         changes: if response.level >= CHUNKS_LEVEL {

@@ -27,11 +27,11 @@ pub(crate) enum HistoryCommand {
     ///
     /// Each member that lacks history gives up the operations before its node's log, which cannot be undone. Prefer a restore from the
     /// archive. Exits with 3 while a member has the history or may have it. Needs the permission admin.
-    AcceptLoss(AcceptLossArgs),
+    AcceptLoss(AcceptHistoryLossArgs),
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct AcceptLossArgs {
+pub(crate) struct AcceptHistoryLossArgs {
     /// Number of a node whose history is lost for good, so that it need not answer; may be repeated
     #[arg(long, value_name = "NODE")]
     lost: Vec<u32>,
@@ -47,7 +47,7 @@ pub(crate) struct AcceptLossArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum AcceptLossStage {
+enum AcceptHistoryLossPhase {
     Check,
     Accept,
 }
@@ -76,14 +76,14 @@ pub(crate) async fn run(common: &CommandContext, command: &HistoryCommand) -> Re
     let health = ClusterHealth::new(&nodes);
     let lacking = lacking_members(&health)?;
     let lost = lost_members(&health, &arguments.lost)?;
-    let plan = call_each(&client, &lacking, &lost, AcceptLossStage::Check).await?;
+    let plan = call_each(&client, &lacking, &lost, AcceptHistoryLossPhase::Check).await?;
     if arguments.dry_run {
         return plan.print(common.output);
     }
     if !arguments.yes {
         confirmation::prompt(common.output, "nothing was changed", || plan.print(common.output))?;
     }
-    let accepted = call_each(&client, &lacking, &lost, AcceptLossStage::Accept).await;
+    let accepted = call_each(&client, &lacking, &lost, AcceptHistoryLossPhase::Accept).await;
     let note = "other members may have accepted the loss: run the command again to complete it";
     accepted
         .map_err(|failure| failure.with_note(note))?
@@ -127,9 +127,9 @@ async fn call_each(
     client: &Client,
     lacking: &[&NodeStatus],
     lost: &[u64],
-    stage: AcceptLossStage,
+    stage: AcceptHistoryLossPhase,
 ) -> Result<HistoryLossReport, CliError> {
-    let dry_run = stage == AcceptLossStage::Check;
+    let dry_run = stage == AcceptHistoryLossPhase::Check;
     let mut members = Vec::new();
     for status in lacking {
         let request = AcceptHistoryLossRequest {

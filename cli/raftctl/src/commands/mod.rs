@@ -67,7 +67,7 @@ pub(crate) enum RaftctlCommand {
     /// Run the test client, which submits operation-1, operation-2, ...
     ///
     /// Sends each operation to the next endpoint in turn. After a restart it continues with the next number of its session.
-    Client(client::ClientArgs),
+    Client(client::TestClientArgs),
     /// Submit operations and wait until they are committed
     ///
     /// Each operation is appended exactly once, even if it is retried. An operation has 1 byte to 1 MiB.
@@ -119,7 +119,7 @@ pub(crate) enum RaftctlCommand {
     /// List, retry and drop the operations that --on-failure park has set aside
     ///
     /// `list` needs the permission read, and the others admin.
-    Parked(parked::ParkedArgs),
+    Parked(parked::ParkedOperationsArgs),
     /// Continue an execution that has stopped at an operation
     ///
     /// For the executors http and exec with --on-failure stop. Needs the permission admin.

@@ -9,7 +9,7 @@ use raftlog_proto::v1::{ParkedSelection, control_execution_request::Command};
 use crate::{
     cluster::{
         cluster_status,
-        parking::{ParkedListing, ParkedOperationView, ReplicatorTargetFlags, TargetReplicators},
+        parking::{ParkedOperationListing, ParkedOperationView, ReplicatorTargetFlags, TargetReplicators},
     },
     diagnosis::consumers,
     settings::common::CommandContext,
@@ -26,15 +26,15 @@ const SUBJECT_WIDTH_MAX: usize = 40;
 const NOTES_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct ParkedArgs {
+pub(crate) struct ParkedOperationsArgs {
     #[command(subcommand)]
-    command: ParkedCommand,
+    command: ParkedOperationsCommand,
     #[command(flatten)]
     target: ReplicatorTargetFlags,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum ParkedCommand {
+enum ParkedOperationsCommand {
     /// List parked operations, by default all
     ///
     /// An operation is `retrying` with backoff, `given-up` until you retry or drop it, or `waiting` for an earlier one of its subject.
@@ -79,12 +79,14 @@ impl ParkedSelectionFlags {
     }
 }
 
-pub(crate) async fn run(common: &CommandContext, arguments: &ParkedArgs) -> Result<(), CliError> {
+pub(crate) async fn run(common: &CommandContext, arguments: &ParkedOperationsArgs) -> Result<(), CliError> {
     let targets = TargetReplicators::find(common, &arguments.target).await?;
     let (verb, command) = match &arguments.command {
-        ParkedCommand::List(selection) => return list(common, &targets, &selection.message()).await,
-        ParkedCommand::Retry(selection) => ("Retrying", Command::Retry(selection.message())),
-        ParkedCommand::Drop(selection) => ("Dropped", Command::Drop(selection.message())),
+        ParkedOperationsCommand::List(selection) => {
+            return list(common, &targets, &selection.message()).await;
+        }
+        ParkedOperationsCommand::Retry(selection) => ("Retrying", Command::Retry(selection.message())),
+        ParkedOperationsCommand::Drop(selection) => ("Dropped", Command::Drop(selection.message())),
     };
     let describe = |operations| format!("{verb} {}", count(operations, "parked operation"));
     targets.control(common, command, describe).await
@@ -95,7 +97,7 @@ async fn list(
     targets: &TargetReplicators,
     selection: &ParkedSelection,
 ) -> Result<(), CliError> {
-    let ((ParkedListing { parked, .. }, verdict), notes) =
+    let ((ParkedOperationListing { parked, .. }, verdict), notes) =
         tokio::join!(targets.list(selection), consumer_notes(common));
     print(common.output, &parked)?;
     verdict?;

@@ -50,7 +50,7 @@ pub(crate) struct SubjectsArgs {
 }
 
 #[derive(Serialize)]
-struct SubjectView<'a> {
+struct SubjectListRow<'a> {
     subject: &'a str,
     index: u64,
     time: Option<String>,
@@ -96,7 +96,7 @@ fn print(
     records: &mut RecordPrinter,
 ) -> Result<(), CliError> {
     let operation = listed.operation.as_ref();
-    let view = SubjectView {
+    let view = SubjectListRow {
         subject: &listed.subject,
         index: listed.index,
         time: attributes::time(listed.time_micros),

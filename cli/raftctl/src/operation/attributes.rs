@@ -9,7 +9,7 @@ use crate::terminal::text;
 
 /// Empty fields are present, except for `erased`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct OperationAttributesView {
+pub(crate) struct OperationMetadataJson {
     pub(crate) subject: String,
     pub(crate) headers: BTreeMap<String, String>,
     /// `None` for operations from before feature level 3.
@@ -20,7 +20,7 @@ pub(crate) struct OperationAttributesView {
     erased: bool,
 }
 
-impl OperationAttributesView {
+impl OperationMetadataJson {
     pub(crate) fn of(operation: &LoggedOperation) -> Self {
         Self {
             subject: operation.subject.clone(),

@@ -25,7 +25,7 @@ const NESTING_MAX: usize = 2;
 
 /// An operation as a line shows it. Its limits are not checked.
 #[derive(Debug, Default)]
-pub(crate) struct PrintedOperation {
+pub(crate) struct JsonLineOperation {
     pub(crate) data: Bytes,
     pub(crate) subject: String,
     pub(crate) headers: BTreeMap<String, String>,
@@ -34,7 +34,7 @@ pub(crate) struct PrintedOperation {
     pub(crate) erased: bool,
 }
 
-impl PrintedOperation {
+impl JsonLineOperation {
     /// The field `erased` is missing in the tombstones of a restore, and in all that raftctl 0.3.0 prints.
     pub(crate) fn is_tombstone(&self) -> bool {
         let has_header = self.headers.get("erased").is_some_and(|value| value == "true");
@@ -43,24 +43,24 @@ impl PrintedOperation {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum JsonLinePurpose {
+enum OperationJsonParseMode {
     Import,
     /// It needs no time. `operation` and `operation_hex` override the other data, as scripts for raftctl 0.3.0 change only those.
     StateMachine,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct JsonLineContent {
+pub(crate) struct ParsedOperationJsonLine {
     /// With tombstones.
-    pub(crate) operations: Vec<PrintedOperation>,
+    pub(crate) operations: Vec<JsonLineOperation>,
     pub(crate) ignored_fields: Vec<String>,
 }
 
 /// The operations in a line, for a state machine: without tombstones, indexes and times.
 pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>> {
-    let mut content = JsonLineContent::default();
+    let mut content = ParsedOperationJsonLine::default();
     if let Some(json) = json_of(line) {
-        content.add(JsonFields::parse(json)?, JsonLinePurpose::StateMachine, 0)?;
+        content.add(JsonFields::parse(json)?, OperationJsonParseMode::StateMachine, 0)?;
     }
     let whole = content.operations.into_iter().filter(|printed| !printed.erased);
     let applied = whole.map(|printed| AppliedOperation {
@@ -81,14 +81,19 @@ pub(crate) fn json_of(line: &[u8]) -> Option<&[u8]> {
     (!is_empty).then_some(json)
 }
 
-impl JsonLineContent {
+impl ParsedOperationJsonLine {
     pub(crate) fn for_import(fields: JsonFields<'_>) -> Result<Self> {
         let mut content = Self::default();
-        content.add(fields, JsonLinePurpose::Import, 0)?;
+        content.add(fields, OperationJsonParseMode::Import, 0)?;
         Ok(content)
     }
 
-    fn add(&mut self, mut fields: JsonFields<'_>, purpose: JsonLinePurpose, depth: usize) -> Result<()> {
+    fn add(
+        &mut self,
+        mut fields: JsonFields<'_>,
+        purpose: OperationJsonParseMode,
+        depth: usize,
+    ) -> Result<()> {
         ensure!(depth <= NESTING_MAX, "its `operations` are nested too deeply");
         // A list of subjects has the whole operation here.
         if let Some(inner) = fields.object("operation").filter(|inner| inner.has("index")) {
@@ -109,12 +114,15 @@ impl JsonLineContent {
     }
 }
 
-fn take_operation(fields: &mut JsonFields<'_>, purpose: JsonLinePurpose) -> Result<Option<PrintedOperation>> {
+fn take_operation(
+    fields: &mut JsonFields<'_>,
+    purpose: OperationJsonParseMode,
+) -> Result<Option<JsonLineOperation>> {
     ensure!(
         !fields.has("leader_address"),
         "the answer of `submit` has only shortened data: export with `raftctl watch -o json`"
     );
-    if purpose == JsonLinePurpose::StateMachine {
+    if purpose == OperationJsonParseMode::StateMachine {
         fields.discard(&["time"]);
         if fields.has_any(&["operation", "operation_hex"]) {
             fields.discard(&["data", "data_base64"]);
@@ -124,7 +132,7 @@ fn take_operation(fields: &mut JsonFields<'_>, purpose: JsonLinePurpose) -> Resu
     let Some(data) = take_data(fields)?.or_else(|| erased.then(Vec::new)) else {
         return check_without_data(fields).map(|()| None);
     };
-    Ok(Some(PrintedOperation {
+    Ok(Some(JsonLineOperation {
         data: data.into(),
         subject: fields.take_text("subject")?.unwrap_or_default(),
         headers: fields
@@ -195,7 +203,7 @@ mod tests {
             r#"{"operation_hex":"62","data_base64":"/w=="}"#,
         ] {
             assert_eq!(operations(line.as_bytes()).unwrap()[0].data, "b");
-            let imported = JsonLineContent::for_import(JsonFields::parse(line.as_bytes()).unwrap());
+            let imported = ParsedOperationJsonLine::for_import(JsonFields::parse(line.as_bytes()).unwrap());
             assert!(imported.unwrap_err().to_string().contains("different data"));
         }
     }

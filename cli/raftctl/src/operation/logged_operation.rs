@@ -7,7 +7,7 @@ use raftlog_proto::v1::LoggedOperation;
 use serde::Serialize;
 
 use crate::{
-    operation::attributes::OperationAttributesView,
+    operation::attributes::OperationMetadataJson,
     terminal::{
         failure::CliError,
         output::{BufferedStdout, RecordPrinter},
@@ -28,7 +28,7 @@ pub(crate) struct LoggedOperationView {
     #[serde(skip_serializing_if = "Option::is_none")]
     operation_hex: Option<String>,
     #[serde(flatten)]
-    attributes: OperationAttributesView,
+    attributes: OperationMetadataJson,
     /// The next operation of the log belongs to the same submission.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     submission_continues: bool,
@@ -115,7 +115,7 @@ pub(crate) fn view(operation: &LoggedOperation, resume_token: Option<String>) ->
         term: operation.term,
         operation: utf8.map(str::to_owned),
         operation_hex: utf8.is_none().then(hex),
-        attributes: OperationAttributesView::of(operation),
+        attributes: OperationMetadataJson::of(operation),
         submission_continues: operation.submission_continues,
         resume_token,
         data: utf8.map(str::to_owned),

@@ -14,7 +14,7 @@ pub(crate) fn is_part_of_demo() -> bool {
 
 /// The binaries that are linked into raftctl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LinkedBinary {
+pub(crate) enum MulticallBinaryKind {
     Raftctl,
     /// raftctl as a plugin of kubectl.
     KubectlRaft,
@@ -22,7 +22,7 @@ pub(crate) enum LinkedBinary {
     RaftReplicator,
 }
 
-impl LinkedBinary {
+impl MulticallBinaryKind {
     /// Selects by the file name in the first argument; `raftctl` for any other name.
     pub(crate) fn called_as(name: &OsStr) -> Self {
         match Path::new(name).file_name().and_then(OsStr::to_str) {
@@ -76,24 +76,28 @@ mod tests {
     #[test]
     fn binary_is_selected_by_name() {
         for (name, expected) in [
-            ("raftctl", LinkedBinary::Raftctl),
-            ("/usr/local/bin/raftctl", LinkedBinary::Raftctl),
-            ("/usr/local/bin/kubectl-raft", LinkedBinary::KubectlRaft),
-            ("raft-node", LinkedBinary::RaftNode),
-            ("./raft-node", LinkedBinary::RaftNode),
-            ("/bin/raft-replicator", LinkedBinary::RaftReplicator),
-            ("raft-node-2", LinkedBinary::Raftctl),
-            ("", LinkedBinary::Raftctl),
+            ("raftctl", MulticallBinaryKind::Raftctl),
+            ("/usr/local/bin/raftctl", MulticallBinaryKind::Raftctl),
+            ("/usr/local/bin/kubectl-raft", MulticallBinaryKind::KubectlRaft),
+            ("raft-node", MulticallBinaryKind::RaftNode),
+            ("./raft-node", MulticallBinaryKind::RaftNode),
+            ("/bin/raft-replicator", MulticallBinaryKind::RaftReplicator),
+            ("raft-node-2", MulticallBinaryKind::Raftctl),
+            ("", MulticallBinaryKind::Raftctl),
         ] {
-            assert_eq!(LinkedBinary::called_as(OsStr::new(name)), expected, "{name}");
+            assert_eq!(
+                MulticallBinaryKind::called_as(OsStr::new(name)),
+                expected,
+                "{name}"
+            );
         }
         for binary in [
-            LinkedBinary::Raftctl,
-            LinkedBinary::KubectlRaft,
-            LinkedBinary::RaftNode,
-            LinkedBinary::RaftReplicator,
+            MulticallBinaryKind::Raftctl,
+            MulticallBinaryKind::KubectlRaft,
+            MulticallBinaryKind::RaftNode,
+            MulticallBinaryKind::RaftReplicator,
         ] {
-            assert_eq!(LinkedBinary::called_as(OsStr::new(binary.name())), binary);
+            assert_eq!(MulticallBinaryKind::called_as(OsStr::new(binary.name())), binary);
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) const STARTS: &str = "first|new|INDEX|TIME";
 const DELAY_MAX: Duration = Duration::from_hours(400 * 24);
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct DeclarationFlags {
+pub(crate) struct ConsumerDeclarationFlags {
     /// Name of the consumer: 1 to 128 of a-z, 0-9, '.', '_' and '-'
     pub(crate) name: String,
     /// The first operation that a new consumer gets: the oldest that is kept, the next that is committed, an index, or a time in RFC 3339
@@ -61,7 +61,7 @@ enum ConsumerOrderFlag {
     Log,
 }
 
-impl DeclarationFlags {
+impl ConsumerDeclarationFlags {
     /// The declaration with these flags, and with the `other` settings, for which each command has its own.
     pub(crate) fn request(&self, other: ConsumerSettings) -> DeclareConsumerRequest {
         let filter = ConsumerFilter {

@@ -84,7 +84,7 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: ExplicitFlags) -> Result<Comma
             name: None,
         });
     }
-    let file = ContextFile::find();
+    let file = ClusterContextsFile::find();
     let saved = match &file {
         Some(file) => file.read()?,
         None => SavedClusters::default(),
@@ -142,9 +142,9 @@ pub(crate) fn unknown(name: &str, contexts: &BTreeMap<String, SavedClusterContex
 }
 
 /// The file with the saved clusters.
-pub(crate) struct ContextFile(PathBuf);
+pub(crate) struct ClusterContextsFile(PathBuf);
 
-impl ContextFile {
+impl ClusterContextsFile {
     /// `None` for users without a home.
     pub(crate) fn find() -> Option<Self> {
         let variable = |name| {

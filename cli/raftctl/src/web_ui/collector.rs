@@ -2,13 +2,15 @@
 
 use raftlog_health::{ClusterHealth, FindingImpact, NodeObservation, member};
 use raftlog_proto::v1::NodeStatus;
-use raftlog_web_ui::{UiClusterState, UiFinding, UiMember, UiOperation, UiOperationDetails, UiStateSource};
+use raftlog_web_ui::{
+    UiClusterState, UiHealthFinding, UiMember, UiOperation, UiOperationDetails, UiStateSource,
+};
 
 use super::{RESPONSE_TIMEOUT, consumers, operations::UiOperationReader, read_probe::ReadLatencyProbe};
 use crate::{
     cluster::{parking, status_collector::ClusterStatusCollector},
     diagnosis::{
-        location::{OperationStage, locate},
+        location::{OperationLifecycleStage, locate},
         status_json,
     },
     operation::attributes,
@@ -73,7 +75,7 @@ impl UiStateSource for UiStateCollector {
         let findings = findings
             .into_iter()
             .chain(consumers.findings())
-            .map(|finding| UiFinding {
+            .map(|finding| UiHealthFinding {
                 problem: finding.problem.to_string(),
                 cause: finding.cause,
                 consequence: finding.consequence,
@@ -154,21 +156,21 @@ async fn add_states(common: &CommandContext, operations: &mut [UiOperation], hea
     let locations: Vec<_> = locations.collect();
     let unknown = locations
         .iter()
-        .filter(|it| it.state == OperationStage::OutcomeUnknown);
+        .filter(|it| it.state == OperationLifecycleStage::OutcomeUnknown);
     let unknown: Vec<u64> = unknown.map(|it| it.index).collect();
     // The leader's replicator knows what earlier leaders have done. Members that may be down would block the web UI.
     let listing = if !unknown.is_empty() && health.leader.is_some() && parking::is_on_leader(health) {
         parking::find(common, health, unknown, RESPONSE_TIMEOUT).await
     } else {
-        parking::ParkedListing::default()
+        parking::ParkedOperationListing::default()
     };
     for (operation, mut location) in operations.iter_mut().zip(locations) {
         location.add_listing(&listing, health);
         let state = match location.state {
             // A replicator has returned the operation, so it is committed. The statuses of the nodes are only older than that response.
-            OperationStage::Unknown | OperationStage::NotAppended | OperationStage::Appended => {
-                OperationStage::Committed
-            }
+            OperationLifecycleStage::Unknown
+            | OperationLifecycleStage::NotAppended
+            | OperationLifecycleStage::Appended => OperationLifecycleStage::Committed,
             state => state,
         };
         state.name().clone_into(&mut operation.state);

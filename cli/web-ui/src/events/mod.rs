@@ -128,14 +128,14 @@ pub struct UiConsumerProgress {
     /// The error that the worker has reported; empty if none is known.
     pub error: String,
     /// The reasons for which the subject waits.
-    pub causes: Vec<UiWaitCause>,
+    pub causes: Vec<UiSubjectWaitCause>,
     /// One of the causes needs somebody's attention.
     pub is_held_up: bool,
 }
 
 /// A reason for which a subject waits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct UiWaitCause {
+pub struct UiSubjectWaitCause {
     /// A sentence without its period. It may have text of users.
     pub text: String,
     /// The next step, with its commands between backticks.

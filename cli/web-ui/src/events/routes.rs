@@ -19,12 +19,12 @@ const READS_MAX: usize = 4;
 /// Time limit for a request, with its wait.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-struct LimitedEventReader<E> {
+struct ThrottledUiEventReader<E> {
     events: E,
     reads: Semaphore,
 }
 
-impl<E> LimitedEventReader<E> {
+impl<E> ThrottledUiEventReader<E> {
     async fn limited<T>(&self, read: impl Future<Output = Result<T, UiReadError>>) -> Result<T, UiReadError> {
         let answer = timeout(TIMEOUT, async {
             let _permit = self.reads.acquire().await;
@@ -42,11 +42,11 @@ pub(crate) fn router<E: UiEventSource>(events: E) -> Router {
         .route("/events/history", get(history::<E>))
         .route("/events/progress", get(progress::<E>))
         .route("/events/data/{index}", get(data::<E>))
-        .with_state(Arc::new(LimitedEventReader { events, reads }))
+        .with_state(Arc::new(ThrottledUiEventReader { events, reads }))
 }
 
 async fn subjects<E: UiEventSource>(
-    State(reader): State<Arc<LimitedEventReader<E>>>,
+    State(reader): State<Arc<ThrottledUiEventReader<E>>>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, UiReadError> {
     let query = UiSubjectsQuery::parse(&query.unwrap_or_default())?;
@@ -54,7 +54,7 @@ async fn subjects<E: UiEventSource>(
 }
 
 async fn history<E: UiEventSource>(
-    State(reader): State<Arc<LimitedEventReader<E>>>,
+    State(reader): State<Arc<ThrottledUiEventReader<E>>>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, UiReadError> {
     let query = UiHistoryQuery::parse(&query.unwrap_or_default())?;
@@ -62,7 +62,7 @@ async fn history<E: UiEventSource>(
 }
 
 async fn progress<E: UiEventSource>(
-    State(reader): State<Arc<LimitedEventReader<E>>>,
+    State(reader): State<Arc<ThrottledUiEventReader<E>>>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, UiReadError> {
     let subject = query::subject(&query.unwrap_or_default())?;
@@ -71,7 +71,7 @@ async fn progress<E: UiEventSource>(
 
 /// A browser saves the bytes as a file, and never shows or runs them.
 async fn data<E: UiEventSource>(
-    State(reader): State<Arc<LimitedEventReader<E>>>,
+    State(reader): State<Arc<ThrottledUiEventReader<E>>>,
     Path(index): Path<std::num::NonZeroU64>,
 ) -> Result<Response, UiReadError> {
     let data = reader.limited(reader.events.data(index.get())).await?;

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
-use raftlog_load::{LoadConnection, closed};
+use raftlog_load::{LoadTestConnection, closed};
 use serde_json::json;
 use tokio::{process::Command, time::timeout};
 
@@ -122,7 +122,7 @@ impl Benchmark for ImportBenchArgs {
 
 impl ImportBenchArgs {
     async fn call(&self, cluster: &BenchCluster) -> Result<BenchSample> {
-        let connection: Arc<dyn LoadConnection> = Arc::new(cluster.client()?);
+        let connection: Arc<dyn LoadTestConnection> = Arc::new(cluster.client()?);
         let data = operation(self.sizes.payload);
         let span = self.times.span();
         let outcome = closed::run(&[connection], self.clients.into(), &data, span, |_| {}).await;

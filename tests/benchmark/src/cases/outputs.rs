@@ -10,7 +10,7 @@ use anyhow::{Context as _, Error, Result, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 use raftlog_client::{Append, Client, Endpoint, NewOperation, Options, Selection};
-use raftlog_load::{LoadConnection, closed};
+use raftlog_load::{LoadTestConnection, closed};
 use serde::{Deserialize, Serialize};
 use state_machine::{AppliedOperation, QueryError, State, Timers};
 use tokio::time::{sleep, timeout};
@@ -166,7 +166,8 @@ impl OutputBenchArgs {
 
     async fn rate(&self, cluster: &mut BenchCluster, data: Bytes) -> Result<BenchSample> {
         let load = async {
-            let connection: Arc<dyn LoadConnection> = Arc::new(AwaitExecutionConnection(cluster.client()?));
+            let connection: Arc<dyn LoadTestConnection> =
+                Arc::new(AwaitExecutionConnection(cluster.client()?));
             let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &data, span, |_| {}).await;
             Ok((outcome, span))

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 use futures::future::{BoxFuture, FutureExt as _};
 use raftlog_client::{Append, Client, NewOperation, WaitFor};
-use raftlog_load::{LoadConnection, LoadWriteError, UnaryClient, closed};
+use raftlog_load::{LoadTestConnection, LoadTestUnaryClient, LoadTestWriteError, closed};
 use state_machine::Listen;
 
 use crate::{
@@ -210,15 +210,15 @@ impl ThroughputBenchArgs {
         let leader = cluster.leader().await?;
         let before = ResourceCounters::so_far(&cluster, leader).await?;
         let load = async {
-            let connection: Arc<dyn LoadConnection> = match case {
+            let connection: Arc<dyn LoadTestConnection> = match case {
                 ThroughputBenchCase::Unary => {
                     let port = cluster.servers.port(PortPurpose::Clients, leader);
-                    Arc::new(UnaryClient::connect((Ipv4Addr::LOCALHOST, port).into()).await?)
+                    Arc::new(LoadTestUnaryClient::connect((Ipv4Addr::LOCALHOST, port).into()).await?)
                 }
                 ThroughputBenchCase::Executed => Arc::new(AwaitExecutionConnection(cluster.client()?)),
                 _ => Arc::new(cluster.client()?),
             };
-            let connection: Arc<dyn LoadConnection> = Arc::new(RandomPayloadConnection(connection));
+            let connection: Arc<dyn LoadTestConnection> = Arc::new(RandomPayloadConnection(connection));
             let operation = operation(self.sizes.payload);
             let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &operation, span, |_| {}).await;
@@ -269,10 +269,10 @@ async fn disk_at_rest(servers: &mut BenchServers, operations: u64) -> Result<Ben
 }
 
 /// Replaces each operation with as many random bytes.
-struct RandomPayloadConnection(Arc<dyn LoadConnection>);
+struct RandomPayloadConnection(Arc<dyn LoadTestConnection>);
 
-impl LoadConnection for RandomPayloadConnection {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
+impl LoadTestConnection for RandomPayloadConnection {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
         let mut data = vec![0_u8; operation.len()];
         rand::fill(data.as_mut_slice());
         self.0.write(data.into())
@@ -303,15 +303,15 @@ pub(crate) fn start_state_machines(
 /// Calls `append`, because a `submit` that waits for the execution does not share a request.
 pub(crate) struct AwaitExecutionConnection(pub(crate) Client);
 
-impl LoadConnection for AwaitExecutionConnection {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
+impl LoadTestConnection for AwaitExecutionConnection {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadTestWriteError>> {
         let append = Append::new([NewOperation::new(operation)]).wait_for(WaitFor::Executed);
         async move {
             self.0
                 .append(append)
                 .await
                 .map(drop)
-                .map_err(LoadWriteError::Append)
+                .map_err(LoadTestWriteError::Append)
         }
         .boxed()
     }

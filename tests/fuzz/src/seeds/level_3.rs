@@ -261,7 +261,7 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
         cluster: CLUSTER,
         member: 101,
     };
-    let name = names::LogObjectName {
+    let name = names::ArchiveLogObjectName {
         format: ArchiveObjectFormat::Attributes,
         first: 1,
     };

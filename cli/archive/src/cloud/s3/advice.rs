@@ -2,9 +2,9 @@
 
 use http::StatusCode;
 
-use crate::cloud::{bucket::BucketAction, rejection::CloudRejection};
+use crate::cloud::{bucket::BucketAction, rejection::CloudErrorResponse};
 
-pub(super) fn explain(rejection: &CloudRejection, action: BucketAction) -> Option<String> {
+pub(super) fn explain(rejection: &CloudErrorResponse, action: BucketAction) -> Option<String> {
     let code = rejection.code.as_str();
     let wrong_region = matches!(
         code,

@@ -15,7 +15,7 @@ use object_store::{
 
 use super::{
     BucketOptions,
-    bucket::{BucketBackend, retries, unusable},
+    bucket::{CloudObjectStore, retries, unusable},
     checked::CheckedCredentialProvider,
     client::{CloudHttpClient, TrustedCas},
     options::EnvVarLookup,
@@ -32,7 +32,7 @@ pub(super) fn open(
     options: &BucketOptions,
     variable: EnvVarLookup<'_>,
     warn: &mut dyn FnMut(&str),
-) -> Result<BucketBackend<AmazonS3>, ArchiveError> {
+) -> Result<CloudObjectStore<AmazonS3>, ArchiveError> {
     let settings = S3Config::new(&location.bucket, options, variable, warn)?;
     let failed = |error: object_store::Error| unusable(location, &error);
     let http = CloudHttpClient::new(trusted_cas(settings.ca_file.as_deref()))?;
@@ -59,7 +59,7 @@ pub(super) fn open(
         origin: settings.credentials.to_string(),
     }));
     let checksummed = builder.clone().with_checksum_algorithm(Checksum::SHA256).build();
-    let bucket = BucketBackend::new(
+    let bucket = CloudObjectStore::new(
         builder.build().map_err(failed)?,
         location,
         settings.server(),

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, ops::RangeInclusive};
 
 use raftlog_archive::{
-    ArchiveStore, contents::ArchiveContents, object::ArchiveObjectHead, operations,
+    ArchiveStore, contents::ArchiveContents, object::ArchiveObjectHeader, operations,
     segment::ArchivedOperation,
 };
 use raftlog_proto::v1::LoggedOperation;
@@ -100,7 +100,7 @@ pub(super) async fn run(
     let mut output = BufferedStdout::stdout();
     let mut records = RecordPrinter::new(common.output);
     let mut has_match = false;
-    let mut print = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| {
+    let mut print = |_: &ArchiveObjectHeader, operations: Vec<ArchivedOperation>| {
         for operation in arguments.select(operations) {
             has_match = true;
             logged_operation::print_with(columns, &operation, None, &mut output, &mut records)?;
@@ -125,7 +125,7 @@ async fn last_matches(
     count: u64,
 ) -> Result<Option<RangeInclusive<u64>>, CliError> {
     let mut indexes = VecDeque::<u64>::new();
-    let mut note = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| -> Result<(), CliError> {
+    let mut note = |_: &ArchiveObjectHeader, operations: Vec<ArchivedOperation>| -> Result<(), CliError> {
         for operation in arguments.select(operations) {
             if indexes.len() as u64 == count {
                 indexes.pop_front();
@@ -152,8 +152,8 @@ fn first_of_tail(contents: &ArchiveContents, count: u64, last: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use raftlog_archive::{
-        contents::ListedLogObject,
-        names::LogObjectName,
+        contents::ListedArchiveLogObject,
+        names::ArchiveLogObjectName,
         object::{ArchiveObjectFormat, HEAD_BYTES},
     };
 
@@ -165,8 +165,8 @@ mod tests {
         let contents = ArchiveContents {
             log: log
                 .map(|(first, bytes)| {
-                    ListedLogObject::whole(
-                        LogObjectName {
+                    ListedArchiveLogObject::whole(
+                        ArchiveLogObjectName {
                             format: ArchiveObjectFormat::Plain,
                             first,
                         },

@@ -5,8 +5,8 @@ use std::path::{self, Path};
 use raftlog_archive::{
     ArchiveStore,
     restore::{
-        ArchiveRestore, RangeWithoutAttributes, RestoreErasure, RestoreTarget, RestoredNodeIdentity,
-        UndoneErasureCounts,
+        ArchiveRestore, RestoreErasureSelection, RestoreTarget, RestoredNodeIdentity,
+        RestoredRangeWithoutMetadata, UndoneErasureCounts,
     },
 };
 
@@ -117,11 +117,11 @@ pub(super) async fn run(
             .await?;
     }
     restore.check_erasures()?;
-    let erasure = RestoreErasure {
+    let erasure = RestoreErasureSelection {
         subjects: arguments.erase_subject.iter().cloned().collect(),
         indexes: arguments.erase_index.iter().copied().collect(),
     };
-    if erasure != RestoreErasure::default() {
+    if erasure != RestoreErasureSelection::default() {
         restore.erase(erasure).await?;
     }
     let erased = restore.erased.as_ref().map(|erased| erased.operations);
@@ -280,7 +280,7 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
             restore.target.index
         )
     });
-    let plain = restore.without_attributes().map(|RangeWithoutAttributes { first, last, is_certain }| {
+    let plain = restore.without_attributes().map(|RestoredRangeWithoutMetadata { first, last, is_certain }| {
         let (verb, why) = if is_certain {
             ("lack", "an archiver of an earlier version wrote them at feature level 3")
         } else {

@@ -7,7 +7,7 @@ use std::{env, ffi::OsString};
 
 use raftlog_archive::{
     ArchiveError, ArchiveLocation, ArchiveStore, BucketOptions, MissingDirectoryPolicy,
-    descendants::{self, DescendantClusters, DescendantOperations},
+    descendants::{self, ArchivedClusterForks, ForkedClusterOperations},
     open_bucket, open_directory,
     restore::{ArchiveRestore, RestoreTarget},
 };
@@ -28,7 +28,7 @@ const ORIGIN_PREFIX: &str = "RAFTCTL_ORIGIN_STORE_";
 
 /// The warning about a descendant in the restored archive itself.
 pub(super) async fn warning(origin: &ArchiveStore, restore: &ArchiveRestore<'_>) -> Option<String> {
-    Some(match DescendantClusters::find(origin, origin, restore).await {
+    Some(match ArchivedClusterForks::find(origin, origin, restore).await {
         Ok(descendants) => format!(
             "{}: to keep them, give that ID as --cluster",
             descendants.newest()?
@@ -64,11 +64,11 @@ async fn unconfirmed_loss(
     origin: &ArchiveStore,
     restore: &ArchiveRestore<'_>,
     target: RestoreTarget,
-) -> Result<Option<DescendantOperations>, ArchiveError> {
+) -> Result<Option<ForkedClusterOperations>, ArchiveError> {
     let Some(own) = own_archive()? else {
         return Ok(None);
     };
-    let descendants = DescendantClusters::find(&own, origin, restore).await?;
+    let descendants = ArchivedClusterForks::find(&own, origin, restore).await?;
     let is_confirmed = target != RestoreTarget::Last && !descendants.was_restored_to(target).await?;
     Ok(descendants.newest().filter(|_| !is_confirmed))
 }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftlog_archive::{
-    ArchiveError, ClusterSource, ReplicatorFinder, SourceReplicators, backend::ArchiveFuture,
+    ArchiveError, ArchiveSourceReplicators, ClusterArchiveSource, ReplicatorFinder, backend::ArchiveFuture,
 };
 use raftlog_client::Options;
 
@@ -18,19 +18,19 @@ const FIND_AGAIN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn open(
     common: &CommandContext,
     snapshot_timeout: Duration,
-) -> Result<ClusterSource, CliError> {
+) -> Result<ClusterArchiveSource, CliError> {
     let replicators = find(common, FIND_TIMEOUT).await?;
     let client = common.client_with_timeout(snapshot_timeout)?;
-    Ok(ClusterSource::new(
+    Ok(ClusterArchiveSource::new(
         client,
         replicators,
         Arc::new(CliReplicatorFinder(common.clone())),
     ))
 }
 
-async fn find(common: &CommandContext, limit: Duration) -> Result<SourceReplicators, CliError> {
+async fn find(common: &CommandContext, limit: Duration) -> Result<ArchiveSourceReplicators, CliError> {
     let found = replicators::find(common, limit).await?;
-    Ok(SourceReplicators {
+    Ok(ArchiveSourceReplicators {
         log: common
             .log_of(found.endpoints.clone(), Options::default())?
             .for_archiver()
@@ -46,7 +46,7 @@ async fn find(common: &CommandContext, limit: Duration) -> Result<SourceReplicat
 struct CliReplicatorFinder(CommandContext);
 
 impl ReplicatorFinder for CliReplicatorFinder {
-    fn find(&self) -> ArchiveFuture<'_, SourceReplicators> {
+    fn find(&self) -> ArchiveFuture<'_, ArchiveSourceReplicators> {
         Box::pin(async {
             find(&self.0, FIND_AGAIN_TIMEOUT)
                 .await

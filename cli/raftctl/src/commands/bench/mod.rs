@@ -10,7 +10,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftlog_client::Options;
 use raftlog_load::{
-    LoadConnection, LoadOutcome, LoadTimeSpan, closed,
+    LoadOutcome, LoadTestConnection, LoadTestTimeSpan, closed,
     floor::{self, CommitLatencyFloor},
     latency::LatencyQuantiles,
     streamed,
@@ -142,7 +142,7 @@ async fn measure(
         let client = common.client(Options::default())?;
         // This finds the leader, and fails early without a cluster.
         client.open_session().await?;
-        let span = LoadTimeSpan::from_now(arguments.warm_up, arguments.duration);
+        let span = LoadTestTimeSpan::from_now(arguments.warm_up, arguments.duration);
         return Ok(closed::run(
             &[Arc::new(client)],
             arguments.clients.into(),
@@ -153,13 +153,13 @@ async fn measure(
         .await);
     }
     let sessions = sessions::open(common, arguments.clients).await?;
-    let span = LoadTimeSpan::from_now(arguments.warm_up, arguments.duration);
+    let span = LoadTestTimeSpan::from_now(arguments.warm_up, arguments.duration);
     if arguments.stream {
         return Ok(streamed::run(sessions, &operation, span, tick).await);
     }
-    let connections: Vec<Arc<dyn LoadConnection>> = sessions
+    let connections: Vec<Arc<dyn LoadTestConnection>> = sessions
         .into_iter()
-        .map(|session| Arc::new(session) as Arc<dyn LoadConnection>)
+        .map(|session| Arc::new(session) as Arc<dyn LoadTestConnection>)
         .collect();
     Ok(closed::run(&connections, connections.len(), &operation, span, tick).await)
 }

@@ -38,7 +38,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct ClientArgs {
+pub(crate) struct TestClientArgs {
     /// Interval between operations
     #[arg(long, env = "RAFTCTL_INTERVAL", value_name = "DURATION", default_value = "10s", value_parser = duration)]
     interval: Duration,
@@ -65,7 +65,7 @@ fn client_id(text: &str) -> anyhow::Result<String> {
 }
 
 /// Submits operations until `--count` is reached or a signal arrives.
-pub(crate) async fn run(common: &CommandContext, arguments: &ClientArgs) -> Result<(), CliError> {
+pub(crate) async fn run(common: &CommandContext, arguments: &TestClientArgs) -> Result<(), CliError> {
     let mut signals = ShutdownSignals::listen()
         .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
     let options = Options {
@@ -80,7 +80,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ClientArgs) -> Resu
     }
 }
 
-async fn submit_all(client: &Client, arguments: &ClientArgs) -> Result<(), CliError> {
+async fn submit_all(client: &Client, arguments: &TestClientArgs) -> Result<(), CliError> {
     let log = TestClientLogger::new(arguments.log_format);
     let mut number = last_number(client, &arguments.client_id).await? + 1;
     let mut ticks = tokio::time::interval(arguments.interval);

@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use raftlog_proto::v1::{ConsumerSettings, ConsumerStart, DeclareConsumerRequest, QueueState};
 
 use crate::settings::{
-    declaration::{DeclarationFlags, STARTS, milliseconds, start},
+    declaration::{ConsumerDeclarationFlags, STARTS, milliseconds, start},
     flags::duration,
 };
 
@@ -133,7 +133,7 @@ pub(super) enum ConsumerCommand {
 #[derive(Clone, Debug, Args)]
 pub(super) struct ConsumerAddArgs {
     #[command(flatten)]
-    pub(super) declaration: DeclarationFlags,
+    pub(super) declaration: ConsumerDeclarationFlags,
     /// Wait after the first failed attempt; it doubles with each further one [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     backoff_min: Option<Duration>,

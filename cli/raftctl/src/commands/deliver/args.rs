@@ -6,12 +6,12 @@ use clap::Args;
 use raftlog_delivery::{HttpDeliveryFlags, RetryBackoffRange, attempt_timeout};
 use raftlog_proto::v1::{ConsumerSettings, DeclareConsumerRequest};
 
-use crate::settings::declaration::{DeclarationFlags, milliseconds};
+use crate::settings::declaration::{ConsumerDeclarationFlags, milliseconds};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DeliverArgs {
     #[command(flatten)]
-    pub(super) declaration: DeclarationFlags,
+    pub(super) declaration: ConsumerDeclarationFlags,
     #[command(flatten)]
     pub(super) http: HttpDeliveryFlags,
     /// Statuses from 300 to 599 that mean that --http-url is down, as 503 does, and so park no queue; such as 410,302 [default: none]

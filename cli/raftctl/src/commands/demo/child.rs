@@ -18,7 +18,7 @@ use super::{
     restart::ProcessExitCause,
 };
 use crate::process::{
-    binary::{LinkedBinary, PARENT_VARIABLE},
+    binary::{MulticallBinaryKind, PARENT_VARIABLE},
     user_process::ProcessGroupGuard,
 };
 
@@ -229,7 +229,7 @@ pub(super) fn is_success(status: &io::Result<ExitStatus>) -> bool {
 /// The binary of a process, for error messages.
 pub(super) fn binary_of(process: &DemoProcessSpec) -> String {
     match &process.command {
-        plan::DemoProcessCommand::Builtin(LinkedBinary::Raftctl, _) => "raftctl client".to_owned(),
+        plan::DemoProcessCommand::Builtin(MulticallBinaryKind::Raftctl, _) => "raftctl client".to_owned(),
         plan::DemoProcessCommand::Builtin(other, _) => other.name().to_owned(),
         plan::DemoProcessCommand::User(launch) => launch.binary(),
     }

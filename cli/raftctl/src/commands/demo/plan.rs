@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::certificates::DemoCertificates;
-use crate::process::{binary::LinkedBinary, user_process::StateMachineProcessSpec};
+use crate::process::{binary::MulticallBinaryKind, user_process::StateMachineProcessSpec};
 
 /// Distance of a replicator's port from the port of its node.
 const REPLICATOR_OFFSET: u16 = 1000;
@@ -59,7 +59,7 @@ pub(super) struct DemoProcessSpec {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum DemoProcessCommand {
     /// A binary that raftctl contains, and its arguments.
-    Builtin(LinkedBinary, Vec<OsString>),
+    Builtin(MulticallBinaryKind, Vec<OsString>),
     User(StateMachineProcessSpec),
 }
 
@@ -168,7 +168,7 @@ fn replicator(options: &DemoConfig<'_>, number: u16) -> DemoProcessSpec {
         name,
         role: DemoProcessRole::Replicator(number),
         number,
-        command: DemoProcessCommand::Builtin(LinkedBinary::RaftReplicator, arguments),
+        command: DemoProcessCommand::Builtin(MulticallBinaryKind::RaftReplicator, arguments),
         ports: vec![listen, http],
     }
 }
@@ -213,7 +213,7 @@ fn node(options: &DemoConfig<'_>, number: u16) -> DemoProcessSpec {
         name,
         role: DemoProcessRole::Node,
         number,
-        command: DemoProcessCommand::Builtin(LinkedBinary::RaftNode, arguments),
+        command: DemoProcessCommand::Builtin(MulticallBinaryKind::RaftNode, arguments),
         ports: vec![listen, http],
     }
 }
@@ -258,7 +258,7 @@ fn client(options: &DemoConfig<'_>) -> DemoProcessSpec {
         name: "client".to_owned(),
         role: DemoProcessRole::Client,
         number: 0,
-        command: DemoProcessCommand::Builtin(LinkedBinary::Raftctl, arguments),
+        command: DemoProcessCommand::Builtin(MulticallBinaryKind::Raftctl, arguments),
         ports: Vec::new(),
     }
 }

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
     use crate::{
         commands::demo::plan::{DemoProcessCommand, DemoProcessRole},
-        process::binary::LinkedBinary,
+        process::binary::MulticallBinaryKind,
     };
 
     #[test]
@@ -46,7 +46,7 @@ mod tests {
             name: "node3".to_owned(),
             role: DemoProcessRole::Node,
             number: 3,
-            command: DemoProcessCommand::Builtin(LinkedBinary::RaftNode, Vec::new()),
+            command: DemoProcessCommand::Builtin(MulticallBinaryKind::RaftNode, Vec::new()),
             ports: vec![port],
         };
         let error = check(host, std::slice::from_ref(&process)).unwrap_err();

@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 
 use super::EraseArgs;
 use super::poller::ErasurePoller;
-use super::status::{ArchiveErasureView, CopyErasureState};
+use super::status::{ArchiveErasureView, DataCopyErasureState};
 use crate::{
     cluster::{archives, status_collector::ClusterStatusCollector},
     settings::common::CommandContext,
@@ -103,8 +103,8 @@ impl ArchiveErasureChecker {
     pub(super) async fn status(&self, index: u64) -> ArchiveErasureView {
         let (state, message) = match self.progress(index).await {
             Ok(progress) => describe(progress),
-            Err(error) if error.is_temporary() => (CopyErasureState::Unknown, error.to_string()),
-            Err(error) => (CopyErasureState::Blocked, error.to_string()),
+            Err(error) if error.is_temporary() => (DataCopyErasureState::Unknown, error.to_string()),
+            Err(error) => (DataCopyErasureState::Blocked, error.to_string()),
         };
         ArchiveErasureView {
             url: self.store.url().to_owned(),
@@ -114,29 +114,29 @@ impl ArchiveErasureChecker {
     }
 }
 
-fn describe(progress: ArchiveErasureProgress) -> (CopyErasureState, String) {
+fn describe(progress: ArchiveErasureProgress) -> (DataCopyErasureState, String) {
     match progress {
-        ArchiveErasureProgress::Applied => (CopyErasureState::Done, String::new()),
+        ArchiveErasureProgress::Applied => (DataCopyErasureState::Done, String::new()),
         ArchiveErasureProgress::NotStored => (
-            CopyErasureState::Pending,
+            DataCopyErasureState::Pending,
             "it lacks the erasure: check the URL, and that an archiver of this version runs".to_owned(),
         ),
         ArchiveErasureProgress::Stored(time) => (
-            CopyErasureState::Pending,
+            DataCopyErasureState::Pending,
             format!(
                 "it has had the erasure since {}, and keeps the data for --erase-after; after that, see the archiver's output",
                 archives::utc(time)
             ),
         ),
         ArchiveErasureProgress::Predecessor(cluster) => (
-            CopyErasureState::Blocked,
+            DataCopyErasureState::Blocked,
             format!(
                 "the predecessor of this cluster has the data: once you can do without it, delete the objects under {}/",
                 text::id(cluster)
             ),
         ),
         ArchiveErasureProgress::WithoutSubjects(name) => (
-            CopyErasureState::Blocked,
+            DataCopyErasureState::Blocked,
             format!(
                 "an earlier archiver wrote {name} without subjects: archive the cluster to a new URL, and delete this archive"
             ),

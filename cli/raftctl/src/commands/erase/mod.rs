@@ -30,7 +30,7 @@ use crate::{
 use archive::ArchiveErasureChecker;
 use matches::ErasureMatches;
 use plan::ErasurePlan;
-use status::{CopyErasureState, ErasureStatusView};
+use status::{DataCopyErasureState, ErasureStatusView};
 
 /// Time limit for each call, unless `--timeout` is given.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -205,7 +205,7 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
         outcome.index = Some(index);
         if let Some(archive) = &archive {
             let status = archive.status(index).await;
-            if status.state == CopyErasureState::Blocked {
+            if status.state == DataCopyErasureState::Blocked {
                 print_warning(&format!("in {}, {}", status.url, status.message));
             }
         }

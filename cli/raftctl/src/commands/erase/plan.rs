@@ -20,7 +20,7 @@ const INDEXES_MAX: usize = 1_000_000;
 
 /// The selected operations that are old enough only by their original time.
 #[derive(Default)]
-pub(super) struct OldImportedOperations {
+pub(super) struct ErasableImportedOperations {
     operations: u64,
     /// An erasure of a range may end at this old import, because no selected operation before it has to stay. 0 if there is none.
     through: u64,
@@ -32,7 +32,7 @@ pub(super) struct OldImportedOperations {
     has_timed_out: bool,
 }
 
-impl OldImportedOperations {
+impl ErasableImportedOperations {
     /// Reads the selected operations after the end of `erasure`. Without `--original-time`, it only counts.
     async fn find(
         common: &CommandContext,
@@ -111,7 +111,7 @@ pub(super) struct ErasurePlan {
     /// The number of operations that are old enough only by their original time; `None` if they could not be read.
     pub(super) old_imports: Option<u64>,
     range: Option<EraseRequest>,
-    imports: OldImportedOperations,
+    imports: ErasableImportedOperations,
 }
 
 impl ErasurePlan {
@@ -122,7 +122,8 @@ impl ErasurePlan {
         arguments: &EraseArgs,
         mut span: ErasureSelection,
     ) -> Result<Self, CliError> {
-        let imports = match Box::pin(OldImportedOperations::find(common, client, arguments, &span)).await {
+        let imports = match Box::pin(ErasableImportedOperations::find(common, client, arguments, &span)).await
+        {
             Err(CliError::Exit { message, .. }) if !arguments.original_time => {
                 print_warning(&format!(
                     "cannot check whether --before leaves imported operations with an earlier original-time: {message}"

@@ -16,7 +16,7 @@ use crate::{
 /// The state of one copy.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum CopyErasureState {
+pub(super) enum DataCopyErasureState {
     Unknown,
     Pending,
     /// A person has to act.
@@ -24,7 +24,7 @@ pub(super) enum CopyErasureState {
     Done,
 }
 
-impl fmt::Display for CopyErasureState {
+impl fmt::Display for DataCopyErasureState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
     }
@@ -32,7 +32,7 @@ impl fmt::Display for CopyErasureState {
 
 /// A place that may still have the data. The text names them in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-enum UncheckedCopy {
+enum UnverifiedErasureLocation {
     #[serde(rename = "archive")]
     Archive,
     #[serde(rename = "old versions of objects")]
@@ -47,7 +47,7 @@ enum UncheckedCopy {
     Readers,
 }
 
-impl UncheckedCopy {
+impl UnverifiedErasureLocation {
     fn phrase(self) -> &'static str {
         match self {
             Self::Archive => "the archive ('erase status --archive URL')",
@@ -69,13 +69,13 @@ pub(super) struct ErasureStatusView {
     done: bool,
     members: Vec<MemberErasureView>,
     archive: Option<ArchiveErasureView>,
-    not_checked: Vec<UncheckedCopy>,
+    not_checked: Vec<UnverifiedErasureLocation>,
 }
 
 #[derive(Serialize)]
 struct MemberErasureView {
     node: u32,
-    state: CopyErasureState,
+    state: DataCopyErasureState,
     erased_through: u64,
     message: String,
 }
@@ -83,17 +83,17 @@ struct MemberErasureView {
 #[derive(Serialize)]
 pub(super) struct ArchiveErasureView {
     pub(super) url: String,
-    pub(super) state: CopyErasureState,
+    pub(super) state: DataCopyErasureState,
     pub(super) message: String,
 }
 
 impl From<MemberErasure> for MemberErasureView {
     fn from(member: MemberErasure) -> Self {
         let state = match member.state() {
-            ErasureState::Unspecified => CopyErasureState::Unknown,
-            ErasureState::Pending => CopyErasureState::Pending,
-            ErasureState::Blocked => CopyErasureState::Blocked,
-            ErasureState::Done => CopyErasureState::Done,
+            ErasureState::Unspecified => DataCopyErasureState::Unknown,
+            ErasureState::Pending => DataCopyErasureState::Pending,
+            ErasureState::Blocked => DataCopyErasureState::Blocked,
+            ErasureState::Done => DataCopyErasureState::Done,
         };
         Self {
             node: member.node,
@@ -145,23 +145,24 @@ impl ErasureStatusView {
                 .map(MemberErasureView::from)
                 .collect(),
             archive: None,
-            not_checked: vec![UncheckedCopy::RemovedMembers],
+            not_checked: vec![UnverifiedErasureLocation::RemovedMembers],
         };
         match archive.filter(|_| response.index > 0) {
             Some(archive) => {
-                status.not_checked.push(UncheckedCopy::OldVersions);
+                status.not_checked.push(UnverifiedErasureLocation::OldVersions);
                 if archive.soft_deletes_by_default {
-                    status.not_checked.push(UncheckedCopy::SoftDeleted);
+                    status.not_checked.push(UnverifiedErasureLocation::SoftDeleted);
                 }
                 let archive = archive.status(response.index).await;
-                status.done &= archive.state == CopyErasureState::Done;
+                status.done &= archive.state == DataCopyErasureState::Done;
                 status.archive = Some(archive);
             }
-            None => status.not_checked.push(UncheckedCopy::Archive),
+            None => status.not_checked.push(UnverifiedErasureLocation::Archive),
         }
-        status
-            .not_checked
-            .extend([UncheckedCopy::Backups, UncheckedCopy::Readers]);
+        status.not_checked.extend([
+            UnverifiedErasureLocation::Backups,
+            UnverifiedErasureLocation::Readers,
+        ]);
         Ok(status)
     }
 
@@ -180,9 +181,12 @@ impl ErasureStatusView {
         loop {
             let status = Self::check(client, archive, request).await?;
             request.index = status.index;
-            let awaited = status
-                .copies()
-                .find(|(state, _)| matches!(state, CopyErasureState::Unknown | CopyErasureState::Pending));
+            let awaited = status.copies().find(|(state, _)| {
+                matches!(
+                    state,
+                    DataCopyErasureState::Unknown | DataCopyErasureState::Pending
+                )
+            });
             let Some((_, line)) = awaited else {
                 return Ok(status);
             };
@@ -193,7 +197,7 @@ impl ErasureStatusView {
     }
 
     /// Each copy that was checked, with a line about it.
-    fn copies(&self) -> impl Iterator<Item = (CopyErasureState, String)> {
+    fn copies(&self) -> impl Iterator<Item = (DataCopyErasureState, String)> {
         let members = self
             .members
             .iter()
@@ -203,7 +207,7 @@ impl ErasureStatusView {
             .iter()
             .map(|it| (format!("archive {}", it.url), it.state, &it.message));
         members.chain(archive).map(|(name, state, message)| match state {
-            CopyErasureState::Done => (state, format!("{name}: {state}")),
+            DataCopyErasureState::Done => (state, format!("{name}: {state}")),
             _ => (
                 state,
                 format!("{name}: {state}, {}", printable(message.as_bytes())),
@@ -222,14 +226,20 @@ impl ErasureStatusView {
         }
         let mut copies = self.not_checked.clone();
         copies.sort_unstable();
-        let mut unchecked: Vec<_> = copies.into_iter().map(UncheckedCopy::phrase).collect();
+        let mut unchecked: Vec<_> = copies
+            .into_iter()
+            .map(UnverifiedErasureLocation::phrase)
+            .collect();
         let last = unchecked.pop().unwrap_or_default();
         lines.push(format!("Not checked: {}, and {last}.", unchecked.join(", ")));
         lines.join("\n")
     }
 
     pub(super) fn exit_result(&self) -> Result<(), CliError> {
-        match self.copies().find(|(state, _)| *state != CopyErasureState::Done) {
+        match self
+            .copies()
+            .find(|(state, _)| *state != DataCopyErasureState::Done)
+        {
             None => Ok(()),
             Some((_, line)) => Err(CliError::failed(format!(
                 "erasure {} is not done in {line}",

@@ -15,9 +15,9 @@ use crate::{
     cluster::{parking, replicators, status_collector::ClusterStatusCollector},
     diagnosis::{
         consumers,
-        location::{OperationLocation, dead_letters, locate},
+        location::{OperationProgressReport, dead_letters, locate},
     },
-    operation::attributes::OperationAttributesView,
+    operation::attributes::OperationMetadataJson,
     settings::{
         common::CommandContext,
         flags::{self, duration},
@@ -42,13 +42,13 @@ pub(crate) struct ExplainArgs {
 }
 
 #[derive(Debug, Serialize)]
-struct ClusterExplanation {
+struct ExplainClusterReport {
     /// The good state, if nothing is wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<String>,
     /// The operation that was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<OperationLocation>,
+    operation: Option<OperationProgressReport>,
     findings: Vec<HealthFinding>,
     /// Lines that say what holds the feature level back, and where the history begins.
     notes: Vec<String>,
@@ -100,7 +100,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ExplainArgs) -> Res
     };
     let findings = [findings(&health, advice::IN_FINDINGS), consumers.findings()].concat();
     let summary = findings.is_empty().then(|| health.summary());
-    let explanation = ClusterExplanation {
+    let explanation = ExplainClusterReport {
         summary,
         operation,
         findings,
@@ -125,7 +125,7 @@ async fn read(
     nodes: &[NodeObservation],
     index: u64,
     timeout: Duration,
-) -> Result<(Vec<GetLogStatusResponse>, Option<OperationAttributesView>), CliError> {
+) -> Result<(Vec<GetLogStatusResponse>, Option<OperationMetadataJson>), CliError> {
     let named = nodes.iter().filter_map(|node| {
         let address = member::replicator_address(node.status.as_ref()?);
         Endpoint::parse(address).ok()
@@ -154,7 +154,7 @@ async fn read(
         None => None,
     };
     let logs = logs.into_iter().map(|(_, status)| status).collect();
-    Ok((logs, operation.as_ref().map(OperationAttributesView::of)))
+    Ok((logs, operation.as_ref().map(OperationMetadataJson::of)))
 }
 
 async fn statuses(
@@ -173,12 +173,12 @@ async fn statuses(
     requests.join_all().await.into_iter().flatten().collect()
 }
 
-fn render(explanation: &ClusterExplanation) -> String {
+fn render(explanation: &ExplainClusterReport) -> String {
     let operation = explanation.operation.iter().map(|location| {
         match location
             .attributes
             .as_ref()
-            .and_then(OperationAttributesView::describe)
+            .and_then(OperationMetadataJson::describe)
         {
             Some(attributes) => format!("{}\n  It has {attributes}.", location.text),
             None => location.text.clone(),
@@ -195,7 +195,7 @@ fn render(explanation: &ClusterExplanation) -> String {
 }
 
 /// The names of the problems, or the state of the operation.
-fn raw(explanation: &ClusterExplanation) -> String {
+fn raw(explanation: &ExplainClusterReport) -> String {
     let operation = explanation
         .operation
         .iter()
@@ -208,7 +208,7 @@ fn raw(explanation: &ClusterExplanation) -> String {
 }
 
 /// The error of the command, if anything is wrong.
-fn problem(explanation: &ClusterExplanation) -> Option<String> {
+fn problem(explanation: &ExplainClusterReport) -> Option<String> {
     let Some(first) = explanation.findings.first() else {
         let location = explanation.operation.as_ref()?;
         return location.state.is_problem().then(|| location.text.clone());

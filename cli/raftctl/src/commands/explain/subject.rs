@@ -13,7 +13,7 @@ use crate::{
         consumers::{self, ConsumerSelection},
         subject_progress::SubjectProgressReport,
     },
-    operation::attributes::OperationAttributesView,
+    operation::attributes::OperationMetadataJson,
     settings::common::CommandContext,
     terminal::{
         advice,
@@ -27,10 +27,10 @@ const NO_CONSUMER: &str = "No consumer that you may view has this subject in its
                            consumers, and `raftctl consumer show NAME` the filter of one.";
 
 #[derive(Serialize)]
-struct SubjectExplanation<'a> {
+struct ExplainSubjectReport<'a> {
     subject: &'a str,
     /// `None` if the log could not be read.
-    operations: Option<SubjectLogView>,
+    operations: Option<SubjectHistorySummary>,
     /// `None` if they were not checked.
     consumers: Option<Vec<SubjectConsumerReport<'a>>>,
     /// The problems of the cluster. Those of consumers count only as causes, if they block this subject.
@@ -40,7 +40,7 @@ struct SubjectExplanation<'a> {
 }
 
 #[derive(Serialize)]
-struct SubjectLogView {
+struct SubjectHistorySummary {
     last: Option<LastOperationView>,
     /// The first index that is kept, if the search has ended there.
     kept_from: Option<u64>,
@@ -50,7 +50,7 @@ struct SubjectLogView {
 struct LastOperationView {
     index: u64,
     #[serde(flatten)]
-    attributes: OperationAttributesView,
+    attributes: OperationMetadataJson,
 }
 
 /// The object of the HTTP API, and what follows from it.
@@ -88,7 +88,7 @@ pub(super) async fn run(
         });
         reports.collect()
     });
-    let explanation = SubjectExplanation {
+    let explanation = ExplainSubjectReport {
         subject,
         operations,
         consumers,
@@ -111,7 +111,7 @@ async fn operations(
     common: &CommandContext,
     subject: &str,
     timeout: Duration,
-) -> Result<SubjectLogView, CliError> {
+) -> Result<SubjectHistorySummary, CliError> {
     // A rejected call would be a line in the audit log.
     if common.lacks_read {
         return Err(CliError::failed("that needs the permission read"));
@@ -130,12 +130,12 @@ async fn operations(
     let (mut found, kept_from) = read_retained(1, read).await?;
     let last = found.operations.pop().map(|operation| LastOperationView {
         index: operation.index,
-        attributes: OperationAttributesView::of(&operation),
+        attributes: OperationMetadataJson::of(&operation),
     });
-    Ok(SubjectLogView { last, kept_from })
+    Ok(SubjectHistorySummary { last, kept_from })
 }
 
-impl SubjectExplanation<'_> {
+impl ExplainSubjectReport<'_> {
     fn reports(&self) -> &[SubjectConsumerReport<'_>] {
         self.consumers.as_deref().unwrap_or_default()
     }
@@ -172,7 +172,7 @@ impl SubjectExplanation<'_> {
     }
 }
 
-impl SubjectLogView {
+impl SubjectHistorySummary {
     fn render(&self, subject: &str) -> String {
         let subject = quote(subject.as_bytes());
         match (&self.last, self.kept_from) {

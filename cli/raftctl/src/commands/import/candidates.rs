@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     fingerprint::{FIRST_ID_ORIGIN, IMPORT_ID, ImportFingerprint},
-    operation::{ImportMarkHeader, ImportOperation},
+    operation::{ImportDedupHeaderState, ImportOperation},
 };
 use crate::operation::original_time::ORIGINAL_TIME;
 
@@ -15,7 +15,7 @@ use crate::operation::original_time::ORIGINAL_TIME;
 pub(super) const CANDIDATES_MAX: usize = 4_000_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum DuplicateCandidateKind {
+pub(super) enum ImportDedupCandidateKind {
     /// It has a header that an import adds.
     Copy,
     /// An original, or a copy that had no room for that header.
@@ -26,36 +26,36 @@ pub(super) enum DuplicateCandidateKind {
 
 /// An operation of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct DuplicateCandidate {
+pub(super) struct ImportDedupCandidate {
     pub(super) index: u64,
     pub(super) time_micros: u64,
     pub(super) submitter_hash: u64,
-    pub(super) kind: DuplicateCandidateKind,
+    pub(super) kind: ImportDedupCandidateKind,
 }
 
 /// A fingerprint and an index.
 type CandidatePoolKey = (ImportFingerprint, u64);
 
 #[derive(Default)]
-pub(super) struct DuplicateCandidatePool {
-    unclaimed: BTreeMap<CandidatePoolKey, DuplicateCandidate>,
+pub(super) struct ImportDedupCandidatePool {
+    unclaimed: BTreeMap<CandidatePoolKey, ImportDedupCandidate>,
     /// The origins of the lines whose candidates may have been evicted.
     evicted: Option<RangeInclusive<u64>>,
 }
 
-impl DuplicateCandidatePool {
+impl ImportDedupCandidatePool {
     pub(super) fn add(&mut self, logged: &LoggedOperation) {
         let mut fingerprint =
             ImportFingerprint::new(&logged.subject, &logged.headers, &logged.data, logged.time_micros);
         let kind = if logged.erased {
             fingerprint = fingerprint.tombstone();
-            DuplicateCandidateKind::Tombstone
+            ImportDedupCandidateKind::Tombstone
         } else if logged.headers.contains_key(ORIGINAL_TIME) || logged.headers.contains_key(IMPORT_ID) {
-            DuplicateCandidateKind::Copy
+            ImportDedupCandidateKind::Copy
         } else {
-            DuplicateCandidateKind::Unmarked
+            ImportDedupCandidateKind::Unmarked
         };
-        let candidate = DuplicateCandidate {
+        let candidate = ImportDedupCandidate {
             index: logged.index,
             time_micros: logged.time_micros,
             submitter_hash: xxh3_64(logged.submitter.as_bytes()),
@@ -65,20 +65,20 @@ impl DuplicateCandidatePool {
     }
 
     /// Claims the original of an operation, or a copy of it.
-    pub(super) fn claim_equal(&mut self, wanted: &ImportOperation) -> Option<DuplicateCandidate> {
+    pub(super) fn claim_equal(&mut self, wanted: &ImportOperation) -> Option<ImportDedupCandidate> {
         let fingerprint = wanted.fingerprint;
-        let may_lack_mark = wanted.mark == ImportMarkHeader::NoRoom || wanted.excess_mark().is_some();
+        let may_lack_mark = wanted.mark == ImportDedupHeaderState::NoRoom || wanted.excess_mark().is_some();
         let mut found = self.between(fingerprint, fingerprint).next();
         if found.is_none() && (wanted.has_id || may_lack_mark) {
             let mut equal = self.between(fingerprint.at(0), fingerprint.at(u64::MAX));
             found = equal
-                .find(|(_, candidate)| wanted.has_id || candidate.kind == DuplicateCandidateKind::Unmarked);
+                .find(|(_, candidate)| wanted.has_id || candidate.kind == ImportDedupCandidateKind::Unmarked);
         }
         self.unclaimed.remove(&found?.0)
     }
 
     /// Claims the tombstone of the operation that a line was exported from. A tombstone keeps subject and time.
-    pub(super) fn claim_erased_original(&mut self, wanted: &ImportOperation) -> Option<DuplicateCandidate> {
+    pub(super) fn claim_erased_original(&mut self, wanted: &ImportOperation) -> Option<ImportDedupCandidate> {
         let times = wanted.time_micros.into_iter().chain([wanted.fingerprint.origin]);
         let mut tombstones = times.map(|time| wanted.fingerprint.tombstone().at(time));
         let (key, _) = tombstones.find_map(|tombstone| self.between(tombstone, tombstone).next())?;
@@ -89,19 +89,19 @@ impl DuplicateCandidatePool {
     pub(super) fn tombstones_after(
         &self,
         wanted: &ImportOperation,
-        after: DuplicateCandidate,
-    ) -> impl Iterator<Item = DuplicateCandidate> {
+        after: ImportDedupCandidate,
+    ) -> impl Iterator<Item = ImportDedupCandidate> {
         let tombstone = wanted.fingerprint.tombstone();
         let keys = (tombstone.at(after.time_micros), after.index)..=(tombstone.at(u64::MAX), u64::MAX);
         self.unclaimed.range(keys).map(|(_, candidate)| *candidate)
     }
 
-    pub(super) fn first_tombstone(&self, wanted: &ImportOperation) -> Option<DuplicateCandidate> {
-        self.tombstones_after(wanted, DuplicateCandidate::default())
+    pub(super) fn first_tombstone(&self, wanted: &ImportOperation) -> Option<ImportDedupCandidate> {
+        self.tombstones_after(wanted, ImportDedupCandidate::default())
             .next()
     }
 
-    pub(super) fn claim_tombstone(&mut self, wanted: &ImportOperation, tombstone: DuplicateCandidate) {
+    pub(super) fn claim_tombstone(&mut self, wanted: &ImportOperation, tombstone: ImportDedupCandidate) {
         self.unclaimed.remove(&(
             wanted.fingerprint.tombstone().at(tombstone.time_micros),
             tombstone.index,
@@ -147,7 +147,7 @@ impl DuplicateCandidatePool {
                     return true;
                 }
                 // A tombstone may be the copy of any earlier operation.
-                let first = if candidate.kind == DuplicateCandidateKind::Tombstone {
+                let first = if candidate.kind == ImportDedupCandidateKind::Tombstone {
                     0
                 } else {
                     *origin
@@ -162,7 +162,7 @@ impl DuplicateCandidatePool {
         &self,
         first: ImportFingerprint,
         last: ImportFingerprint,
-    ) -> impl Iterator<Item = (CandidatePoolKey, DuplicateCandidate)> {
+    ) -> impl Iterator<Item = (CandidatePoolKey, ImportDedupCandidate)> {
         let found = self.unclaimed.range((first, 0)..=(last, u64::MAX));
         found.map(|(key, candidate)| (*key, *candidate))
     }
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn original_and_copy_count_once_each_and_an_equal_operation_of_another_time_does_not() {
         let line = operation(1, 1, 1);
-        let mut pool = DuplicateCandidatePool::default();
+        let mut pool = ImportDedupCandidatePool::default();
         for index in [6, 7] {
             let mut unmarked = logged(&line, index);
             unmarked.headers.remove(ORIGINAL_TIME);
@@ -195,7 +195,7 @@ mod tests {
         sent.remove_excess_mark();
         let copy = logged(&sent, 8);
         assert_eq!(copy.headers.len(), LEGACY_HEADERS_MAX);
-        let mut pool = DuplicateCandidatePool::default();
+        let mut pool = ImportDedupCandidatePool::default();
         pool.add(&copy);
         assert!(pool.claim_equal(&operation(LEGACY_HEADERS_MAX, 1, 1)).is_some());
     }
@@ -205,7 +205,7 @@ mod tests {
         let old = operation(1, 1, 1);
         let mut new = operation(1, 1, 1);
         new.fingerprint.origin += 1;
-        let mut pool = DuplicateCandidatePool::default();
+        let mut pool = ImportDedupCandidatePool::default();
         pool.add(&logged(&old, 8));
         pool.make_room(&new, 1);
         assert_eq!(pool.claim_equal(&old), None);

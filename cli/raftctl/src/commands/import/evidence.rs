@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::{
-    candidates::{DuplicateCandidate, DuplicateCandidateKind, DuplicateCandidatePool},
+    candidates::{ImportDedupCandidate, ImportDedupCandidateKind, ImportDedupCandidatePool},
     operation::ImportOperation,
 };
 use crate::terminal::text;
@@ -12,13 +12,13 @@ const NAMED_LINES_MAX: usize = 20;
 
 /// The operations that were skipped for a tombstone whose submission has no exact copy.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct UnprovenDuplicates {
+pub(super) struct UnverifiedImportDuplicates {
     count: usize,
     /// The lines of the first of them.
     lines: Vec<u64>,
 }
 
-impl UnprovenDuplicates {
+impl UnverifiedImportDuplicates {
     pub(super) fn warning(&self) -> Option<String> {
         if self.count == 0 {
             return None;
@@ -37,22 +37,22 @@ impl UnprovenDuplicates {
 }
 
 #[derive(Default)]
-pub(super) struct ErasedCopyEvidence {
-    pub(super) unproven: UnprovenDuplicates,
+pub(super) struct ImportTombstoneMatchTracker {
+    pub(super) unproven: UnverifiedImportDuplicates,
     /// The operation that stands for the previous line, unless that was missing.
-    previous: Option<DuplicateCandidate>,
+    previous: Option<ImportDedupCandidate>,
     /// The submitter of the last exact copy.
     submitter_hash: Option<u64>,
     submission_has_copy: bool,
     unproven_before_submission: usize,
 }
 
-impl ErasedCopyEvidence {
+impl ImportTombstoneMatchTracker {
     /// Skips the next operations for as long as the log has them, or tombstones that count as their copies. Returns their number.
     pub(super) fn skip_found(
         &mut self,
         operations: &mut [ImportOperation],
-        pool: &mut DuplicateCandidatePool,
+        pool: &mut ImportDedupCandidatePool,
     ) -> usize {
         let mut count = 0;
         let mut rest = operations;
@@ -75,7 +75,10 @@ impl ErasedCopyEvidence {
     }
 
     /// The number of operations from a missing one up to the next whose tombstone has to be judged.
-    pub(super) fn submission_length(operations: &[ImportOperation], pool: &DuplicateCandidatePool) -> usize {
+    pub(super) fn submission_length(
+        operations: &[ImportOperation],
+        pool: &ImportDedupCandidatePool,
+    ) -> usize {
         let has_found = operations.iter().any(|operation| operation.found.is_some());
         let is_doubtful = |operation: &ImportOperation| {
             has_found && operation.found.is_none() && pool.first_tombstone(operation).is_some()
@@ -101,8 +104,8 @@ impl ErasedCopyEvidence {
     pub(super) fn claim_any_tombstone(
         &mut self,
         wanted: &ImportOperation,
-        pool: &mut DuplicateCandidatePool,
-    ) -> Option<DuplicateCandidate> {
+        pool: &mut ImportDedupCandidatePool,
+    ) -> Option<ImportDedupCandidate> {
         let next = pool
             .tombstones_after(wanted, self.previous.unwrap_or_default())
             .next();
@@ -116,17 +119,17 @@ impl ErasedCopyEvidence {
         &mut self,
         wanted: &ImportOperation,
         later: &[ImportOperation],
-        pool: &mut DuplicateCandidatePool,
-    ) -> Option<DuplicateCandidate> {
+        pool: &mut ImportDedupCandidatePool,
+    ) -> Option<ImportDedupCandidate> {
         let first = pool.first_tombstone(wanted)?;
-        let is_of_importer = |tombstone: &DuplicateCandidate| {
+        let is_of_importer = |tombstone: &ImportDedupCandidate| {
             self.submitter_hash
                 .is_none_or(|hash| hash == tombstone.submitter_hash)
         };
         // A trial may have imported the subject ahead of the rest, but not before the line's own time.
-        let earliest = DuplicateCandidate {
+        let earliest = ImportDedupCandidate {
             time_micros: wanted.fingerprint.origin,
-            ..DuplicateCandidate::default()
+            ..ImportDedupCandidate::default()
         };
         let mut starts = self
             .previous
@@ -144,9 +147,9 @@ impl ErasedCopyEvidence {
     }
 
     /// Notes the copy or tombstone that stands for an operation in this line.
-    fn add(&mut self, line: u64, copy: DuplicateCandidate) {
+    fn add(&mut self, line: u64, copy: ImportDedupCandidate) {
         // A read by subject does not show where a submission begins, but its operations share these two.
-        let submission = |it: DuplicateCandidate| (it.time_micros, it.submitter_hash);
+        let submission = |it: ImportDedupCandidate| (it.time_micros, it.submitter_hash);
         let previous = self
             .previous
             .replace(copy)
@@ -158,7 +161,7 @@ impl ErasedCopyEvidence {
         if self.submission_has_copy {
             return;
         }
-        if copy.kind == DuplicateCandidateKind::Tombstone {
+        if copy.kind == ImportDedupCandidateKind::Tombstone {
             self.unproven.count += 1;
             if self.unproven.lines.len() < NAMED_LINES_MAX {
                 self.unproven.lines.push(line);
@@ -181,17 +184,17 @@ mod tests {
 
     #[test]
     fn an_exact_copy_proves_its_submission() {
-        let mut evidence = ErasedCopyEvidence::default();
-        let tombstone = DuplicateCandidate {
+        let mut evidence = ImportTombstoneMatchTracker::default();
+        let tombstone = ImportDedupCandidate {
             time_micros: 1,
-            ..DuplicateCandidate::default()
+            ..ImportDedupCandidate::default()
         };
-        evidence.add(1, DuplicateCandidate::default());
+        evidence.add(1, ImportDedupCandidate::default());
         evidence.add(2, tombstone);
         evidence.add(
             3,
-            DuplicateCandidate {
-                kind: DuplicateCandidateKind::Copy,
+            ImportDedupCandidate {
+                kind: ImportDedupCandidateKind::Copy,
                 ..tombstone
             },
         );
@@ -203,7 +206,7 @@ mod tests {
     fn a_stub_counts_if_the_importer_has_appended_it_since_the_time_of_the_line() {
         for (index, submitter, passed) in [(11, "", 2), (11, "bob", 1), (9, "", 2), (6, "", 1)] {
             let mut lines = [operation(0, 0, 1), operation(0, 0, 2)];
-            let mut pool = DuplicateCandidatePool::default();
+            let mut pool = ImportDedupCandidatePool::default();
             pool.add(&logged(&lines[0], 10));
             pool.add(&LoggedOperation {
                 index,
@@ -214,7 +217,7 @@ mod tests {
             });
             lines[0].found = pool.claim_equal(&lines[0]);
             assert_eq!(
-                ErasedCopyEvidence::default().skip_found(&mut lines, &mut pool),
+                ImportTombstoneMatchTracker::default().skip_found(&mut lines, &mut pool),
                 passed
             );
         }
@@ -222,9 +225,9 @@ mod tests {
 
     #[test]
     fn the_warning_is_bounded() {
-        let mut evidence = ErasedCopyEvidence::default();
+        let mut evidence = ImportTombstoneMatchTracker::default();
         for line in 1..=100 {
-            evidence.add(line, DuplicateCandidate::default());
+            evidence.add(line, ImportDedupCandidate::default());
         }
         let warning = evidence.unproven.warning().unwrap();
         assert!(

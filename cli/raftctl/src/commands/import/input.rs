@@ -6,10 +6,10 @@ use raftlog_client::{APPEND_OPERATIONS_MAX, Error};
 use raftlog_proto::OPERATION_BYTES_MAX;
 use tokio::sync::mpsc;
 
-use super::{operation::ImportOperation, progress::ImportProgress, reader::ImportInputPart};
+use super::{operation::ImportOperation, progress::ImportProgress, reader::ImportInputBatch};
 
 pub(super) struct ImportInputBuffer<'a> {
-    parts: mpsc::Receiver<ImportInputPart>,
+    parts: mpsc::Receiver<ImportInputBatch>,
     /// It holds at most one submission and one part.
     waiting: VecDeque<ImportOperation>,
     /// The number of operations in the window.
@@ -19,7 +19,10 @@ pub(super) struct ImportInputBuffer<'a> {
 }
 
 impl<'a> ImportInputBuffer<'a> {
-    pub(super) fn new(parts: mpsc::Receiver<ImportInputPart>, progress: &'a RefCell<ImportProgress>) -> Self {
+    pub(super) fn new(
+        parts: mpsc::Receiver<ImportInputBatch>,
+        progress: &'a RefCell<ImportProgress>,
+    ) -> Self {
         Self {
             parts,
             waiting: VecDeque::new(),
@@ -70,7 +73,7 @@ impl<'a> ImportInputBuffer<'a> {
         self.window_length -= count;
     }
 
-    fn add(&mut self, part: ImportInputPart) {
+    fn add(&mut self, part: ImportInputBatch) {
         self.progress.borrow_mut().record_read(&part);
         self.waiting.extend(part.operations);
         self.end = part.end;

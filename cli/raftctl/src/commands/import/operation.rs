@@ -12,18 +12,18 @@ use raftlog_proto::OPERATION_BYTES_MAX;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    candidates::DuplicateCandidate,
+    candidates::ImportDedupCandidate,
     fingerprint::{IMPORT_ID, ImportFingerprint},
     formats::ImportSourceEvent,
 };
 use crate::{
-    operation::{json_fields::quoted, json_line::PrintedOperation, original_time::ORIGINAL_TIME},
+    operation::{json_fields::quoted, json_line::JsonLineOperation, original_time::ORIGINAL_TIME},
     settings::flags,
 };
 
 /// The state of the header by which a later run recognizes the copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ImportMarkHeader {
+pub(super) enum ImportDedupHeaderState {
     /// The import has added the header with this name.
     Added(&'static str),
     /// The operation has it from an earlier import.
@@ -40,7 +40,7 @@ pub(super) struct ImportOperation {
     /// The hash of all operations of the input up to and including this one.
     pub(super) id: u128,
     pub(super) subject: String,
-    pub(super) mark: ImportMarkHeader,
+    pub(super) mark: ImportDedupHeaderState,
     headers: BTreeMap<String, String>,
     data: Bytes,
     /// The time in the line.
@@ -49,7 +49,7 @@ pub(super) struct ImportOperation {
     pub(super) has_id: bool,
     pub(super) fingerprint: ImportFingerprint,
     /// The operation of the log that stands for it.
-    pub(super) found: Option<DuplicateCandidate>,
+    pub(super) found: Option<ImportDedupCandidate>,
 }
 
 /// Checks the operations of an input in their order, and gives them their IDs.
@@ -102,7 +102,7 @@ impl ImportSequencer {
             is_first: !self.has_begun,
             id,
             subject: printed.subject,
-            mark: ImportMarkHeader::Kept,
+            mark: ImportDedupHeaderState::Kept,
             headers: printed.headers,
             data: printed.data,
             time_micros,
@@ -126,7 +126,7 @@ impl ImportSequencer {
 }
 
 /// The field that makes an operation's envelope invalid.
-fn invalid_field(printed: &PrintedOperation) -> String {
+fn invalid_field(printed: &JsonLineOperation) -> String {
     if check_subject(&printed.subject).is_err() {
         return quoted("subject");
     }
@@ -149,16 +149,16 @@ impl ImportOperation {
             && self.bytes() + added <= OPERATION_BYTES_MAX
         {
             self.headers.insert(name.to_owned(), value);
-            self.mark = ImportMarkHeader::Added(name);
+            self.mark = ImportDedupHeaderState::Added(name);
         } else {
-            self.mark = ImportMarkHeader::NoRoom;
+            self.mark = ImportDedupHeaderState::NoRoom;
         }
     }
 
     /// The name of the added header, if it alone exceeds the limit of a cluster below feature level 5.
     pub(super) fn excess_mark(&self) -> Option<&'static str> {
         match self.mark {
-            ImportMarkHeader::Added(name) if self.headers.len() == LEGACY_HEADERS_MAX + 1 => Some(name),
+            ImportDedupHeaderState::Added(name) if self.headers.len() == LEGACY_HEADERS_MAX + 1 => Some(name),
             _ => None,
         }
     }
@@ -166,7 +166,7 @@ impl ImportOperation {
     pub(super) fn remove_excess_mark(&mut self) {
         if let Some(name) = self.excess_mark() {
             self.headers.remove(name);
-            self.mark = ImportMarkHeader::NoRoom;
+            self.mark = ImportDedupHeaderState::NoRoom;
         }
     }
 
@@ -213,13 +213,13 @@ pub(super) mod tests {
         value_bytes: usize,
         data_bytes: usize,
     ) -> ImportOperation {
-        let printed = PrintedOperation {
+        let printed = JsonLineOperation {
             data: vec![0_u8; data_bytes].into(),
             headers: (0..headers)
                 .map(|name| (name.to_string(), "v".repeat(value_bytes)))
                 .collect(),
             time: Some("1970-01-01T00:00:00.000007Z".to_owned()),
-            ..PrintedOperation::default()
+            ..JsonLineOperation::default()
         };
         ImportSequencer::default().add(1, printed.into()).unwrap()
     }
@@ -228,16 +228,16 @@ pub(super) mod tests {
     fn time_is_left_out_only_at_a_limit() {
         assert_eq!(
             operation(HEADERS_MAX - 1, 1, 1).mark,
-            ImportMarkHeader::Added(ORIGINAL_TIME)
+            ImportDedupHeaderState::Added(ORIGINAL_TIME)
         );
-        assert_eq!(operation(HEADERS_MAX, 1, 1).mark, ImportMarkHeader::NoRoom);
+        assert_eq!(operation(HEADERS_MAX, 1, 1).mark, ImportDedupHeaderState::NoRoom);
         assert_eq!(
             operation(1, HEADERS_BYTES_MAX - 1, 1).mark,
-            ImportMarkHeader::NoRoom
+            ImportDedupHeaderState::NoRoom
         );
         assert_eq!(
             operation(0, 0, OPERATION_BYTES_MAX).mark,
-            ImportMarkHeader::NoRoom
+            ImportDedupHeaderState::NoRoom
         );
     }
 }

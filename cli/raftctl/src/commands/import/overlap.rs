@@ -4,32 +4,32 @@ use std::collections::{HashMap, HashSet};
 
 use raftlog_client::Error;
 
-use super::{candidates::DuplicateCandidatePool, operation::ImportOperation};
+use super::{candidates::ImportDedupCandidatePool, operation::ImportOperation};
 use crate::terminal::text;
 
 /// The first line of a subject that the log lacks.
-struct MissingLine {
+struct FirstUnimportedLine {
     line: u64,
     /// Its copy comes after this index.
     log_end: u64,
 }
 
 #[derive(Default)]
-pub(super) struct OverlapCheck {
+pub(super) struct ImportLogOverlapChecker {
     /// By the hash of the subject, and only for subjects with candidates.
-    missing: HashMap<u64, MissingLine>,
+    missing: HashMap<u64, FirstUnimportedLine>,
     /// The first missing line, if no line before it was found.
-    missing_beginning: Option<MissingLine>,
+    missing_beginning: Option<FirstUnimportedLine>,
     /// The index that was found for the previous line.
     previous_index: Option<u64>,
 }
 
-impl OverlapCheck {
+impl ImportLogOverlapChecker {
     /// Fails if the log has an operation, but lacks an earlier one of its subject.
     pub(super) fn order(
         &mut self,
         operations: &[ImportOperation],
-        pool: &DuplicateCandidatePool,
+        pool: &ImportDedupCandidatePool,
         log_end: u64,
     ) -> Result<(), Error> {
         let found = operations.iter().filter(|operation| operation.found.is_some());
@@ -53,7 +53,8 @@ impl OverlapCheck {
                 // The cluster may yet show, by the name of a submission, that the tombstone is its copy.
                 (None, None) if pool.first_tombstone(operation).is_some() => {}
                 (None, None) if found_subjects.contains(&subject) || pool.has_subject(subject) => {
-                    self.missing.insert(subject, MissingLine { line, log_end });
+                    self.missing
+                        .insert(subject, FirstUnimportedLine { line, log_end });
                 }
                 _ => {}
             }
@@ -78,7 +79,7 @@ impl OverlapCheck {
                     return Err(dropped(line));
                 }
                 (None, _) if operation.is_first => {
-                    self.missing_beginning = Some(MissingLine { line, log_end });
+                    self.missing_beginning = Some(FirstUnimportedLine { line, log_end });
                 }
                 _ => {}
             }
@@ -100,7 +101,7 @@ pub(super) fn dropped(line: u64) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{candidates::DuplicateCandidate, operation::tests::operation};
+    use super::super::{candidates::ImportDedupCandidate, operation::tests::operation};
     use super::*;
 
     #[test]
@@ -114,13 +115,13 @@ mod tests {
         ] {
             let lines = indexes.map(|index| {
                 let mut line = operation(0, 0, 1);
-                line.found = index.map(|index| DuplicateCandidate {
+                line.found = index.map(|index| ImportDedupCandidate {
                     index,
-                    ..DuplicateCandidate::default()
+                    ..ImportDedupCandidate::default()
                 });
                 line
             });
-            let checked = OverlapCheck::default().retention(&lines, dropped_through, 9);
+            let checked = ImportLogOverlapChecker::default().retention(&lines, dropped_through, 9);
             assert_eq!(checked.is_err(), is_rejected, "{indexes:?}");
         }
     }

@@ -7,12 +7,12 @@ use tokio::sync::mpsc;
 
 use super::{
     ImportArgs,
-    evidence::ErasedCopyEvidence,
+    evidence::ImportTombstoneMatchTracker,
     input::ImportInputBuffer,
     operation::ImportOperation,
-    overlap::{self, OverlapCheck},
+    overlap::{self, ImportLogOverlapChecker},
     progress::ImportProgress,
-    reader::ImportInputPart,
+    reader::ImportInputBatch,
     retention,
     search::ImportDuplicateSearch,
     submission,
@@ -31,8 +31,8 @@ pub(super) struct ImportPass<'a> {
     arguments: &'a ImportArgs,
     input: ImportInputBuffer<'a>,
     search: ImportDuplicateSearch,
-    evidence: ErasedCopyEvidence,
-    overlap: OverlapCheck,
+    evidence: ImportTombstoneMatchTracker,
+    overlap: ImportLogOverlapChecker,
     progress: &'a RefCell<ImportProgress>,
 }
 
@@ -40,7 +40,7 @@ impl<'a> ImportPass<'a> {
     pub(super) fn new(
         kind: ImportPassKind,
         client: &'a Client,
-        parts: mpsc::Receiver<ImportInputPart>,
+        parts: mpsc::Receiver<ImportInputBatch>,
         arguments: &'a ImportArgs,
         progress: &'a RefCell<ImportProgress>,
     ) -> Self {
@@ -51,8 +51,8 @@ impl<'a> ImportPass<'a> {
             arguments,
             input: ImportInputBuffer::new(parts, progress),
             search: ImportDuplicateSearch::new(client.log()),
-            evidence: ErasedCopyEvidence::default(),
-            overlap: OverlapCheck::default(),
+            evidence: ImportTombstoneMatchTracker::default(),
+            overlap: ImportLogOverlapChecker::default(),
             progress,
         }
     }
@@ -69,7 +69,7 @@ impl<'a> ImportPass<'a> {
             let window = self.input.window();
             let mut count = self.evidence.skip_found(window, &mut self.search.pool);
             if count == 0 {
-                count = ErasedCopyEvidence::submission_length(window, &self.search.pool);
+                count = ImportTombstoneMatchTracker::submission_length(window, &self.search.pool);
             }
             self.check(count)?;
             if self.append_missing(count).await? {
@@ -125,7 +125,7 @@ impl<'a> ImportPass<'a> {
     /// Finds the next operation, which another run has appended: it has arrived late, or was erased or dropped since.
     async fn find_earlier_run(&mut self) -> Result<(), Error> {
         self.search.refresh();
-        self.overlap = OverlapCheck::default();
+        self.overlap = ImportLogOverlapChecker::default();
         let window = self.input.window();
         Box::pin(self.search.find_all(window)).await?;
         if let Some(first) = window.first_mut().filter(|first| first.found.is_none()) {

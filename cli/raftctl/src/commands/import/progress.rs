@@ -14,13 +14,13 @@ use serde::Serialize;
 
 use super::{
     ImportArgs,
-    candidates::{DuplicateCandidateKind, DuplicateCandidatePool},
-    evidence::UnprovenDuplicates,
+    candidates::{ImportDedupCandidateKind, ImportDedupCandidatePool},
+    evidence::UnverifiedImportDuplicates,
     formats::{ImportFormat, ImportInputNotes},
     notices::{IGNORED_FIELDS_MAX, ImportNotices},
-    operation::{ImportMarkHeader, ImportOperation},
+    operation::{ImportDedupHeaderState, ImportOperation},
     pass::ImportPassKind,
-    reader::ImportInputPart,
+    reader::ImportInputBatch,
 };
 use crate::{
     operation::original_time::ORIGINAL_TIME,
@@ -52,7 +52,7 @@ pub(super) struct ImportSummary {
     originals: u64,
     /// Of those, the operations of which the log has only a tombstone.
     erased_since: u64,
-    unproven: UnprovenDuplicates,
+    unproven: UnverifiedImportDuplicates,
     /// The sum of the next two.
     skipped: u64,
     skipped_reserved: u64,
@@ -100,7 +100,7 @@ impl ImportProgress {
         self.summary = ImportSummary::default();
     }
 
-    pub(super) fn record_read(&mut self, part: &ImportInputPart) {
+    pub(super) fn record_read(&mut self, part: &ImportInputBatch) {
         self.summary.skipped += part.reserved + part.tombstones;
         self.summary.skipped_reserved += part.reserved;
         self.summary.skipped_stubs += part.tombstones;
@@ -124,8 +124,8 @@ impl ImportProgress {
     pub(super) fn record_processed(
         &mut self,
         operations: &[ImportOperation],
-        pool: &DuplicateCandidatePool,
-        unproven: &UnprovenDuplicates,
+        pool: &ImportDedupCandidatePool,
+        unproven: &UnverifiedImportDuplicates,
     ) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let yesterday = now.saturating_sub(DAY).as_micros();
@@ -135,10 +135,10 @@ impl ImportProgress {
             if let Some(found) = operation.found {
                 summary.already_imported += 1;
                 summary.originals += u64::from(Some(found.time_micros) == operation.time_micros);
-                summary.erased_since += u64::from(found.kind == DuplicateCandidateKind::Tombstone);
+                summary.erased_since += u64::from(found.kind == ImportDedupCandidateKind::Tombstone);
             } else {
                 summary.imported += 1;
-                summary.without_original_time += u64::from(operation.mark == ImportMarkHeader::NoRoom);
+                summary.without_original_time += u64::from(operation.mark == ImportDedupHeaderState::NoRoom);
                 summary.maybe_repeated += u64::from(pool.has_lookalike(operation));
                 summary.in_erased_subjects += u64::from(pool.first_tombstone(operation).is_some());
                 summary.older_than_a_day += u64::from(u128::from(operation.fingerprint.origin) < yesterday);

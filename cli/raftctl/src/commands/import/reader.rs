@@ -14,9 +14,9 @@ use raftlog_client::Error;
 use tokio::sync::mpsc;
 
 use super::{
-    formats::{ImportFormat, ImportInputNotes, ImportRecordDecoder, StreamOrderError},
+    formats::{ImportFormat, ImportInputNotes, ImportRecordDecoder, ImportStreamOrderError},
     operation::{ImportOperation, ImportSequencer},
-    splitter::RecordSplitter,
+    splitter::JsonRecordSplitter,
 };
 use crate::terminal::failure::CliError;
 
@@ -28,7 +28,7 @@ const GZIP_FIRST_BYTE: u8 = 0x1f;
 
 /// The content of the records that have arrived together: one record, and at most [`BUFFER_BYTES`] more.
 #[derive(Debug, Default)]
-pub(super) struct ImportInputPart {
+pub(super) struct ImportInputBatch {
     pub(super) operations: Vec<ImportOperation>,
     /// How far a file was read.
     pub(super) offset: u64,
@@ -57,11 +57,11 @@ pub(super) fn open(path: &Path) -> Result<File, CliError> {
 pub(super) fn start(
     file: Arc<File>,
     format: Option<ImportFormat>,
-) -> Result<mpsc::Receiver<ImportInputPart>, Error> {
+) -> Result<mpsc::Receiver<ImportInputBatch>, Error> {
     let (sender, receiver) = mpsc::channel(PARTS_MAX);
     let read = move || {
         let mut file = &*file;
-        let mut reader = InputReader::new(file, format);
+        let mut reader = ImportInputReader::new(file, format);
         loop {
             let mut part = reader.read_part();
             part.offset = file.stream_position().unwrap_or(0);
@@ -77,14 +77,14 @@ pub(super) fn start(
         .map_err(|error| Error::Failed(format!("cannot start a thread: {error}; see ulimit -u")))
 }
 
-struct InputReader<'a> {
+struct ImportInputReader<'a> {
     source: Box<dyn Read + 'a>,
-    splitter: RecordSplitter,
+    splitter: JsonRecordSplitter,
     decoder: ImportRecordDecoder,
     sequencer: ImportSequencer,
 }
 
-impl<'a> InputReader<'a> {
+impl<'a> ImportInputReader<'a> {
     fn new(source: impl Read + 'a, format: Option<ImportFormat>) -> Self {
         let mut source = BufReader::with_capacity(BUFFER_BYTES, source);
         // The next read reports an error.
@@ -95,15 +95,15 @@ impl<'a> InputReader<'a> {
             } else {
                 Box::new(source)
             },
-            splitter: RecordSplitter::default(),
+            splitter: JsonRecordSplitter::default(),
             decoder: ImportRecordDecoder::new(format),
             sequencer: ImportSequencer::default(),
         }
     }
 
     /// Reads once, so that a slow pipe delays no operation that has arrived.
-    fn read_part(&mut self) -> ImportInputPart {
-        let mut part = ImportInputPart::default();
+    fn read_part(&mut self) -> ImportInputBatch {
+        let mut part = ImportInputBatch::default();
         let Err(error) = self.fill(&mut part) else {
             return part;
         };
@@ -112,7 +112,7 @@ impl<'a> InputReader<'a> {
             Error::Failed(format!(
                 "{place}: the input cannot be read: {error}; give a complete file of JSON, or its gzip"
             ))
-        } else if error.is::<StreamOrderError>() {
+        } else if error.is::<ImportStreamOrderError>() {
             part.operations.clear();
             Error::Failed(format!("{place}: {error}"))
         } else {
@@ -121,7 +121,7 @@ impl<'a> InputReader<'a> {
         part
     }
 
-    fn fill(&mut self, part: &mut ImportInputPart) -> anyhow::Result<()> {
+    fn fill(&mut self, part: &mut ImportInputBatch) -> anyhow::Result<()> {
         let mut buffer = vec![0; BUFFER_BYTES];
         match self.source.read(&mut buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
@@ -139,7 +139,7 @@ impl<'a> InputReader<'a> {
         Ok(())
     }
 
-    fn add(&mut self, record: &[u8], part: &mut ImportInputPart) -> anyhow::Result<()> {
+    fn add(&mut self, record: &[u8], part: &mut ImportInputBatch) -> anyhow::Result<()> {
         for event in self.decoder.decode(record, &mut part.notes)? {
             if event.is_internal || event.printed.subject.starts_with('$') {
                 part.reserved += 1;
@@ -160,7 +160,7 @@ mod tests {
 
     /// The IDs of all operations, and the end of the input.
     fn read(source: impl Read) -> (Vec<u128>, Result<(), Error>) {
-        let mut reader = InputReader::new(source, None);
+        let mut reader = ImportInputReader::new(source, None);
         let mut ids = Vec::new();
         loop {
             let part = reader.read_part();

@@ -10,7 +10,7 @@ use raftlog_client::{Error, OperationLog, Selection};
 use raftlog_proto::FILTERS_MAX;
 
 use super::{
-    candidates::{CANDIDATES_MAX, DuplicateCandidate, DuplicateCandidatePool},
+    candidates::{CANDIDATES_MAX, ImportDedupCandidate, ImportDedupCandidatePool},
     operation::ImportOperation,
 };
 use crate::cluster::retained::read_retained;
@@ -23,7 +23,7 @@ const READ_AHEAD: usize = CANDIDATES_MAX / 16;
 const SUBJECTS_MAX: usize = 200_000;
 
 /// The read of a group of subjects.
-struct SubjectScan {
+struct ImportDedupSubjectScan {
     /// Empty for the operations without a subject.
     subjects: Vec<String>,
     next_index: u64,
@@ -31,7 +31,7 @@ struct SubjectScan {
 
 pub(super) struct ImportDuplicateSearch {
     log: OperationLog,
-    pub(super) pool: DuplicateCandidatePool,
+    pub(super) pool: ImportDedupCandidatePool,
     /// All scans end at this index, so that they show the same moment. `None` if the next search has to ask for it.
     end: Option<u64>,
     /// The last operation that the log is known to have dropped.
@@ -39,7 +39,7 @@ pub(super) struct ImportDuplicateSearch {
     /// The indexes among which this run has appended: one range for each time that another run has come between.
     own: Vec<RangeInclusive<u64>>,
     /// The scans, each under the hash of its first subject.
-    scans: HashMap<u64, SubjectScan>,
+    scans: HashMap<u64, ImportDedupSubjectScan>,
     /// The key in `scans` for the hash of each subject.
     scan_of: HashMap<u64, u64>,
     /// The number of subjects that were left after the last pruning.
@@ -50,7 +50,7 @@ impl ImportDuplicateSearch {
     pub(super) fn new(log: OperationLog) -> Self {
         Self {
             log,
-            pool: DuplicateCandidatePool::default(),
+            pool: ImportDedupCandidatePool::default(),
             end: None,
             dropped_through: 0,
             own: Vec::new(),
@@ -130,7 +130,7 @@ impl ImportDuplicateSearch {
             let Some(&(_, key)) = group.first() else { continue };
             self.scan_of.extend(group.iter().map(|(_, hash)| (*hash, key)));
             let subjects = group.iter().map(|(subject, _)| (*subject).to_owned());
-            let scan = SubjectScan {
+            let scan = ImportDedupSubjectScan {
                 subjects: subjects.filter(|subject| !subject.is_empty()).collect(),
                 next_index: self.dropped_through + 1,
             };
@@ -158,7 +158,7 @@ impl ImportDuplicateSearch {
         &mut self,
         wanted: &ImportOperation,
         end: u64,
-    ) -> Result<Option<DuplicateCandidate>, Error> {
+    ) -> Result<Option<ImportDedupCandidate>, Error> {
         let key = self.scan_of[&wanted.fingerprint.subject];
         loop {
             if let Some(found) = self.pool.claim_equal(wanted) {

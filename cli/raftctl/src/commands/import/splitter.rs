@@ -10,7 +10,7 @@ const RECORD_BYTES_MAX: usize = 16 << 20;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum SplitterState {
+enum JsonRecordSplitterState {
     #[default]
     Between,
     Object,
@@ -18,8 +18,8 @@ enum SplitterState {
 }
 
 #[derive(Default)]
-pub(super) struct RecordSplitter {
-    state: SplitterState,
+pub(super) struct JsonRecordSplitter {
+    state: JsonRecordSplitterState,
     record: Vec<u8>,
     /// The number of open braces in the record.
     depth: usize,
@@ -33,7 +33,7 @@ pub(super) struct RecordSplitter {
     line_ends_before_record: u64,
 }
 
-impl RecordSplitter {
+impl JsonRecordSplitter {
     /// The line in which the latest record begins.
     pub(super) fn line(&self) -> u64 {
         self.line_ends_before_record + 1
@@ -58,15 +58,15 @@ impl RecordSplitter {
                 "it lacks its closing brace, or is longer than {RECORD_BYTES_MAX} bytes, which no operation needs"
             );
             let is_complete = match self.state {
-                SplitterState::Between => self.begin(*byte).map(|()| false)?,
-                SplitterState::Object => self.continue_object(*byte),
-                SplitterState::OtherLine => self.continue_line(*byte),
+                JsonRecordSplitterState::Between => self.begin(*byte).map(|()| false)?,
+                JsonRecordSplitterState::Object => self.continue_object(*byte),
+                JsonRecordSplitterState::OtherLine => self.continue_line(*byte),
             };
             if *byte == b'\n' {
                 self.line_ends += 1;
             }
             if is_complete {
-                self.state = SplitterState::Between;
+                self.state = JsonRecordSplitterState::Between;
                 self.bytes = 0;
                 return Ok(Some(std::mem::take(&mut self.record)));
             }
@@ -95,7 +95,7 @@ impl RecordSplitter {
             }
             (b']', true) => self.is_in_array = false,
             (b'{', _) => {
-                self.state = SplitterState::Object;
+                self.state = JsonRecordSplitterState::Object;
                 self.element += 1;
                 self.continue_object(byte);
             }
@@ -104,7 +104,7 @@ impl RecordSplitter {
                 bail!("it is not a JSON object");
             }
             (_, false) => {
-                self.state = SplitterState::OtherLine;
+                self.state = JsonRecordSplitterState::OtherLine;
                 self.record.push(byte);
             }
         }
@@ -128,7 +128,7 @@ impl RecordSplitter {
         self.record.push(byte);
         if self.record == BYTE_ORDER_MARK {
             self.record.clear();
-            self.state = SplitterState::Between;
+            self.state = JsonRecordSplitterState::Between;
         }
         byte == b'\n'
     }

@@ -10,7 +10,7 @@ pub(super) fn configuration_of(status: &NodeStatus) -> Configuration {
 
 /// The members of a configuration; of a joint configuration, those that remain after the change.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
-pub(super) struct ConfigurationView {
+pub(super) struct RaftMembershipView {
     pub(super) version: u64,
     /// Node numbers, in ascending order.
     pub(super) voters: Vec<u32>,
@@ -19,7 +19,7 @@ pub(super) struct ConfigurationView {
     pub(super) quorum: usize,
 }
 
-impl ConfigurationView {
+impl RaftMembershipView {
     pub(super) fn new(configuration: &Configuration) -> Self {
         let leaves = |id| {
             let mut old = configuration.old_voters.iter();
@@ -76,16 +76,16 @@ impl ConfigurationView {
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub(super) struct MembershipChangeView {
     pub(super) dry_run: bool,
-    pub(super) before: ConfigurationView,
-    pub(super) after: ConfigurationView,
+    pub(super) before: RaftMembershipView,
+    pub(super) after: RaftMembershipView,
 }
 
 impl MembershipChangeView {
     pub(super) fn new(before: &Configuration, after: &Configuration, dry_run: bool) -> Self {
         Self {
             dry_run,
-            before: ConfigurationView::new(before),
-            after: ConfigurationView::new(after),
+            before: RaftMembershipView::new(before),
+            after: RaftMembershipView::new(after),
         }
     }
 
@@ -147,7 +147,7 @@ mod tests {
             ],
             ..configuration(5, &[(1, false), (2, true), (3, true)])
         };
-        let view = ConfigurationView::new(&joint);
+        let view = RaftMembershipView::new(&joint);
         assert_eq!((view.voters, view.learners), (vec![2, 3], vec![]));
     }
 }

@@ -3,7 +3,7 @@
 use raftlog_proto::v1::{self, NodeStatus};
 use serde::Serialize;
 
-use super::configuration::{ConfigurationView, configuration_of};
+use super::configuration::{RaftMembershipView, configuration_of};
 use crate::{
     settings::common::CommandContext,
     terminal::{
@@ -47,12 +47,12 @@ struct MemberListRow {
 /// Prints all members as the leader sees them.
 pub(super) fn print(common: &CommandContext, status: &NodeStatus) -> Result<(), CliError> {
     let configuration = configuration_of(status);
-    let ConfigurationView {
+    let RaftMembershipView {
         version,
         voters,
         learners,
         quorum,
-    } = ConfigurationView::new(&configuration);
+    } = RaftMembershipView::new(&configuration);
     let list = MemberList {
         cluster_id: text::id(status.cluster_id),
         configuration_version: version,

@@ -115,19 +115,19 @@ pub(crate) async fn run(common: &CommandContext, command: MemberCommand) -> Resu
             list::print(common, &status)
         }
         MemberCommand::Add { node, change } => {
-            let update = MembershipUpdate::begin(common, change).await?;
+            let update = MembershipChangeRunner::begin(common, change).await?;
             let new = update.new_member(&node).await?;
             update.apply(vec![Change::AddLearner(new)]).await
         }
         MemberCommand::Promote { member, change } => {
-            let mut update = MembershipUpdate::begin(common, change).await?;
+            let mut update = MembershipChangeRunner::begin(common, change).await?;
             let learner = member.find(update.members(), |member| !member.voter)?.clone();
             if !learner.voter && !change.force && !change.dry_run {
                 match update.wait_for_learner(&learner).await? {
-                    LearnerState::Ready(leader) => update.status = *leader,
+                    LearnerPromotionReadiness::Ready(leader) => update.status = *leader,
                     // The leader rejects the promotion.
-                    LearnerState::Behind => {}
-                    LearnerState::NotReady(why) => {
+                    LearnerPromotionReadiness::Behind => {}
+                    LearnerPromotionReadiness::NotReady(why) => {
                         return Err(CliError::rejected(format!(
                             "{why}; it stays a learner: run this command again once it is ready, or add --force"
                         )));
@@ -137,12 +137,12 @@ pub(crate) async fn run(common: &CommandContext, command: MemberCommand) -> Resu
             update.apply(vec![Change::Promote(learner.member_id)]).await
         }
         MemberCommand::Remove { member, change } => {
-            let update = MembershipUpdate::begin(common, change).await?;
+            let update = MembershipChangeRunner::begin(common, change).await?;
             let id = member.find(update.members(), |_| true)?.member_id;
             update.apply(vec![Change::Remove(id)]).await
         }
         MemberCommand::Replace { member, with, change } => {
-            let update = MembershipUpdate::begin(common, change).await?;
+            let update = MembershipChangeRunner::begin(common, change).await?;
             update.replace(&member, with).await
         }
     }
@@ -177,7 +177,7 @@ fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(
 }
 
 /// Whether a learner can become a voter.
-enum LearnerState {
+enum LearnerPromotionReadiness {
     /// It can, according to this status of the leader.
     Ready(Box<NodeStatus>),
     /// It lacks entries of the leader's log.
@@ -187,7 +187,7 @@ enum LearnerState {
 }
 
 /// A command that changes the membership.
-struct MembershipUpdate<'a> {
+struct MembershipChangeRunner<'a> {
     common: &'a CommandContext,
     arguments: MemberChangeFlags,
     client: Client,
@@ -196,7 +196,7 @@ struct MembershipUpdate<'a> {
     deadline: Instant,
 }
 
-impl<'a> MembershipUpdate<'a> {
+impl<'a> MembershipChangeRunner<'a> {
     async fn begin(common: &'a CommandContext, arguments: MemberChangeFlags) -> Result<Self, CliError> {
         let client = common.client_with_timeout(arguments.timeout)?;
         let deadline = Instant::now() + arguments.timeout;
@@ -364,9 +364,11 @@ impl<'a> MembershipUpdate<'a> {
                 )))
             };
             match self.wait_for_learner(&new).await? {
-                LearnerState::Ready(_) => {}
-                LearnerState::Behind => return failed("did not catch up in time"),
-                LearnerState::NotReady(why) => return failed(&format!("replaces no voter, because {why}")),
+                LearnerPromotionReadiness::Ready(_) => {}
+                LearnerPromotionReadiness::Behind => return failed("did not catch up in time"),
+                LearnerPromotionReadiness::NotReady(why) => {
+                    return failed(&format!("replaces no voter, because {why}"));
+                }
             }
         }
         let request = self.request(added.version, exchange);
@@ -375,11 +377,11 @@ impl<'a> MembershipUpdate<'a> {
     }
 
     /// Waits until the learner has caught up and is ready, or until the time limit.
-    async fn wait_for_learner(&self, learner: &v1::Member) -> Result<LearnerState, CliError> {
+    async fn wait_for_learner(&self, learner: &v1::Member) -> Result<LearnerPromotionReadiness, CliError> {
         let id = learner.member_id;
         let report_at = Instant::now() + REPORT_AFTER;
         let mut is_reported = false;
-        let mut state = LearnerState::Behind;
+        let mut state = LearnerPromotionReadiness::Behind;
         loop {
             let remaining = self.deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
@@ -387,9 +389,9 @@ impl<'a> MembershipUpdate<'a> {
             }
             state = self.learner_state(learner, remaining).await?;
             let awaited = match &state {
-                LearnerState::Ready(_) => return Ok(state),
-                LearnerState::Behind => format!("until member {id:016x} has caught up"),
-                LearnerState::NotReady(why) => format!("while {why}"),
+                LearnerPromotionReadiness::Ready(_) => return Ok(state),
+                LearnerPromotionReadiness::Behind => format!("until member {id:016x} has caught up"),
+                LearnerPromotionReadiness::NotReady(why) => format!("while {why}"),
             };
             if !is_reported && Instant::now() >= report_at {
                 eprintln!("raftctl: waiting up to {} s {awaited}", remaining.as_secs());
@@ -400,16 +402,20 @@ impl<'a> MembershipUpdate<'a> {
     }
 
     /// A learner that gives no status here is left to the leader's own check.
-    async fn learner_state(&self, learner: &v1::Member, timeout: Duration) -> Result<LearnerState, CliError> {
+    async fn learner_state(
+        &self,
+        learner: &v1::Member,
+        timeout: Duration,
+    ) -> Result<LearnerPromotionReadiness, CliError> {
         let leader = leader_status(&self.client, timeout).await?;
         let has_caught_up = |it: &v1::MemberProgress| it.member_id == learner.member_id && it.caught_up;
         if !leader.progress.iter().any(has_caught_up) {
-            return Ok(LearnerState::Behind);
+            return Ok(LearnerPromotionReadiness::Behind);
         }
         let status = member_status(&self.client, learner).await;
         Ok(match status.as_ref().and_then(promotion_obstacle) {
-            Some(why) => LearnerState::NotReady(text::printable(why.as_bytes())),
-            None => LearnerState::Ready(Box::new(leader)),
+            Some(why) => LearnerPromotionReadiness::NotReady(text::printable(why.as_bytes())),
+            None => LearnerPromotionReadiness::Ready(Box::new(leader)),
         })
     }
 }

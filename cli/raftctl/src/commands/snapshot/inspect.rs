@@ -13,7 +13,7 @@ use crate::terminal::output::BufferedStdout;
 use crate::{operation::attributes, terminal::text};
 
 #[derive(Serialize)]
-struct SnapshotView {
+struct SnapshotInspectReport {
     file: String,
     cluster_id: String,
     /// The member that took the snapshot.
@@ -36,7 +36,7 @@ struct SnapshotView {
     sessions: usize,
     idempotency_keys: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
-    recovered_from: Option<SnapshotParentView>,
+    recovered_from: Option<SnapshotParentClusterView>,
     /// Size of the replicator's state.
     state_bytes: u64,
     /// Whether the executor has its own state. Otherwise nothing of the operations is in the file, except their number and hash.
@@ -59,7 +59,7 @@ struct SnapshotMemberView {
 }
 
 #[derive(Serialize)]
-struct SnapshotParentView {
+struct SnapshotParentClusterView {
     cluster_id: String,
     index: u64,
     running_hash: String,
@@ -67,11 +67,11 @@ struct SnapshotParentView {
 
 /// Prints the content of a file that was read and checked.
 pub(super) fn print(common: &CommandContext, file: &Path, saved: &SavedSnapshot) -> Result<(), CliError> {
-    let view = SnapshotView::new(file, saved);
+    let view = SnapshotInspectReport::new(file, saved);
     BufferedStdout::stdout().result(common.output, &view, || view.text(), || view.index.to_string())
 }
 
-impl SnapshotView {
+impl SnapshotInspectReport {
     fn new(file: &Path, saved: &SavedSnapshot) -> Self {
         let members = saved.configuration.members();
         Self {
@@ -94,7 +94,7 @@ impl SnapshotView {
             members: members.iter().map(SnapshotMemberView::new).collect(),
             sessions: saved.sessions,
             idempotency_keys: saved.keys,
-            recovered_from: saved.parent.map(|parent| SnapshotParentView {
+            recovered_from: saved.parent.map(|parent| SnapshotParentClusterView {
                 cluster_id: parent.cluster.to_string(),
                 index: parent.operation_index.0,
                 running_hash: format!("{:016x}", parent.running_hash),

@@ -31,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// command get this long to be committed.
 const CHECKPOINT_WAIT: Duration = CHECKPOINT_INTERVAL.saturating_mul(3);
 
-enum DownloadError {
+enum SnapshotDownloadError {
     /// The node has replaced the snapshot with a newer snapshot, which has to be downloaded instead.
     Replaced(String),
     Failed(anyhow::Error),
@@ -106,15 +106,15 @@ pub(super) async fn save(common: &CommandContext, file: &Path, timeout: Duration
         };
         match source.save(&taken.caught_up_consumers).await {
             Ok(()) => return Ok(()),
-            Err(DownloadError::Replaced(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
-            Err(DownloadError::Replaced(why)) => {
+            Err(SnapshotDownloadError::Replaced(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+            Err(SnapshotDownloadError::Replaced(why)) => {
                 return Err(CliError::failed(format!(
                     "cannot save {}: {endpoint} replaced the snapshot {attempts} times during the download ({why}); use a faster \
                      connection and no load balancer, or copy the newest file 'snapshot-*' from its data directory",
                     file.display()
                 )));
             }
-            Err(DownloadError::Failed(why)) => return Err(CliError::failed(why)),
+            Err(SnapshotDownloadError::Failed(why)) => return Err(CliError::failed(why)),
         }
     }
 }
@@ -169,18 +169,21 @@ struct SnapshotTailPatch {
 
 impl RemoteSnapshot<'_> {
     /// Saves the snapshot, with the positions of the `caught_up` consumers at its last operation.
-    async fn save(self, caught_up: &[String]) -> Result<(), DownloadError> {
+    async fn save(self, caught_up: &[String]) -> Result<(), SnapshotDownloadError> {
         let ending = self.tail_patch(caught_up).await?.unwrap_or_default();
         let mut manifest = self.manifest.clone();
         manifest.checksum.crc ^= ending.crc_change;
         let begun = tokio::task::block_in_place(|| SnapshotSaveTarget::begin(self.file, &manifest));
-        let (target, offset) = begun.map_err(DownloadError::Failed)?;
+        let (target, offset) = begun.map_err(SnapshotDownloadError::Failed)?;
         let target = download(self, target, offset, &ending.data).await?;
-        tokio::task::block_in_place(|| target.finish()).map_err(DownloadError::Failed)
+        tokio::task::block_in_place(|| target.finish()).map_err(SnapshotDownloadError::Failed)
     }
 
     /// Downloads the replicated state and changes it. That comes first, because a file begins with its CRC.
-    async fn tail_patch(self, caught_up: &[String]) -> Result<Option<SnapshotTailPatch>, DownloadError> {
+    async fn tail_patch(
+        self,
+        caught_up: &[String],
+    ) -> Result<Option<SnapshotTailPatch>, SnapshotDownloadError> {
         let Some(metadata) =
             NodeSnapshotMetadata::decode(&self.manifest.metadata).filter(|_| !caught_up.is_empty())
         else {
@@ -212,7 +215,7 @@ async fn download(
     target: SnapshotSaveTarget,
     offset: u64,
     ending: &[u8],
-) -> Result<SnapshotSaveTarget, DownloadError> {
+) -> Result<SnapshotSaveTarget, SnapshotDownloadError> {
     let RemoteSnapshot {
         client,
         from,
@@ -238,17 +241,19 @@ async fn download(
         }
         let why = match result {
             Ok(()) => continue,
-            Err(DownloadStreamError::Fatal(DownloadError::Replaced(why))) if download.has_printed() => {
-                return Err(DownloadError::Failed(anyhow!(
+            Err(SnapshotDownloadStreamError::Fatal(SnapshotDownloadError::Replaced(why)))
+                if download.has_printed() =>
+            {
+                return Err(SnapshotDownloadError::Failed(anyhow!(
                     "the output is incomplete: {from} replaced the snapshot during the download ({why}); delete it and run the command \
                      again"
                 )));
             }
-            Err(DownloadStreamError::Fatal(error)) => return Err(error),
-            Err(DownloadStreamError::Interrupted(why)) => why,
+            Err(SnapshotDownloadStreamError::Fatal(error)) => return Err(error),
+            Err(SnapshotDownloadStreamError::Interrupted(why)) => why,
         };
         if last_data.elapsed() >= timeout {
-            return Err(DownloadError::Failed(anyhow!(
+            return Err(SnapshotDownloadError::Failed(anyhow!(
                 "cannot save {}: no data from {from} for {} s: {why}; nothing was saved",
                 file.display(),
                 timeout.as_secs_f64()
@@ -272,8 +277,8 @@ struct SnapshotSaveDownload<'a> {
 }
 
 /// The reason why a stream ended early.
-enum DownloadStreamError {
-    Fatal(DownloadError),
+enum SnapshotDownloadStreamError {
+    Fatal(SnapshotDownloadError),
     /// Another stream can continue the download.
     Interrupted(String),
 }
@@ -285,14 +290,14 @@ impl SnapshotSaveDownload<'_> {
     }
 
     /// Receives data until the stream ends.
-    async fn receive_stream(&mut self, timeout: Duration) -> Result<(), DownloadStreamError> {
+    async fn receive_stream(&mut self, timeout: Duration) -> Result<(), SnapshotDownloadStreamError> {
         let request = v1::DownloadSnapshotRequest {
             last_log_index: self.manifest.index.0,
             crc: self.manifest.checksum.crc,
             offset: self.offset,
         };
         let opening = self.client.download_snapshot(self.from, request);
-        let timed_out = || DownloadStreamError::Interrupted("no answer in time".to_owned());
+        let timed_out = || SnapshotDownloadStreamError::Interrupted("no answer in time".to_owned());
         let opened = tokio::time::timeout(timeout, opening).await;
         let mut stream = opened
             .map_err(|_| timed_out())?
@@ -304,7 +309,7 @@ impl SnapshotSaveDownload<'_> {
                 Some(chunk) => self.write(chunk)?,
                 None if self.offset == self.manifest.checksum.bytes => return Ok(()),
                 None => {
-                    return Err(DownloadStreamError::Interrupted(
+                    return Err(SnapshotDownloadStreamError::Interrupted(
                         "the node ended the stream".to_owned(),
                     ));
                 }
@@ -312,7 +317,7 @@ impl SnapshotSaveDownload<'_> {
         }
     }
 
-    fn write(&mut self, chunk: v1::DownloadSnapshotResponse) -> Result<(), DownloadStreamError> {
+    fn write(&mut self, chunk: v1::DownloadSnapshotResponse) -> Result<(), SnapshotDownloadStreamError> {
         let offset = chunk.offset;
         let mut data = Vec::from(chunk.data);
         let Some(following) = self
@@ -321,13 +326,13 @@ impl SnapshotSaveDownload<'_> {
             .bytes
             .checked_sub(self.offset + data.len() as u64)
         else {
-            return Err(DownloadStreamError::Interrupted(
+            return Err(SnapshotDownloadStreamError::Interrupted(
                 "the node sent more than the snapshot has".to_owned(),
             ));
         };
         replace_end(&mut data, following, self.ending);
         let saved = tokio::task::block_in_place(|| self.target.receive(offset, &data));
-        saved.map_err(|why| DownloadStreamError::Fatal(DownloadError::Failed(why)))?;
+        saved.map_err(|why| SnapshotDownloadStreamError::Fatal(SnapshotDownloadError::Failed(why)))?;
         self.offset += data.len() as u64;
         self.bar.set_position(self.offset);
         Ok(())
@@ -346,18 +351,18 @@ fn replace_end(chunk: &mut [u8], following: u64, ending: &[u8]) {
 }
 
 /// Decides whether another stream can continue the download.
-fn classify(from: &Endpoint, status: &Status) -> DownloadStreamError {
+fn classify(from: &Endpoint, status: &Status) -> SnapshotDownloadStreamError {
     let message = status.message().to_owned();
     if error::reason_of(status).as_deref() == Some(reason::SNAPSHOT_GONE) {
-        return DownloadStreamError::Fatal(DownloadError::Replaced(message));
+        return SnapshotDownloadStreamError::Fatal(SnapshotDownloadError::Replaced(message));
     }
     match status.code() {
         Code::Unimplemented | Code::InvalidArgument | Code::FailedPrecondition => {
-            DownloadStreamError::Fatal(DownloadError::Failed(anyhow!(
+            SnapshotDownloadStreamError::Fatal(SnapshotDownloadError::Failed(anyhow!(
                 "cannot download a snapshot from {from}: {message}; check that it is a node of this version"
             )))
         }
-        _ => DownloadStreamError::Interrupted(message),
+        _ => SnapshotDownloadStreamError::Interrupted(message),
     }
 }
 

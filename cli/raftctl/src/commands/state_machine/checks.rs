@@ -10,8 +10,8 @@ use super::{
     input::ConformanceInput,
     instance::StateMachineLauncher,
     kills::{self, StateMachinePersistence},
-    reference::{ReferenceRun, is_alike},
-    report::{ConformanceReport, ConformanceRule, ConformanceViolation, OrViolation as _},
+    reference::{ConformanceBaselineRun, is_alike},
+    report::{ConformanceReport, ConformanceResultExt as _, ConformanceRule, ConformanceViolation},
     restores, upgrade,
 };
 use crate::terminal::text::quote;
@@ -86,7 +86,7 @@ async fn check_basics<'a>(
     input: &'a ConformanceInput,
     arguments: &StateMachineTestArgs,
     report: &mut ConformanceReport,
-) -> Option<ReferenceRun<'a>> {
+) -> Option<ConformanceBaselineRun<'a>> {
     report.show_progress("starting");
     let first = report.record(ConformanceRule::Start, instances.start().await)?;
     let knows_outputs = first.knows_outputs;
@@ -94,7 +94,10 @@ async fn check_basics<'a>(
         report.omit(ConformanceRule::Outputs);
     }
     report.show_progress("applying the operations");
-    let mut reference = report.record(ConformanceRule::Apply, ReferenceRun::record(first, input).await)?;
+    let mut reference = report.record(
+        ConformanceRule::Apply,
+        ConformanceBaselineRun::record(first, input).await,
+    )?;
     report.operations = reference.last();
     report.record(ConformanceRule::Snapshot, Ok(()));
     if reference.has_deadlines() {
@@ -140,7 +143,7 @@ enum SnapshotComparisonMode {
 /// alike.
 async fn check_determinism(
     instances: &StateMachineLauncher,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
     snapshots: SnapshotComparisonMode,
 ) -> Result<bool, ConformanceViolation> {
     let compares_snapshots = snapshots == SnapshotComparisonMode::Compared;
@@ -191,7 +194,7 @@ async fn check_determinism(
 /// Applies the log in large batches. Returns whether the snapshots are alike here too.
 async fn check_batches(
     instances: &StateMachineLauncher,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
     mut are_alike: bool,
 ) -> Result<bool, ConformanceViolation> {
     let mut instance = instances.start().await?;
@@ -212,7 +215,7 @@ async fn check_batches(
 /// Sends a query after each operation. Without a file of queries, the operations serve as queries, which it may reject.
 async fn check_queries(
     instances: &StateMachineLauncher,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
     input: &ConformanceInput,
 ) -> Result<(), ConformanceViolation> {
     let operations = input.operations.iter().map(|operation| &operation.data);
@@ -241,7 +244,7 @@ async fn check_queries(
 /// Opens a new stream at each checkpoint, while the old stream still looks alive.
 async fn check_reconnection(
     instances: &StateMachineLauncher,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
 ) -> Result<(), ConformanceViolation> {
     let mut instance = instances.start().await?;
     let compare = async {

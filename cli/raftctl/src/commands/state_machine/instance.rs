@@ -29,7 +29,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::report::{ConformanceRule, ConformanceViolation, OrViolation as _};
+use super::report::{ConformanceResultExt as _, ConformanceRule, ConformanceViolation};
 use crate::{
     process::user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
     terminal::{failure::CliError, text},
@@ -116,7 +116,7 @@ impl StateMachineLauncher {
 }
 
 /// An open Apply stream.
-pub(super) struct OpenApplyStream {
+pub(super) struct ActiveStateMachineApplyStream {
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
 }
@@ -130,7 +130,7 @@ pub(super) struct StateMachineInstance<'a> {
     child: Child,
     group: ProcessGroupGuard,
     client: Option<StateMachineClient<Channel>>,
-    stream: Option<OpenApplyStream>,
+    stream: Option<ActiveStateMachineApplyStream>,
     /// The last operation that it has reported.
     pub(super) applied: u64,
     /// The deadline that it has reported with that operation; 0 if none.
@@ -246,7 +246,7 @@ impl<'a> StateMachineInstance<'a> {
     }
 
     /// Opens an Apply stream on a new connection, and takes the position. Returns the previous stream, which is still open.
-    pub(super) async fn attach(&mut self) -> anyhow::Result<Option<OpenApplyStream>> {
+    pub(super) async fn attach(&mut self) -> anyhow::Result<Option<ActiveStateMachineApplyStream>> {
         let (requests, outgoing) = mpsc::channel(1);
         let hello = apply_request::Message::Hello(ApplyHello {
             protocol_version: PROTOCOL_VERSION,
@@ -292,7 +292,9 @@ impl<'a> StateMachineInstance<'a> {
         self.compared_outputs = 0;
         self.results_may_differ = position.results_may_differ;
         self.dropped_fields = position.dropped_fields;
-        Ok(self.stream.replace(OpenApplyStream { requests, responses }))
+        Ok(self
+            .stream
+            .replace(ActiveStateMachineApplyStream { requests, responses }))
     }
 
     /// Sends operations. If the stream is broken, [`Self::receive`] says why.
@@ -387,11 +389,11 @@ impl<'a> StateMachineInstance<'a> {
     pub(super) async fn begin_snapshot(
         &self,
         window: Option<u32>,
-    ) -> anyhow::Result<InstanceSnapshotReader<'a>> {
+    ) -> anyhow::Result<ConformanceSnapshotReader<'a>> {
         let opening = async {
             let mut client = self.connect(window).await?;
             let response = client.snapshot(StateMachineSnapshotRequest {}).await;
-            Ok(InstanceSnapshotReader {
+            Ok(ConformanceSnapshotReader {
                 instances: self.instances,
                 messages: response.map_err(failed("Snapshot"))?.into_inner(),
                 index: None,
@@ -433,14 +435,14 @@ impl<'a> StateMachineInstance<'a> {
 }
 
 /// A snapshot that is being read.
-pub(super) struct InstanceSnapshotReader<'a> {
+pub(super) struct ConformanceSnapshotReader<'a> {
     instances: &'a StateMachineLauncher,
     messages: Streaming<StateMachineSnapshotResponse>,
     index: Option<u64>,
     data: Vec<u8>,
 }
 
-impl InstanceSnapshotReader<'_> {
+impl ConformanceSnapshotReader<'_> {
     /// Reads a message; false at the end.
     pub(super) async fn next(&mut self) -> anyhow::Result<bool> {
         let message = async { self.messages.message().await.map_err(failed("Snapshot")) };

@@ -10,8 +10,8 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 
 use super::{
     instance::{StateMachineInstance, StateMachineLauncher},
-    reference::ReferenceRun,
-    report::{ConformanceRule, ConformanceViolation, OrViolation as _},
+    reference::ConformanceBaselineRun,
+    report::{ConformanceResultExt as _, ConformanceRule, ConformanceViolation},
 };
 
 /// A kill follows one of the first changes of files that an operation causes.
@@ -35,7 +35,7 @@ pub(super) enum StateMachinePersistence {
 
 pub(super) async fn check(
     instances: &StateMachineLauncher,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
     kills: u16,
 ) -> Result<StateMachinePersistence, ConformanceViolation> {
     let after_kill =
@@ -100,7 +100,7 @@ pub(super) async fn check(
 /// Checks the position of an instance that was killed between these operations.
 async fn check_position(
     instance: &mut StateMachineInstance<'_>,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
     acknowledged: u64,
     sent: u64,
 ) -> Result<(), ConformanceViolation> {

@@ -14,22 +14,22 @@ pub(super) fn is_output(operation: &AppliedOperation) -> bool {
 
 /// The outputs in a state's queue have the numbers above `appended`, through `last`.
 #[derive(Clone, Copy, Default)]
-pub(super) struct OutputQueueRange {
+pub(super) struct StateMachineOutboxRange {
     pub(super) appended: u64,
     pub(super) last: u64,
 }
 
 #[derive(Default)]
-pub(super) struct ReferenceOutputs {
+pub(super) struct ConformanceBaselineOutputs {
     /// All of them, from number 1 on.
     emitted: Vec<StateMachineOutput>,
     /// The number of those that the log has.
     appended: usize,
 }
 
-impl ReferenceOutputs {
-    pub(super) fn queue(&self) -> OutputQueueRange {
-        OutputQueueRange {
+impl ConformanceBaselineOutputs {
+    pub(super) fn queue(&self) -> StateMachineOutboxRange {
+        StateMachineOutboxRange {
             appended: self.appended as u64,
             last: self.emitted.len() as u64,
         }
@@ -85,9 +85,9 @@ impl ReferenceOutputs {
     pub(super) async fn compare(
         &self,
         instance: &mut StateMachineInstance<'_>,
-        expected: OutputQueueRange,
+        expected: StateMachineOutboxRange,
     ) -> anyhow::Result<()> {
-        let OutputQueueRange { appended, last } = expected;
+        let StateMachineOutboxRange { appended, last } = expected;
         let reported = instance.last_output;
         ensure!(
             reported == last,

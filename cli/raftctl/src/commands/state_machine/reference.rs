@@ -11,8 +11,8 @@ use tonic::Code;
 use super::{
     input::ConformanceInput,
     instance::StateMachineInstance,
-    outputs::{OutputQueueRange, ReferenceOutputs, is_output},
-    report::{ConformanceRule, ConformanceViolation, OrViolation as _},
+    outputs::{ConformanceBaselineOutputs, StateMachineOutboxRange, is_output},
+    report::{ConformanceResultExt as _, ConformanceRule, ConformanceViolation},
 };
 use crate::{operation::attributes, terminal::text::quote};
 
@@ -40,36 +40,36 @@ const OUTPUTS_MAX: usize = 16;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// An operation, and the first instance's result, deadline and outputs after it.
-struct ReferenceRunStep {
+struct ConformanceBaselineStep {
     operation: AppliedOperation,
     result: Option<Bytes>,
     wake_at: u64,
-    queue: OutputQueueRange,
+    queue: StateMachineOutboxRange,
 }
 
 /// The state of the first instance after an operation.
-pub(super) struct ReferenceCheckpoint {
+pub(super) struct ConformanceBaselineSnapshot {
     pub(super) index: u64,
     pub(super) snapshot: Bytes,
     responses: Vec<Result<Bytes, Code>>,
 }
 
-pub(super) struct ReferenceRun<'a> {
+pub(super) struct ConformanceBaselineRun<'a> {
     instance: StateMachineInstance<'a>,
     queries: &'a [Bytes],
-    steps: Vec<ReferenceRunStep>,
-    outputs: ReferenceOutputs,
+    steps: Vec<ConformanceBaselineStep>,
+    outputs: ConformanceBaselineOutputs,
     /// The time of the last step.
     time: u64,
     horizon: u64,
     /// In ascending order, at least three. The last is at the end of the log.
-    pub(super) checkpoints: Vec<ReferenceCheckpoint>,
+    pub(super) checkpoints: Vec<ConformanceBaselineSnapshot>,
     pub(super) finished: Instant,
     /// Whether snapshots with different content show different states.
     pub(super) compares_snapshots: bool,
 }
 
-impl<'a> ReferenceRun<'a> {
+impl<'a> ConformanceBaselineRun<'a> {
     /// Applies the input one by one. The first half of the log is behind the clock and the second ahead of it, so a timer that looks at
     /// the clock fires too early, and then too late.
     pub(super) async fn record(
@@ -81,7 +81,7 @@ impl<'a> ReferenceRun<'a> {
             instance,
             queries: &input.queries,
             steps: Vec::new(),
-            outputs: ReferenceOutputs::default(),
+            outputs: ConformanceBaselineOutputs::default(),
             time,
             horizon: time + HORIZON_MICROS,
             checkpoints: Vec::new(),
@@ -200,7 +200,7 @@ impl<'a> ReferenceRun<'a> {
                 &format!("{at} this is its own output, and"),
             )?;
         }
-        self.steps.push(ReferenceRunStep {
+        self.steps.push(ConformanceBaselineStep {
             operation,
             result,
             wake_at,
@@ -225,7 +225,7 @@ impl<'a> ReferenceRun<'a> {
     }
 
     async fn checkpoint(&mut self) -> Result<(), ConformanceViolation> {
-        let checkpoint = ReferenceCheckpoint {
+        let checkpoint = ConformanceBaselineSnapshot {
             index: self.last(),
             snapshot: self
                 .instance
@@ -270,8 +270,8 @@ impl<'a> ReferenceRun<'a> {
     }
 
     /// The first checkpoint at which outputs wait in the queue.
-    pub(super) fn checkpoint_with_outputs(&self) -> Option<&ReferenceCheckpoint> {
-        let has_outputs = |step: &ReferenceRunStep| step.queue.appended < step.queue.last;
+    pub(super) fn checkpoint_with_outputs(&self) -> Option<&ConformanceBaselineSnapshot> {
+        let has_outputs = |step: &ConformanceBaselineStep| step.queue.appended < step.queue.last;
         let mut checkpoints = self.checkpoints.iter();
         checkpoints.find(|checkpoint| self.step(checkpoint.index).is_some_and(has_outputs))
     }
@@ -291,7 +291,7 @@ impl<'a> ReferenceRun<'a> {
             .collect()
     }
 
-    fn step(&self, index: u64) -> Option<&ReferenceRunStep> {
+    fn step(&self, index: u64) -> Option<&ConformanceBaselineStep> {
         self.steps.get(usize::try_from(index.checked_sub(1)?).ok()?)
     }
 
@@ -300,7 +300,7 @@ impl<'a> ReferenceRun<'a> {
         let mut bytes = 0;
         (applied + 1..=through)
             .map_while(|index| self.step(index))
-            .take_while(|ReferenceRunStep { operation, .. }| {
+            .take_while(|ConformanceBaselineStep { operation, .. }| {
                 let headers = operation
                     .headers
                     .iter()
@@ -387,7 +387,7 @@ impl<'a> ReferenceRun<'a> {
     async fn compare_state(
         &self,
         instance: &StateMachineInstance<'_>,
-        checkpoint: &ReferenceCheckpoint,
+        checkpoint: &ConformanceBaselineSnapshot,
     ) -> anyhow::Result<()> {
         let index = checkpoint.index;
         if self.compares_snapshots {
@@ -415,7 +415,7 @@ impl<'a> ReferenceRun<'a> {
     pub(super) async fn compare_snapshot(
         &self,
         snapshot: &[u8],
-        checkpoint: &ReferenceCheckpoint,
+        checkpoint: &ConformanceBaselineSnapshot,
     ) -> anyhow::Result<()> {
         if is_alike(snapshot, &checkpoint.snapshot) || !self.repeats_snapshot().await {
             return Ok(());

@@ -54,15 +54,15 @@ const RULES: [(ConformanceRule, &str, &str); 17] = [
 #[derive(Clone, Debug)]
 pub(super) struct ConformanceViolation(pub(super) ConformanceRule, pub(super) String);
 
-pub(super) trait OrViolation<T> {
+pub(super) trait ConformanceResultExt<T> {
     /// Turns an error into a violation of this rule.
     fn or_violation(self, rule: ConformanceRule) -> Result<T, ConformanceViolation>;
 
-    /// Like [`OrViolation::or_violation`], but the evidence begins with the circumstances in `when`.
+    /// Like [`ConformanceResultExt::or_violation`], but the evidence begins with the circumstances in `when`.
     fn or_violation_when(self, rule: ConformanceRule, when: &str) -> Result<T, ConformanceViolation>;
 }
 
-impl<T> OrViolation<T> for anyhow::Result<T> {
+impl<T> ConformanceResultExt<T> for anyhow::Result<T> {
     fn or_violation(self, rule: ConformanceRule) -> Result<T, ConformanceViolation> {
         self.map_err(|evidence| ConformanceViolation(rule, format!("{evidence:#}")))
     }
@@ -74,7 +74,7 @@ impl<T> OrViolation<T> for anyhow::Result<T> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum RuleCheckStatus {
+enum ConformanceRuleStatus {
     Holds,
     Broken,
     NotChecked,
@@ -82,7 +82,7 @@ enum RuleCheckStatus {
 
 /// The findings so far. Shows the progress in a terminal.
 pub(super) struct ConformanceReport {
-    findings: BTreeMap<ConformanceRule, (RuleCheckStatus, Option<String>)>,
+    findings: BTreeMap<ConformanceRule, (ConformanceRuleStatus, Option<String>)>,
     /// The rules that do not apply to this run, and are not listed.
     omitted: Vec<ConformanceRule>,
     progress: ProgressBar,
@@ -119,12 +119,12 @@ impl ConformanceReport {
             Ok(value) => {
                 self.findings
                     .entry(rule)
-                    .or_insert((RuleCheckStatus::Holds, None));
+                    .or_insert((ConformanceRuleStatus::Holds, None));
                 Some(value)
             }
             Err(ConformanceViolation(rule, evidence)) => {
                 self.findings
-                    .insert(rule, (RuleCheckStatus::Broken, Some(evidence)));
+                    .insert(rule, (ConformanceRuleStatus::Broken, Some(evidence)));
                 None
             }
         }
@@ -132,7 +132,7 @@ impl ConformanceReport {
 
     pub(super) fn skip(&mut self, rule: ConformanceRule, why: &str) {
         self.findings
-            .insert(rule, (RuleCheckStatus::NotChecked, Some(why.to_owned())));
+            .insert(rule, (ConformanceRuleStatus::NotChecked, Some(why.to_owned())));
     }
 
     pub(super) fn omit(&mut self, rule: ConformanceRule) {
@@ -147,7 +147,7 @@ impl ConformanceReport {
         let rules = listed.map(|(rule, name, sentence)| {
             let unreached = || {
                 (
-                    RuleCheckStatus::NotChecked,
+                    ConformanceRuleStatus::NotChecked,
                     Some("another rule is broken".to_owned()),
                 )
             };
@@ -155,7 +155,7 @@ impl ConformanceReport {
             ConformanceFinding {
                 rule: name,
                 status,
-                message: (status == RuleCheckStatus::Broken).then_some(sentence),
+                message: (status == ConformanceRuleStatus::Broken).then_some(sentence),
                 detail,
             }
         });
@@ -163,7 +163,7 @@ impl ConformanceReport {
         ConformanceSummary {
             passed: rules
                 .iter()
-                .all(|finding| finding.status != RuleCheckStatus::Broken),
+                .all(|finding| finding.status != ConformanceRuleStatus::Broken),
             operations: self.operations,
             compared: self.compared,
             rules,
@@ -182,7 +182,7 @@ pub(super) struct ConformanceSummary {
 #[derive(Debug, Serialize)]
 struct ConformanceFinding {
     rule: &'static str,
-    status: RuleCheckStatus,
+    status: ConformanceRuleStatus,
     /// The rule as a sentence, if it is broken.
     message: Option<&'static str>,
     /// The evidence that the rule is broken, or the reason why it was not checked.
@@ -193,7 +193,7 @@ impl ConformanceSummary {
     fn broken(&self) -> impl Iterator<Item = &ConformanceFinding> {
         self.rules
             .iter()
-            .filter(|finding| finding.status == RuleCheckStatus::Broken)
+            .filter(|finding| finding.status == ConformanceRuleStatus::Broken)
     }
 
     /// The broken rules, or else all rules.
@@ -209,8 +209,8 @@ impl ConformanceSummary {
         }
         let rows = self.rules.iter().map(|finding| {
             let status = match finding.status {
-                RuleCheckStatus::NotChecked => format!("not checked: {}", detail(finding)),
-                RuleCheckStatus::Holds | RuleCheckStatus::Broken => "holds".to_owned(),
+                ConformanceRuleStatus::NotChecked => format!("not checked: {}", detail(finding)),
+                ConformanceRuleStatus::Holds | ConformanceRuleStatus::Broken => "holds".to_owned(),
             };
             vec![finding.rule.to_owned(), status]
         });

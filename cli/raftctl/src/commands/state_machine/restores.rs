@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::{
     instance::{StateMachineInstance, StateMachineLauncher},
     kills::StateMachinePersistence,
-    reference::{ReferenceCheckpoint, ReferenceRun},
-    report::{ConformanceReport, ConformanceRule, ConformanceViolation, OrViolation as _},
+    reference::{ConformanceBaselineRun, ConformanceBaselineSnapshot},
+    report::{ConformanceReport, ConformanceResultExt as _, ConformanceRule, ConformanceViolation},
 };
 
 /// A window of flow control that is smaller than the first message of a snapshot, so that the state machine waits in the middle of that
@@ -27,7 +27,7 @@ const BATCH: u64 = 32;
 /// `state` is `None` if a rule about kills is broken.
 pub(super) async fn check(
     instances: &StateMachineLauncher,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
     state: Option<StateMachinePersistence>,
     report: &mut ConformanceReport,
 ) -> Option<()> {
@@ -104,7 +104,7 @@ async fn restore(
 
 pub(super) async fn restore_and_finish(
     instance: &mut StateMachineInstance<'_>,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
     index: u64,
     snapshot: &Bytes,
 ) -> anyhow::Result<()> {
@@ -123,9 +123,9 @@ pub(super) async fn restore_and_finish(
 /// Restores `first`, and then sends half of `later`.
 async fn check_incomplete(
     mut instance: StateMachineInstance<'_>,
-    reference: &ReferenceRun<'_>,
-    first: &ReferenceCheckpoint,
-    later: &ReferenceCheckpoint,
+    reference: &ConformanceBaselineRun<'_>,
+    first: &ConformanceBaselineSnapshot,
+    later: &ConformanceBaselineSnapshot,
 ) -> anyhow::Result<()> {
     restore(&mut instance, first.index, &first.snapshot).await?;
     let size = later.snapshot.len();
@@ -150,10 +150,10 @@ async fn check_incomplete(
 
 async fn check_durable(
     mut instance: StateMachineInstance<'_>,
-    reference: &ReferenceRun<'_>,
-    checkpoint: &ReferenceCheckpoint,
+    reference: &ConformanceBaselineRun<'_>,
+    checkpoint: &ConformanceBaselineSnapshot,
 ) -> anyhow::Result<()> {
-    let ReferenceCheckpoint { index, snapshot, .. } = checkpoint;
+    let ConformanceBaselineSnapshot { index, snapshot, .. } = checkpoint;
     let compare = async {
         instance.restore(*index, snapshot.len(), snapshot).await?;
         let mut instance = instance.restart().await?;
@@ -168,7 +168,7 @@ async fn check_durable(
 /// Begins a snapshot at each checkpoint, and reads it only after further operations.
 async fn check_stable(
     instances: &StateMachineLauncher,
-    reference: &ReferenceRun<'_>,
+    reference: &ConformanceBaselineRun<'_>,
 ) -> Result<(), ConformanceViolation> {
     let mut instance = instances.start().await?;
     for pair in reference.checkpoints.windows(2) {
@@ -205,8 +205,8 @@ async fn check_stable(
 /// Returns the index and the data of a snapshot, during which the log was applied up to `through`.
 async fn read_late(
     instance: &mut StateMachineInstance<'_>,
-    reference: &ReferenceRun<'_>,
-    checkpoint: &ReferenceCheckpoint,
+    reference: &ConformanceBaselineRun<'_>,
+    checkpoint: &ConformanceBaselineSnapshot,
     through: u64,
 ) -> anyhow::Result<(u64, Bytes)> {
     let is_short = checkpoint.snapshot.len() <= NARROW_BYTES_MAX;

@@ -4,8 +4,8 @@
 use super::{
     input::ConformanceInput,
     instance::StateMachineLauncher,
-    reference::ReferenceRun,
-    report::{ConformanceRule, ConformanceViolation, OrViolation as _},
+    reference::ConformanceBaselineRun,
+    report::{ConformanceResultExt as _, ConformanceRule, ConformanceViolation},
     restores::restore_and_finish,
 };
 
@@ -17,7 +17,7 @@ pub(super) async fn check(
     input: &ConformanceInput,
     has_results: bool,
 ) -> Result<bool, ConformanceViolation> {
-    let recorded = async { ReferenceRun::record(previous.start().await?, input).await };
+    let recorded = async { ConformanceBaselineRun::record(previous.start().await?, input).await };
     // The content of snapshots is not compared, because a new version may write another format.
     let reference = recorded.await.map_err(|ConformanceViolation(_, evidence)| {
         ConformanceViolation(

@@ -45,14 +45,14 @@ struct SubmittedOperationView<'a> {
     #[serde(flatten)]
     outcome: Option<ExecutionOutcomeView>,
     #[serde(flatten)]
-    attributes: Option<&'a SubmittedAttributes>,
+    attributes: Option<&'a SubmittedOperationMetadata>,
     #[serde(skip_serializing_if = "Option::is_none")]
     trace_id: Option<String>,
 }
 
 /// The attributes of an operation that was submitted with `Append`, as far as they are known.
 #[derive(Clone, Serialize)]
-struct SubmittedAttributes {
+struct SubmittedOperationMetadata {
     subject: String,
     headers: BTreeMap<String, String>,
     time: Option<String>,
@@ -62,7 +62,7 @@ struct SubmittedAttributes {
 struct CommittedOperation {
     committed: Committed,
     outcome: Option<ExecutionOutcomeView>,
-    attributes: Option<SubmittedAttributes>,
+    attributes: Option<SubmittedOperationMetadata>,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -183,7 +183,7 @@ async fn append(
         Err(AppendError::GivenUp { appended, cause, .. }) if cause == "skipped" => *appended,
         outcome => outcome?,
     };
-    let given = SubmittedAttributes {
+    let given = SubmittedOperationMetadata {
         subject: options.subject.clone().unwrap_or_default(),
         headers: options.headers(),
         time: appended.time_micros.and_then(attributes::time),

@@ -118,7 +118,7 @@ pub(super) async fn run(
         let (sender, receiver) = session.into_stream();
         pump(lines, sender, receiver, &tally, &exclusion, &mut signals).await
     } else {
-        let groups = LineGroupAppender {
+        let groups = StdinBatchAppender {
             lines,
             options,
             ahead: None,
@@ -273,14 +273,14 @@ async fn send(
 }
 
 /// Appends the lines that wait as one submission, which keeps their order without a round trip for each.
-struct LineGroupAppender<'a> {
+struct StdinBatchAppender<'a> {
     lines: mpsc::Receiver<StdinEvent>,
     options: &'a AppendFlags,
     /// The input that did not fit into the previous group.
     ahead: Option<StdinEvent>,
 }
 
-impl LineGroupAppender<'_> {
+impl StdinBatchAppender<'_> {
     /// Appends group after group. Returns the same as [`pump`], or fails if the options do not allow a group.
     async fn append(
         mut self,

@@ -27,10 +27,10 @@ use compare::{
     LogComparisonOutcome, LogDivergence, ReplicaIndex, ReplicaLogRange, RunningHashLookup, compare, has_hash,
 };
 use report::{
-    ComparedOperationView, DivergenceSideView, HashPair, LogDivergenceView, VerifiedNodeView,
-    VerifiedReplicatorView, VerifyReport,
+    AgreeingReplicatorGroupView, ComparedOperationView, LogDivergenceView, RunningLogHashes,
+    VerifiedNodeView, VerifiedReplicatorView, VerifyReport,
 };
-use results::VerifyResultsSection;
+use results::VerifyApplyResultsSection;
 use scrub::ChunkScrubView;
 
 /// The time that the replicators get to receive the operations that the nodes have committed.
@@ -105,7 +105,7 @@ async fn verify(
     let client = common.client_of(nodes(common, options, timeout).await?, options)?;
     let nodes = fetch_node_statuses(&client, timeout).await;
     let committed = nodes.values().flatten().map(|status| status.commit_index).max();
-    let mut lookup = ReplicatorLookup {
+    let mut lookup = ReplicatorHashFetcher {
         replicators: &replicators,
         log: common.log_of(replicators.clone(), options)?,
         timeout,
@@ -178,7 +178,7 @@ async fn verify(
         views.chain(missing).collect(),
         node_views,
         differences,
-        VerifyResultsSection(results),
+        VerifyApplyResultsSection(results),
     );
     let wait = (!arguments.no_scrub).then_some(arguments.scrub_timeout.unwrap_or(SCRUB_WAIT));
     Ok(report.with_chunks(lookup.chunks(&statuses, &nodes, wait).await))
@@ -255,14 +255,14 @@ async fn join_all<T>(
 }
 
 /// Sends requests to the replicators.
-struct ReplicatorLookup<'a> {
+struct ReplicatorHashFetcher<'a> {
     replicators: &'a [Endpoint],
     log: OperationLog,
     timeout: Duration,
     bar: &'a ProgressBar,
 }
 
-impl ReplicatorLookup<'_> {
+impl ReplicatorHashFetcher<'_> {
     /// Returns the status of all replicators once any of them holds the operations up to `committed`, or after [`LAG_MAX`].
     async fn statuses(&self, committed: u64) -> StatusResponses<GetLogStatusResponse> {
         let deadline = Instant::now() + LAG_MAX;
@@ -323,7 +323,7 @@ impl ReplicatorLookup<'_> {
     }
 }
 
-impl RunningHashLookup for ReplicatorLookup<'_> {
+impl RunningHashLookup for ReplicatorHashFetcher<'_> {
     async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<u64> {
         self.operation(replica, index)
             .await
@@ -336,7 +336,7 @@ async fn view(
     difference: &LogDivergence,
     held: &BTreeMap<ReplicaIndex, ReplicaLogRange>,
     statuses: &StatusResponses<GetLogStatusResponse>,
-    lookup: &mut ReplicatorLookup<'_>,
+    lookup: &mut ReplicatorHashFetcher<'_>,
 ) -> LogDivergenceView {
     let mut sides = Vec::new();
     for side in &difference.sides {
@@ -353,7 +353,7 @@ async fn view(
             .iter()
             .filter_map(|replica| statuses.get(replica)?.as_ref().ok());
         let endpoints = side.iter().filter_map(|&replica| lookup.replicators.get(replica));
-        sides.push(DivergenceSideView {
+        sides.push(AgreeingReplicatorGroupView {
             nodes: numbers.map(|status| status.node).collect(),
             replicators: endpoints.map(Endpoint::to_string).collect(),
             at,
@@ -373,7 +373,7 @@ async fn compare_nodes(
     nodes: &StatusResponses<NodeStatus>,
     statuses: &StatusResponses<GetLogStatusResponse>,
     outcome: &LogComparisonOutcome,
-    lookup: &ReplicatorLookup<'_>,
+    lookup: &ReplicatorHashFetcher<'_>,
 ) -> Vec<VerifiedNodeView> {
     let agreeing = outcome
         .agree
@@ -425,8 +425,8 @@ enum NodeLogAgreement {
     Differs,
 }
 
-fn commit_hashes(status: &GetLogStatusResponse) -> HashPair {
-    HashPair {
+fn commit_hashes(status: &GetLogStatusResponse) -> RunningLogHashes {
+    RunningLogHashes {
         running: status.commit_hash,
         attributes: status.commit_attributes_hash,
     }
@@ -436,7 +436,7 @@ fn commit_hashes(status: &GetLogStatusResponse) -> HashPair {
 async fn compare_node(
     status: &NodeStatus,
     agreeing: &[(ReplicaIndex, &GetLogStatusResponse)],
-    lookup: &ReplicatorLookup<'_>,
+    lookup: &ReplicatorHashFetcher<'_>,
 ) -> anyhow::Result<NodeLogAgreement> {
     let index = status.commit_index;
     if index == 0 {

@@ -3,9 +3,9 @@
 use raftlog_proto::v1::LoggedOperation;
 use serde::Serialize;
 
-use super::results::VerifyResultsSection;
+use super::results::VerifyApplyResultsSection;
 use super::scrub::{self, ChunkScrubView};
-use crate::{operation::attributes::OperationAttributesView, terminal::text};
+use crate::{operation::attributes::OperationMetadataJson, terminal::text};
 
 #[derive(Debug, Serialize)]
 pub(super) struct VerifyReport {
@@ -16,7 +16,7 @@ pub(super) struct VerifyReport {
     pub(super) replicators: Vec<VerifiedReplicatorView>,
     pub(super) nodes: Vec<VerifiedNodeView>,
     pub(super) differences: Vec<LogDivergenceView>,
-    pub(super) results: VerifyResultsSection,
+    pub(super) results: VerifyApplyResultsSection,
     pub(super) chunks: Vec<ChunkScrubView>,
 }
 
@@ -82,12 +82,12 @@ pub(super) struct LogDivergenceView {
     pub(super) at_the_latest: bool,
     /// The first group is a majority of all replicators.
     pub(super) majority: bool,
-    pub(super) sides: Vec<DivergenceSideView>,
+    pub(super) sides: Vec<AgreeingReplicatorGroupView>,
 }
 
 /// A group of replicators that agree with each other.
 #[derive(Debug, Serialize)]
-pub(super) struct DivergenceSideView {
+pub(super) struct AgreeingReplicatorGroupView {
     pub(super) nodes: Vec<u32>,
     pub(super) replicators: Vec<String>,
     /// The operation that they hold at the index.
@@ -99,23 +99,23 @@ pub(super) struct DivergenceSideView {
 pub(super) struct ComparedOperationView {
     pub(super) term: u64,
     #[serde(skip)]
-    pub(super) hashes: HashPair,
+    pub(super) hashes: RunningLogHashes,
     running_hash: String,
     attributes_hash: String,
     operation: String,
     #[serde(flatten)]
-    attributes: OperationAttributesView,
+    attributes: OperationMetadataJson,
 }
 
 /// The two chained hashes at an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct HashPair {
+pub(super) struct RunningLogHashes {
     pub(super) running: u64,
     /// 0 before feature level 3.
     pub(super) attributes: u64,
 }
 
-impl HashPair {
+impl RunningLogHashes {
     /// One hash for both. It differs between two logs from the first index at which either hash does.
     pub(super) fn combined(self) -> u64 {
         self.running ^ self.attributes
@@ -126,12 +126,12 @@ impl ComparedOperationView {
     pub(super) fn new(operation: &LoggedOperation) -> Self {
         Self {
             term: operation.term,
-            hashes: HashPair {
+            hashes: RunningLogHashes {
                 running: operation.running_hash,
                 attributes: operation.attributes_hash,
             },
             attributes_hash: format!("{:016x}", operation.attributes_hash),
-            attributes: OperationAttributesView::of(operation),
+            attributes: OperationMetadataJson::of(operation),
             running_hash: format!("{:016x}", operation.running_hash),
             operation: text::printable(&operation.data),
         }
@@ -143,7 +143,7 @@ impl VerifyReport {
         replicators: Vec<VerifiedReplicatorView>,
         nodes: Vec<VerifiedNodeView>,
         differences: Vec<LogDivergenceView>,
-        results: VerifyResultsSection,
+        results: VerifyApplyResultsSection,
     ) -> Self {
         let agreeing = replicators.iter().filter(|replicator| replicator.agrees);
         Self {
@@ -205,7 +205,7 @@ impl VerifyReport {
         }
         for difference in &self.differences {
             lines.push(difference.description());
-            lines.extend(difference.sides.iter().map(DivergenceSideView::line));
+            lines.extend(difference.sides.iter().map(AgreeingReplicatorGroupView::line));
         }
         lines.extend(self.results.lines(asked));
         lines.extend(self.state_machine_problems());
@@ -337,7 +337,7 @@ impl LogDivergenceView {
     }
 }
 
-impl DivergenceSideView {
+impl AgreeingReplicatorGroupView {
     fn line(&self) -> String {
         let held = self.at.as_ref().map_or_else(
             || "hold something that could not be read".to_owned(),
@@ -385,7 +385,7 @@ mod tests {
     }
 
     fn difference(majority: bool) -> LogDivergenceView {
-        let side = |nodes: &[u32]| DivergenceSideView {
+        let side = |nodes: &[u32]| AgreeingReplicatorGroupView {
             nodes: nodes.to_vec(),
             replicators: nodes.iter().map(|node| format!("r:{node}")).collect(),
             at: None,
@@ -402,7 +402,7 @@ mod tests {
     fn report_shows_the_range_that_is_equal() {
         let nodes = || (1..=3).map(|number| node(number, Some(true))).collect();
         let all = (1..=3).map(|number| replicator(number, 9, true)).collect();
-        let report = VerifyReport::new(all, nodes(), vec![], VerifyResultsSection::default());
+        let report = VerifyReport::new(all, nodes(), vec![], VerifyApplyResultsSection::default());
         assert_eq!(
             report.render(),
             "equal up to index 9 on 3 of 3 replicators; 3 of 3 nodes agree"
@@ -413,7 +413,7 @@ mod tests {
             replicator(2, 4, true),
             replicator(3, 9, true),
         ];
-        let report = VerifyReport::new(behind, nodes(), vec![], VerifyResultsSection::default());
+        let report = VerifyReport::new(behind, nodes(), vec![], VerifyApplyResultsSection::default());
         assert_eq!(
             report.render(),
             "equal up to index 4 on 3 of 3 replicators, up to index 9 on 2 of 3; 3 of 3 nodes agree"
@@ -432,7 +432,7 @@ mod tests {
             replicators,
             nodes,
             vec![difference(true)],
-            VerifyResultsSection::default(),
+            VerifyApplyResultsSection::default(),
         );
         let text = report.render();
         let lines: Vec<&str> = text.lines().collect();
@@ -474,7 +474,7 @@ mod tests {
                 replicators(),
                 nodes.collect(),
                 vec![difference(majority)],
-                VerifyResultsSection::default(),
+                VerifyApplyResultsSection::default(),
             );
             let problem = report.problem().unwrap();
             assert!(!report.equal && !problem.contains('\n'));
@@ -484,7 +484,7 @@ mod tests {
         }
         let nodes = vec![node(1, Some(true)), node(2, None), node(3, Some(true))];
         let all = (1..=3).map(|number| replicator(number, 9, true)).collect();
-        let report = VerifyReport::new(all, nodes, vec![], VerifyResultsSection::default());
+        let report = VerifyReport::new(all, nodes, vec![], VerifyApplyResultsSection::default());
         let problem = report.problem().unwrap();
         assert!(
             !report.equal && problem.contains("n:2") && problem.contains("no answer"),

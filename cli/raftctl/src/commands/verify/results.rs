@@ -7,7 +7,7 @@ use serde::Serialize;
 /// The comparison of results, as a part of the report.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(into = "ResultComparisonView")]
-pub(super) struct VerifyResultsSection(pub(super) ResultComparison);
+pub(super) struct VerifyApplyResultsSection(pub(super) ResultComparison);
 
 #[derive(Serialize)]
 struct ResultComparisonView {
@@ -19,28 +19,28 @@ struct ResultComparisonView {
     nodes: Vec<u32>,
     /// A state machine declares that results may differ between members.
     may_differ: bool,
-    differences: Vec<ResultDifferenceView>,
+    differences: Vec<ApplyResultMismatchView>,
 }
 
 /// An operation for which state machines gave different results.
 #[derive(Serialize)]
-struct ResultDifferenceView {
+struct ApplyResultMismatchView {
     index: u64,
     /// The first group is a majority of all replicators.
     majority: bool,
     /// The nodes in the minority; empty without a majority.
     minority: Vec<u32>,
-    sides: Vec<ResultSideView>,
+    sides: Vec<ApplyResultNodeGroupView>,
 }
 
 /// A group of nodes with the same result.
 #[derive(Serialize)]
-struct ResultSideView {
+struct ApplyResultNodeGroupView {
     nodes: Vec<u32>,
 }
 
-impl From<VerifyResultsSection> for ResultComparisonView {
-    fn from(VerifyResultsSection(comparison): VerifyResultsSection) -> Self {
+impl From<VerifyApplyResultsSection> for ResultComparisonView {
+    fn from(VerifyApplyResultsSection(comparison): VerifyApplyResultsSection) -> Self {
         Self {
             compared: comparison.compared,
             compared_up_to: comparison.compared_up_to,
@@ -51,7 +51,7 @@ impl From<VerifyResultsSection> for ResultComparisonView {
     }
 }
 
-impl From<ResultDifference> for ResultDifferenceView {
+impl From<ResultDifference> for ApplyResultMismatchView {
     fn from(difference: ResultDifference) -> Self {
         Self {
             index: difference.index,
@@ -60,13 +60,13 @@ impl From<ResultDifference> for ResultDifferenceView {
             sides: difference
                 .sides
                 .into_iter()
-                .map(|nodes| ResultSideView { nodes })
+                .map(|nodes| ApplyResultNodeGroupView { nodes })
                 .collect(),
         }
     }
 }
 
-impl VerifyResultsSection {
+impl VerifyApplyResultsSection {
     /// Lines for people; none if no results could be compared, as with other executors.
     pub(super) fn lines(&self, replicators: usize) -> Vec<String> {
         let Self(comparison) = self;
@@ -118,8 +118,8 @@ impl VerifyResultsSection {
 mod tests {
     use super::*;
 
-    fn results(sides: &[&[u32]], has_majority: bool, may_differ: bool) -> VerifyResultsSection {
-        VerifyResultsSection(ResultComparison {
+    fn results(sides: &[&[u32]], has_majority: bool, may_differ: bool) -> VerifyApplyResultsSection {
+        VerifyApplyResultsSection(ResultComparison {
             compared: 5,
             compared_up_to: 9,
             nodes: vec![1, 2, 3],
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn lines_tell_equal_different_and_allowed_results_apart() {
-        assert_eq!(VerifyResultsSection::default().lines(3), [] as [String; 0]);
+        assert_eq!(VerifyApplyResultsSection::default().lines(3), [] as [String; 0]);
         let mut equal = results(&[], false, false);
         equal.0.differences.clear();
         assert_eq!(

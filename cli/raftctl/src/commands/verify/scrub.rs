@@ -6,7 +6,7 @@ use raftlog_health::{history, words};
 use raftlog_proto::v1::{GetLogStatusResponse, NodeStatus, ScrubStatus};
 use serde::Serialize;
 
-use super::{RESULTS_INTERVAL, ReplicatorLookup, StatusResponses, join_all};
+use super::{RESULTS_INTERVAL, ReplicatorHashFetcher, StatusResponses, join_all};
 
 /// The known state of a member's chunks.
 #[derive(Debug, Serialize)]
@@ -101,7 +101,7 @@ pub(super) fn lines(views: &[ChunkScrubView]) -> Vec<String> {
     lines
 }
 
-impl ReplicatorLookup<'_> {
+impl ReplicatorHashFetcher<'_> {
     /// Describes the chunks of each member that has any. With `wait`, it asks for scrubs, and waits at most so long for them.
     pub(super) async fn chunks(
         &self,

@@ -26,7 +26,7 @@ use crate::{
         wildcards,
     },
 };
-use resume_file::ResumeFile;
+use resume_file::WatchResumeFile;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WatchArgs {
@@ -114,12 +114,12 @@ pub(crate) async fn run(common: &CommandContext, arguments: &WatchArgs) -> Resul
     let replicators = replicators::find_any(common, arguments.timeout).await?;
     let log = common.log_of(replicators.clone(), options)?;
     let mut printer = WatchPrinter::new(common.output, arguments);
-    let stored = printer.file.as_ref().map_or(Ok(None), ResumeFile::token)?;
+    let stored = printer.file.as_ref().map_or(Ok(None), WatchResumeFile::token)?;
     let origin = printer
         .file
         .as_ref()
         .filter(|_| stored.is_some())
-        .map(ResumeFile::origin);
+        .map(WatchResumeFile::origin);
     let start = match (arguments.resume.clone().or(stored), arguments.last) {
         (Some(token), _) => WatchStartPosition::After(token),
         (None, Some(count)) if arguments.has_filter() => {
@@ -172,7 +172,7 @@ struct WatchPrinter<'a> {
     format: OutputFormat,
     output: BufferedStdout,
     records: RecordPrinter,
-    file: Option<ResumeFile>,
+    file: Option<WatchResumeFile>,
     /// The highest index to print.
     to: u64,
     /// The number of operations that may still be printed.
@@ -182,7 +182,7 @@ struct WatchPrinter<'a> {
 }
 
 #[derive(Serialize)]
-struct SearchedThroughView {
+struct WatchProgressJson {
     searched_through: u64,
 }
 
@@ -193,7 +193,7 @@ impl<'a> WatchPrinter<'a> {
             format,
             output: BufferedStdout::stdout(),
             records: RecordPrinter::new(format),
-            file: arguments.resume_file.as_deref().map(ResumeFile::new),
+            file: arguments.resume_file.as_deref().map(WatchResumeFile::new),
             to: arguments.to.unwrap_or(u64::MAX),
             remaining: arguments.limit.unwrap_or(u64::MAX),
             may_hint: true,
@@ -240,16 +240,16 @@ impl<'a> WatchPrinter<'a> {
     fn deliver(&mut self, batch: &Batch) -> Result<(), CliError> {
         let before = match &self.file {
             Some(file) if batch.operations.len() > 1 && BufferedStdout::file()?.is_none() => file.token()?,
-            _ => return self.print_batch(batch, ResumeSavePolicy::AfterBatch),
+            _ => return self.print_batch(batch, WatchResumeSavePolicy::AfterBatch),
         };
-        let printed = self.print_batch(batch, ResumeSavePolicy::AfterEachOperation);
+        let printed = self.print_batch(batch, WatchResumeSavePolicy::AfterEachOperation);
         if let (Err(_), Some(file)) = (&printed, &mut self.file) {
             file.advance(&before.unwrap_or_default())?;
         }
         printed
     }
 
-    fn print_batch(&mut self, batch: &Batch, advance: ResumeSavePolicy) -> Result<(), CliError> {
+    fn print_batch(&mut self, batch: &Batch, advance: WatchResumeSavePolicy) -> Result<(), CliError> {
         let columns = if self.arguments.has_filter() {
             OperationColumns::WithSubjects
         } else {
@@ -276,7 +276,7 @@ impl<'a> WatchPrinter<'a> {
                 &mut self.output,
                 &mut self.records,
             )?;
-            if advance == ResumeSavePolicy::AfterEachOperation
+            if advance == WatchResumeSavePolicy::AfterEachOperation
                 && let Some(file) = &mut self.file
                 && let Some(token) = token
             {
@@ -299,7 +299,7 @@ impl<'a> WatchPrinter<'a> {
             let raw = searched_through.to_string();
             self.records.record(
                 &mut self.output,
-                &SearchedThroughView { searched_through },
+                &WatchProgressJson { searched_through },
                 &[],
                 raw.as_bytes(),
             )?;
@@ -310,7 +310,7 @@ impl<'a> WatchPrinter<'a> {
 
 /// The moments at which the position in the resume file moves on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ResumeSavePolicy {
+enum WatchResumeSavePolicy {
     AfterBatch,
     AfterEachOperation,
 }

@@ -16,13 +16,13 @@ const BYTES_MAX: u64 = 4096;
 
 /// The file given with `--resume-file`.
 #[derive(Debug)]
-pub(super) struct ResumeFile {
+pub(super) struct WatchResumeFile {
     path: PathBuf,
     /// The file that this process has written, and the length of its token.
     written: Option<(File, usize)>,
 }
 
-impl ResumeFile {
+impl WatchResumeFile {
     pub(super) fn new(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
@@ -60,7 +60,7 @@ impl ResumeFile {
         self.replace(token).map_err(|error| self.failure("write", &error))
     }
 
-    /// Like [`ResumeFile::store`], and cheap enough for each operation. The token survives the end of the process. After a power failure,
+    /// Like [`WatchResumeFile::store`], and cheap enough for each operation. The token survives the end of the process. After a power failure,
     /// the file may have an earlier token.
     pub(super) fn advance(&mut self, token: &str) -> Result<(), CliError> {
         let written = match &self.written {
@@ -95,7 +95,7 @@ mod tests {
     fn stored_token_is_read_back() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
-        let mut file = ResumeFile::new(&path);
+        let mut file = WatchResumeFile::new(&path);
         assert_eq!(file.token(), Ok(None), "there is no file");
         std::fs::write(&path, " \n").unwrap();
         assert_eq!(
@@ -124,13 +124,13 @@ mod tests {
     #[test]
     fn error_names_the_file_that_cannot_be_read_or_written() {
         let directory = tempfile::tempdir().unwrap();
-        let mut missing_directory = ResumeFile::new(&directory.path().join("no/cursor"));
+        let mut missing_directory = WatchResumeFile::new(&directory.path().join("no/cursor"));
         let names_the_file = |failure: CliError| matches!(failure, CliError::Exit { code: 1, message } if message.contains("no/cursor"));
         assert!(missing_directory.store(Some("1.abc")).is_err_and(names_the_file));
-        assert!(ResumeFile::new(directory.path()).token().is_err());
+        assert!(WatchResumeFile::new(directory.path()).token().is_err());
         assert!(missing_directory.store(None).is_err());
         let binary = directory.path().join("binary");
         std::fs::write(&binary, [0xff; 9]).unwrap();
-        assert!(ResumeFile::new(&binary).token().is_err());
+        assert!(WatchResumeFile::new(&binary).token().is_err());
     }
 }

@@ -10,16 +10,16 @@ use serde::Serialize;
 
 use self::dead_letters::DeadLetterSummary;
 use crate::{
-    cluster::parking::{ParkedListing, ParkedOperationView},
+    cluster::parking::{ParkedOperationListing, ParkedOperationView},
     diagnosis::executor_status,
-    operation::attributes::OperationAttributesView,
+    operation::attributes::OperationMetadataJson,
     terminal::text,
 };
 
 /// The stage that an operation has reached.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum OperationStage {
+pub(crate) enum OperationLifecycleStage {
     /// No member that responds has it, and those that do not respond may have committed it.
     Unknown,
     NotAppended,
@@ -42,7 +42,7 @@ pub(crate) enum OperationStage {
     OutcomeUnknown,
 }
 
-impl OperationStage {
+impl OperationLifecycleStage {
     /// The name in JSON.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -74,9 +74,9 @@ impl OperationStage {
 
 /// The state of an operation, and the nodes that have reached each stage with it.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
-pub(crate) struct OperationLocation {
+pub(crate) struct OperationProgressReport {
     pub(crate) index: u64,
-    pub(crate) state: OperationStage,
+    pub(crate) state: OperationLifecycleStage,
     /// Nodes that hold it on disk, or a snapshot with it.
     pub(crate) persisted_on: Vec<u32>,
     /// Nodes whose replicators have executed it.
@@ -101,26 +101,26 @@ pub(crate) struct OperationLocation {
     pub(crate) dead_letter: Option<DeadLetterSummary>,
     /// `None` unless a replicator has returned the operation.
     #[serde(flatten)]
-    pub(crate) attributes: Option<OperationAttributesView>,
+    pub(crate) attributes: Option<OperationMetadataJson>,
     /// All of this in a few sentences.
     pub(crate) text: String,
 }
 
-impl OperationLocation {
+impl OperationProgressReport {
     /// Whether the replicators may know more than their status. That shows only the latest outcomes of each process, and none above the
     /// executed index.
     pub(crate) fn is_in_doubt(&self, health: &ClusterHealth<'_>) -> bool {
         let members = || health.members.iter();
         let mut parking = members().filter_map(|view| member::parking(view));
         let may_be_parked = parking.any(|parked| parked.operations > 0 && parked.first_index <= self.index);
-        let is_open = self.state == OperationStage::OutcomeUnknown
+        let is_open = self.state == OperationLifecycleStage::OutcomeUnknown
             || !self.unknown_on.is_empty()
             || self.dead_letter.is_some();
         may_be_parked || is_open && members().any(|view| may_skip(view))
     }
 
     /// Adds the responses of the replicators that were queried.
-    pub(crate) fn add_listing(&mut self, listing: &ParkedListing, health: &ClusterHealth<'_>) {
+    pub(crate) fn add_listing(&mut self, listing: &ParkedOperationListing, health: &ClusterHealth<'_>) {
         let index = self.index;
         for &(_, node, outcome) in listing.outcomes.iter().filter(|(of, ..)| *of == index) {
             self.add_outcome(node, outcome, listing.on_leader);
@@ -153,18 +153,18 @@ impl OperationLocation {
         }
         (self.state, self.skipped) =
             if is_skipped || !self.skipped_on.is_empty() || self.dead_letter.is_some() {
-                (OperationStage::Skipped, Some(true))
+                (OperationLifecycleStage::Skipped, Some(true))
             } else if !self.parked_on.is_empty() {
-                (OperationStage::Parked, None)
+                (OperationLifecycleStage::Parked, None)
             } else if !self.dropped_on.is_empty() {
-                (OperationStage::Dropped, None)
+                (OperationLifecycleStage::Dropped, None)
             } else if self.not_executed.is_empty() {
                 (
-                    OperationStage::Executed,
+                    OperationLifecycleStage::Executed,
                     self.unknown_on.is_empty().then_some(false),
                 )
             } else {
-                (OperationStage::PartlyExecuted, None)
+                (OperationLifecycleStage::PartlyExecuted, None)
             };
     }
 
@@ -186,7 +186,7 @@ impl OperationLocation {
         self.executed_on.retain(is_open);
         self.unknown_on.retain(is_open);
         self.not_executed.retain(|waiting| is_open(&waiting.node));
-        self.state = OperationStage::Parked;
+        self.state = OperationLifecycleStage::Parked;
         self.skipped = None;
         self.parked = parked;
         self.text = describe(self, health, self.index);
@@ -213,7 +213,7 @@ pub(crate) fn locate(
     health: &ClusterHealth<'_>,
     logs: &[GetLogStatusResponse],
     dead_letter: Option<DeadLetterSummary>,
-) -> OperationLocation {
+) -> OperationProgressReport {
     let logs: Vec<&GetLogStatusResponse> = logs
         .iter()
         .filter(|log| is_of_same_cluster(log, health))
@@ -243,19 +243,19 @@ pub(crate) fn locate(
     let commit = commits.chain(logs.iter().map(|log| log.commit_index)).max();
     let last = members.iter().map(|view| view.last_index).max().max(commit);
     let state = match (commit, last) {
-        _ if dead_letter.is_some() || !skipped_on.is_empty() => OperationStage::Skipped,
-        _ if !parked_on.is_empty() => OperationStage::Parked,
-        _ if !dropped_on.is_empty() => OperationStage::Dropped,
-        (Some(commit), _) if commit >= index && !is_passed => OperationStage::Committed,
-        (Some(commit), _) if commit >= index && is_uncertain => OperationStage::OutcomeUnknown,
-        (Some(commit), _) if commit >= index && not_executed.is_empty() => OperationStage::Executed,
-        (Some(commit), _) if commit >= index => OperationStage::PartlyExecuted,
-        (_, Some(last)) if last >= index => OperationStage::Appended,
-        _ if sees_all_commits(health) => OperationStage::NotAppended,
-        _ => OperationStage::Unknown,
+        _ if dead_letter.is_some() || !skipped_on.is_empty() => OperationLifecycleStage::Skipped,
+        _ if !parked_on.is_empty() => OperationLifecycleStage::Parked,
+        _ if !dropped_on.is_empty() => OperationLifecycleStage::Dropped,
+        (Some(commit), _) if commit >= index && !is_passed => OperationLifecycleStage::Committed,
+        (Some(commit), _) if commit >= index && is_uncertain => OperationLifecycleStage::OutcomeUnknown,
+        (Some(commit), _) if commit >= index && not_executed.is_empty() => OperationLifecycleStage::Executed,
+        (Some(commit), _) if commit >= index => OperationLifecycleStage::PartlyExecuted,
+        (_, Some(last)) if last >= index => OperationLifecycleStage::Appended,
+        _ if sees_all_commits(health) => OperationLifecycleStage::NotAppended,
+        _ => OperationLifecycleStage::Unknown,
     };
     let kept = (!logs.is_empty()).then(|| logs.iter().any(|log| (1..=index).contains(&log.first_index)));
-    let mut location = OperationLocation {
+    let mut location = OperationProgressReport {
         index,
         state,
         persisted_on: health.nodes_with(|view| view.persisted_index >= index),
@@ -265,8 +265,8 @@ pub(crate) fn locate(
         dropped_on,
         parked: Vec::new(),
         skipped: match state {
-            OperationStage::Skipped => Some(true),
-            OperationStage::Executed
+            OperationLifecycleStage::Skipped => Some(true),
+            OperationLifecycleStage::Executed
                 if !members
                     .iter()
                     .any(|view| may_skip(view) && unknown_on.contains(&view.node)) =>
@@ -339,58 +339,58 @@ fn why_not_executed(index: u64, view: &NodeStatus) -> Option<NodeAwaitingExecuti
     })
 }
 
-fn describe(location: &OperationLocation, health: &ClusterHealth<'_>, last: u64) -> String {
+fn describe(location: &OperationProgressReport, health: &ClusterHealth<'_>, last: u64) -> String {
     let index = location.index;
     let mut sentences = Vec::new();
     match location.state {
-        OperationStage::Unknown if !health.has_members() => sentences.push(format!("Nothing is known about operation {index}, as no member answers.")),
-        OperationStage::Unknown => sentences.push(format!(
+        OperationLifecycleStage::Unknown if !health.has_members() => sentences.push(format!("Nothing is known about operation {index}, as no member answers.")),
+        OperationLifecycleStage::Unknown => sentences.push(format!(
             "It is unknown whether operation {index} was appended: the members that answer have operations up to index {last}, and are no majority."
         )),
-        OperationStage::NotAppended => sentences.push(format!(
+        OperationLifecycleStage::NotAppended => sentences.push(format!(
             "Operation {index} has not been appended: the last operation of the cluster has index {last}."
         )),
-        OperationStage::Appended => sentences.push(format!(
+        OperationLifecycleStage::Appended => sentences.push(format!(
             "Operation {index} is appended, and {}: {} of {} voters hold it on disk as far as known, and it needs {}.",
             if sees_all_commits(health) { "not committed" } else { "not known to be committed" },
             location.persisted_on.len(),
             health.voters,
             health.majority()
         )),
-        OperationStage::Committed if !health.has_members() => sentences.push(format!(
+        OperationLifecycleStage::Committed if !health.has_members() => sentences.push(format!(
             "Operation {index} is committed, and it is unknown whether it was executed, as no member answers."
         )),
-        OperationStage::Committed if health.members.len() < health.configuration.len() => sentences.push(format!(
+        OperationLifecycleStage::Committed if health.members.len() < health.configuration.len() => sentences.push(format!(
             "Operation {index} is committed, and no member that answers has executed it."
         )),
-        OperationStage::Committed => sentences.push(format!("Operation {index} is committed, and no replicator has executed it.")),
-        OperationStage::Executed | OperationStage::PartlyExecuted if location.executed_on.is_empty() => sentences.push(format!(
+        OperationLifecycleStage::Committed => sentences.push(format!("Operation {index} is committed, and no replicator has executed it.")),
+        OperationLifecycleStage::Executed | OperationLifecycleStage::PartlyExecuted if location.executed_on.is_empty() => sentences.push(format!(
             "Operation {index} is committed and executed, and it is unknown by which replicator."
         )),
-        OperationStage::Executed | OperationStage::PartlyExecuted => sentences.push(format!(
+        OperationLifecycleStage::Executed | OperationLifecycleStage::PartlyExecuted => sentences.push(format!(
             "Operation {index} is committed, and executed on {}.",
             words::nodes(&location.executed_on)
         )),
-        OperationStage::OutcomeUnknown => sentences.push(format!(
+        OperationLifecycleStage::OutcomeUnknown => sentences.push(format!(
             "Operation {index} is committed, and it is unknown whether it was executed or skipped: replicators remember that only for a \
              while, and not after a restore or if they have lost their data. --dead-letters DIRECTORY looks for it among the dead letters of a replicator."
         )),
-        OperationStage::Parked => sentences.extend(describe_parked(location)),
-        OperationStage::Dropped => sentences.push(format!(
+        OperationLifecycleStage::Parked => sentences.extend(describe_parked(location)),
+        OperationLifecycleStage::Dropped => sentences.push(format!(
             "Operation {index} is committed, but was parked and then dropped on {}. To execute it after all, submit it again.",
             words::nodes(&location.dropped_on)
         )),
-        OperationStage::Skipped if location.skipped_on.is_empty() => sentences.extend(location.dead_letter.is_none().then(|| {
+        OperationLifecycleStage::Skipped if location.skipped_on.is_empty() => sentences.extend(location.dead_letter.is_none().then(|| {
             format!("Operation {index} is committed, but was skipped. The dead letters of the leader at that time have the error.")
         })),
-        OperationStage::Skipped => sentences.push(format!(
+        OperationLifecycleStage::Skipped => sentences.push(format!(
             "Operation {index} is committed, but was skipped on {}, where the dead letters have the error.",
             words::nodes(&location.skipped_on)
         )),
     }
     if matches!(
         location.state,
-        OperationStage::Skipped | OperationStage::Parked | OperationStage::Dropped
+        OperationLifecycleStage::Skipped | OperationLifecycleStage::Parked | OperationLifecycleStage::Dropped
     ) && !location.executed_on.is_empty()
     {
         sentences.push(format!(
@@ -413,12 +413,14 @@ fn describe(location: &OperationLocation, health: &ClusterHealth<'_>, last: u64)
     }
     if matches!(
         location.state,
-        OperationStage::Committed | OperationStage::PartlyExecuted | OperationStage::OutcomeUnknown
+        OperationLifecycleStage::Committed
+            | OperationLifecycleStage::PartlyExecuted
+            | OperationLifecycleStage::OutcomeUnknown
     ) {
         let waiting = location.not_executed.iter();
         sentences.extend(waiting.map(|waiting| format!("Node {} waits: {}.", waiting.node, waiting.reason)));
     }
-    if location.kept == Some(false) && location.state != OperationStage::Parked {
+    if location.kept == Some(false) && location.state != OperationLifecycleStage::Parked {
         sentences.push(
             "No replicator that answers still keeps its content, as their --retain flags limit what they keep.".to_owned(),
         );
@@ -426,7 +428,7 @@ fn describe(location: &OperationLocation, health: &ClusterHealth<'_>, last: u64)
     sentences.join(" ")
 }
 
-fn describe_parked(location: &OperationLocation) -> Vec<String> {
+fn describe_parked(location: &OperationProgressReport) -> Vec<String> {
     let index = location.index;
     let first = format!(
         "Operation {index} is committed, and parked on {}.",

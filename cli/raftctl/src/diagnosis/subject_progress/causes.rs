@@ -10,7 +10,7 @@ use crate::{diagnosis::consumer_causes, operation::attributes, settings::declara
 /// A reason for which a subject waits. Each text is a sentence without its period.
 #[derive(Debug, Serialize)]
 pub(crate) struct SubjectWaitCause {
-    kind: WaitCauseKind,
+    kind: SubjectWaitCauseKind,
     pub(crate) text: String,
     /// The next step, with its command.
     pub(crate) next: String,
@@ -19,7 +19,7 @@ pub(crate) struct SubjectWaitCause {
 /// Scripts depend on these names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum WaitCauseKind {
+enum SubjectWaitCauseKind {
     Paused,
     Stalled,
     Parked,
@@ -38,7 +38,7 @@ impl SubjectWaitCause {
     pub(super) fn is_problem(&self) -> bool {
         !matches!(
             self.kind,
-            WaitCauseKind::Scheduled | WaitCauseKind::Postponed | WaitCauseKind::Backlog
+            SubjectWaitCauseKind::Scheduled | SubjectWaitCauseKind::Postponed | SubjectWaitCauseKind::Backlog
         )
     }
 }
@@ -54,7 +54,7 @@ pub(super) fn find(
         queue,
         subject,
     };
-    let paused = case.finding(FindingKind::ConsumerPaused, WaitCauseKind::Paused);
+    let paused = case.finding(FindingKind::ConsumerPaused, SubjectWaitCauseKind::Paused);
     let candidates = match queue.state() {
         SubjectState::Done | SubjectState::Unspecified => Vec::new(),
         SubjectState::Scheduled => vec![Some(case.scheduled()), paused],
@@ -85,7 +85,7 @@ struct SubjectDiagnosis<'a> {
 
 impl SubjectDiagnosis<'_> {
     /// The consumer's finding about this problem, if it has one.
-    fn finding(&self, problem: FindingKind, kind: WaitCauseKind) -> Option<SubjectWaitCause> {
+    fn finding(&self, problem: FindingKind, kind: SubjectWaitCauseKind) -> Option<SubjectWaitCause> {
         let mut findings = self.observed.findings().into_iter();
         let finding = findings.find(|finding| finding.problem == problem)?;
         Some(SubjectWaitCause {
@@ -128,7 +128,7 @@ impl SubjectDiagnosis<'_> {
         ));
         let until = attributes::time(due).map(|time| format!(" until {time}, which is in {left}"));
         SubjectWaitCause {
-            kind: WaitCauseKind::Scheduled,
+            kind: SubjectWaitCauseKind::Scheduled,
             text: format!("The operation is scheduled{}", until.unwrap_or_default()),
             next: format!("wait; `raftctl consumer show {name}` shows the delay"),
         }
@@ -137,11 +137,11 @@ impl SubjectDiagnosis<'_> {
     fn stalled(&self) -> Option<SubjectWaitCause> {
         let name = self.name;
         let is_behind = self.queue.state() == SubjectState::Behind;
-        let gap = self.finding(FindingKind::ConsumerOutOfRange, WaitCauseKind::Stalled);
+        let gap = self.finding(FindingKind::ConsumerOutOfRange, SubjectWaitCauseKind::Stalled);
         if self.queue.out_of_range {
             // The consumer itself stalls only when it reaches the gap.
             return Some(gap.unwrap_or_else(|| SubjectWaitCause {
-                kind: WaitCauseKind::Stalled,
+                kind: SubjectWaitCauseKind::Stalled,
                 text: "No member has the operations from that index on any more".to_owned(),
                 next: format!(
                     "start members that are down, which may have them, and see `raftctl consumer show {name}`"
@@ -149,8 +149,8 @@ impl SubjectDiagnosis<'_> {
             }));
         }
         let stops_all = self.has_one_queue() || self.observed.status().next_kept_index > 0;
-        let full = self.finding(FindingKind::ConsumerTooManyQueues, WaitCauseKind::Stalled);
-        let damage = self.finding(FindingKind::ConsumerChunkDamaged, WaitCauseKind::Stalled);
+        let full = self.finding(FindingKind::ConsumerTooManyQueues, SubjectWaitCauseKind::Stalled);
+        let damage = self.finding(FindingKind::ConsumerChunkDamaged, SubjectWaitCauseKind::Stalled);
         gap.filter(|_| stops_all)
             .or(full)
             .or(damage)
@@ -161,11 +161,11 @@ impl SubjectDiagnosis<'_> {
         let has_failed = self.queue.attempts > 0 || !self.queue.error.is_empty();
         let (kind, text) = match self.queue.state() {
             SubjectState::Parked => (
-                WaitCauseKind::Parked,
+                SubjectWaitCauseKind::Parked,
                 "The subject waits with all its later operations until it is retried",
             ),
             SubjectState::Ready | SubjectState::Leased | SubjectState::Waiting if has_failed => (
-                WaitCauseKind::Failing,
+                SubjectWaitCauseKind::Failing,
                 "The operation is tried again, and later ones wait meanwhile",
             ),
             _ => return None,
@@ -184,7 +184,7 @@ impl SubjectDiagnosis<'_> {
         let failing = self.observed.consumer.causes.as_ref()?.oldest_failing.as_ref();
         let first = self.observed.parked.first().or(failing)?;
         Some(SubjectWaitCause {
-            kind: WaitCauseKind::Blocked,
+            kind: SubjectWaitCauseKind::Blocked,
             text: format!(
                 "The consumer has the order log, and another subject blocks it at {}",
                 consumer_causes::failure(first)
@@ -206,12 +206,12 @@ impl SubjectDiagnosis<'_> {
         let mut own = candidates
             .into_iter()
             .filter(|(queue, _)| queue.is_some_and(is_own));
-        own.find_map(|(_, problem)| self.finding(problem, WaitCauseKind::HungHandler))
+        own.find_map(|(_, problem)| self.finding(problem, SubjectWaitCauseKind::HungHandler))
     }
 
     fn no_workers(&self) -> Option<SubjectWaitCause> {
         (self.observed.has_workers() != Some(true)).then(|| SubjectWaitCause {
-            kind: WaitCauseKind::NoWorkers,
+            kind: SubjectWaitCauseKind::NoWorkers,
             text: format!("No worker pulls (last pull: {})", self.observed.last_pull()),
             next: "start the consumer's workers, and look for refused calls in their logs".to_owned(),
         })
@@ -225,7 +225,7 @@ impl SubjectDiagnosis<'_> {
         let is_entry_unserved = unserved > 0 && unserved >= entries;
         let is_queue_unserved =
             self.queue.state() == SubjectState::Ready && status.unserved_queues >= status.ready;
-        let cause = self.finding(FindingKind::ConsumerUnserved, WaitCauseKind::Unserved);
+        let cause = self.finding(FindingKind::ConsumerUnserved, SubjectWaitCauseKind::Unserved);
         cause.filter(|_| is_entry_unserved || is_queue_unserved)
     }
 
@@ -247,12 +247,12 @@ impl SubjectDiagnosis<'_> {
         let name = self.name;
         match self.queue.state() {
             SubjectState::Waiting => Some(SubjectWaitCause {
-                kind: WaitCauseKind::Postponed,
+                kind: SubjectWaitCauseKind::Postponed,
                 text: "The queue waits for its next attempt, and no error is known".to_owned(),
                 next: format!("wait, or end the wait with {}", self.retry_command()),
             }),
             SubjectState::Ready | SubjectState::Behind => Some(SubjectWaitCause {
-                kind: WaitCauseKind::Backlog,
+                kind: SubjectWaitCauseKind::Backlog,
                 text: format!("No worker has reached it yet: {}", self.observed.summary()),
                 next: format!("wait; if that lasts, see `raftctl consumer show {name}`"),
             }),

@@ -12,7 +12,7 @@ use raftlog_health::ObservedConsumer;
 use raftlog_proto::reason;
 use raftlog_web_ui::events::{
     EventDataFormat, UiConsumerProgress, UiEventSource, UiHistoryPage, UiHistoryQuery, UiLogEvent,
-    UiReadError, UiSubjectFilter, UiSubjectPage, UiSubjectsQuery, UiWaitCause,
+    UiReadError, UiSubjectFilter, UiSubjectPage, UiSubjectWaitCause, UiSubjectsQuery,
 };
 
 use super::operations;
@@ -217,7 +217,7 @@ fn event(operation: LoggedOperation) -> UiLogEvent {
 fn progress(observed: &ObservedConsumer, subject: &str) -> UiConsumerProgress {
     let progress = SubjectProgressReport::of(observed, subject);
     let is_held_up = progress.problem().is_some();
-    let causes = progress.causes.into_iter().map(|cause| UiWaitCause {
+    let causes = progress.causes.into_iter().map(|cause| UiSubjectWaitCause {
         text: cause.text,
         next: cause.next,
     });

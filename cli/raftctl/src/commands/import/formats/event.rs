@@ -4,10 +4,10 @@ use anyhow::{Context as _, Result, ensure};
 use raftlog_application::attributes::{OperationEnvelope, check_subject};
 use raftlog_http_api::UserTimestamp;
 
-use super::order::StreamPosition;
+use super::order::ImportStreamPosition;
 use crate::operation::{
     json_fields::{JsonFields, on_one_line, quoted},
-    json_line::PrintedOperation,
+    json_line::JsonLineOperation,
 };
 
 /// Metadata must not take the place of these headers.
@@ -15,18 +15,18 @@ const OWN_HEADERS: [&str; 5] = ["id", "type", "erased", "import-id", "original-t
 
 #[derive(Debug, Default)]
 pub(crate) struct ImportSourceEvent {
-    pub(crate) printed: PrintedOperation,
+    pub(crate) printed: JsonLineOperation,
     /// It is a system event of the other store.
     pub(crate) is_internal: bool,
     /// Its headers tell it from all other events, whatever its time is.
     pub(crate) has_id: bool,
-    pub(super) position: Option<StreamPosition>,
+    pub(super) position: Option<ImportStreamPosition>,
     /// It was read through a link in another stream, so the input may have it already.
     pub(super) is_linked: bool,
 }
 
-impl From<PrintedOperation> for ImportSourceEvent {
-    fn from(printed: PrintedOperation) -> Self {
+impl From<JsonLineOperation> for ImportSourceEvent {
+    fn from(printed: JsonLineOperation) -> Self {
         Self {
             printed,
             ..Self::default()

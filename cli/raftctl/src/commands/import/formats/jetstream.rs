@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use super::{ImportInputNotes, ImportSourceEvent, event::header_name, order::StreamPosition};
+use super::{ImportInputNotes, ImportSourceEvent, event::header_name, order::ImportStreamPosition};
 use crate::operation::json_fields::JsonFields;
 
 type MessageHeaders = BTreeMap<String, Vec<String>>;
@@ -55,7 +55,7 @@ pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> 
     for (name, values) in take_headers(&mut fields)? {
         event.add_header(&format!("{field}.{name}"), &header_name(&name), values.join(", "))?;
     }
-    event.position = StreamPosition::of(&fields, sequence);
+    event.position = ImportStreamPosition::of(&fields, sequence);
     notes.ignore(fields);
     Ok(event)
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{ImportInputNotes, ImportSourceEvent, order::StreamPosition};
+use super::{ImportInputNotes, ImportSourceEvent, order::ImportStreamPosition};
 use crate::operation::json_fields::JsonFields;
 
 /// The fields in which an entry of a feed, or a client's resolved event, has the event.
@@ -74,7 +74,7 @@ fn read_entry(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> Resul
     let metadata = fields.spelling("metaData", &["metadata"]);
     event.take_metadata(&mut fields, metadata)?;
     let position = fields.spelling("eventNumber", &["revision", "stream_position"]);
-    event.position = StreamPosition::of(&fields, position);
+    event.position = ImportStreamPosition::of(&fields, position);
     notes.ignore(fields);
     Ok(event)
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{ImportInputNotes, ImportSourceEvent, order::StreamPosition};
+use super::{ImportInputNotes, ImportSourceEvent, order::ImportStreamPosition};
 use crate::operation::json_fields::JsonFields;
 
 pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> Result<ImportSourceEvent> {
@@ -15,7 +15,7 @@ pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> 
     event.take_metadata(&mut fields, "metadata")?;
     ensure!(fields.mentions("data"), "`data` is missing");
     event.printed.data = fields.take_content("data")?.unwrap_or_default().into();
-    event.position = StreamPosition::of(&fields, fields.spelling("position", &["global_position"]));
+    event.position = ImportStreamPosition::of(&fields, fields.spelling("position", &["global_position"]));
     notes.ignore(fields);
     Ok(event)
 }

@@ -17,11 +17,11 @@ use serde::Serialize;
 
 use crate::operation::{
     json_fields::JsonFields,
-    json_line::{self, JsonLineContent},
+    json_line::{self, ParsedOperationJsonLine},
 };
 pub(super) use event::ImportSourceEvent;
-use order::StreamOrderCheck;
-pub(super) use order::StreamOrderError;
+use order::ImportStreamOrderChecker;
+pub(super) use order::ImportStreamOrderError;
 
 /// An operation cannot be empty. `POST /v1/cloudevents` stores the same text.
 const NO_DATA: &str = "null";
@@ -71,7 +71,7 @@ impl ImportInputNotes {
 pub(super) struct ImportRecordDecoder {
     chosen: Option<ImportFormat>,
     previous: Option<ImportFormat>,
-    order: StreamOrderCheck,
+    order: ImportStreamOrderChecker,
 }
 
 impl ImportRecordDecoder {
@@ -79,7 +79,7 @@ impl ImportRecordDecoder {
         Self {
             chosen,
             previous: None,
-            order: StreamOrderCheck::default(),
+            order: ImportStreamOrderChecker::default(),
         }
     }
 
@@ -102,7 +102,7 @@ impl ImportRecordDecoder {
         notes.formats.insert(format);
         let events = match format {
             ImportFormat::Raftlog => {
-                let content = JsonLineContent::for_import(fields)?;
+                let content = ParsedOperationJsonLine::for_import(fields)?;
                 notes.ignored_fields.extend(content.ignored_fields);
                 return Ok(content
                     .operations

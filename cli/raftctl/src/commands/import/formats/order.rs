@@ -11,12 +11,12 @@ use crate::{operation::json_fields::JsonFields, terminal::text};
 const STREAMS_MAX: usize = 14_000_000;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct StreamPosition {
+pub(super) struct ImportStreamPosition {
     field: &'static str,
     number: u64,
 }
 
-impl StreamPosition {
+impl ImportStreamPosition {
     /// JavaScript writes a large number as a string.
     pub(super) fn of(fields: &JsonFields<'_>, field: &'static str) -> Option<Self> {
         let number = fields.get(field)?.get().trim_matches('"').parse().ok()?;
@@ -26,7 +26,7 @@ impl StreamPosition {
 
 #[derive(Debug, thiserror::Error)]
 #[error("`{field}` {number} of {stream} follows {previous}: export each event once, and the oldest first")]
-pub(crate) struct StreamOrderError {
+pub(crate) struct ImportStreamOrderError {
     field: &'static str,
     number: u64,
     stream: String,
@@ -34,7 +34,7 @@ pub(crate) struct StreamOrderError {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct LastStreamEvent {
+struct ImportStreamLastEvent {
     number: u64,
     content_hash: u64,
     /// It was not read through a link.
@@ -43,18 +43,18 @@ struct LastStreamEvent {
 
 /// The last event for the hash of each stream's name.
 #[derive(Default)]
-pub(super) struct StreamOrderCheck(HashMap<u64, LastStreamEvent>);
+pub(super) struct ImportStreamOrderChecker(HashMap<u64, ImportStreamLastEvent>);
 
-impl StreamOrderCheck {
+impl ImportStreamOrderChecker {
     /// Marks a link to an earlier event of the input as internal.
     pub(super) fn check(&mut self, event: &mut ImportSourceEvent) -> Result<()> {
-        let Some(StreamPosition { field, number }) = event.position else {
+        let Some(ImportStreamPosition { field, number }) = event.position else {
             return Ok(());
         };
         let printed = &event.printed;
         let stream = self.0.hasher().hash_one(&printed.subject);
         let content_hash = self.0.hasher().hash_one((&printed.headers, &printed.data));
-        let this = LastStreamEvent {
+        let this = ImportStreamLastEvent {
             number,
             content_hash,
             is_direct: !event.is_linked,
@@ -63,7 +63,7 @@ impl StreamOrderCheck {
             Some(last) if event.is_linked && number <= last.number && last.is_direct => {
                 event.is_internal = true;
             }
-            Some(last) if number < last.number || *last == this => bail!(StreamOrderError {
+            Some(last) if number < last.number || *last == this => bail!(ImportStreamOrderError {
                 field,
                 number,
                 stream: text::quote(printed.subject.as_bytes()),

@@ -116,7 +116,7 @@ fn feed_gives_its_oldest_event_first_and_a_linked_event_once() {
         assert!(
             read(None, &[&records[0], &records[1]])
                 .unwrap_err()
-                .is::<StreamOrderError>()
+                .is::<ImportStreamOrderError>()
         );
     }
 }
