@@ -42,7 +42,7 @@ const WARNINGS_MAX: usize = 20;
 
 /// The files that decide about access.
 #[derive(Debug, Clone)]
-pub struct AccessFiles {
+pub struct AccessControlFilePaths {
     /// The access rules; without them every client may do everything.
     pub rules: Option<PathBuf>,
     /// The file in which the latest keys for tokens are kept.
@@ -95,7 +95,7 @@ pub struct AccessGuard {
 
 struct AccessGuardInner {
     security: TlsReloader,
-    files: AccessFiles,
+    files: AccessControlFilePaths,
     access: watch::Sender<Arc<AccessPolicy>>,
     changes: Mutex<FileChangeDetector>,
     keys: IssuerKeySource,
@@ -113,7 +113,7 @@ raftlog_metrics::declare! {
 
 /// The changed files that are not in force yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct PendingReloads {
+struct PendingAccessConfigReloads {
     rules: bool,
     certificates: bool,
 }
@@ -127,7 +127,7 @@ pub(crate) struct AccessChangeWatcher {
 
 impl AccessGuard {
     /// Reads all files.
-    pub fn open(security: TlsReloader, files: AccessFiles) -> Result<Self, AccessLoadError> {
+    pub fn open(security: TlsReloader, files: AccessControlFilePaths) -> Result<Self, AccessLoadError> {
         // A change during the first read is noticed later.
         let changes = FileChangeDetector::new(security.paths().into_iter().chain(files.rules.clone()));
         let guard = Self {
@@ -286,7 +286,7 @@ impl AccessGuard {
     }
 
     async fn reload(&self) {
-        let mut due = PendingReloads::default();
+        let mut due = PendingAccessConfigReloads::default();
         let mut rhythm = tokio::time::interval(RELOAD_INTERVAL);
         rhythm.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -296,11 +296,11 @@ impl AccessGuard {
             drop(changes);
             if has_changed {
                 // A certificate and its key do not change at the same moment, and a file is not written at once.
-                due = PendingReloads {
+                due = PendingAccessConfigReloads {
                     rules: true,
                     certificates: true,
                 };
-            } else if due != PendingReloads::default() {
+            } else if due != PendingAccessConfigReloads::default() {
                 let loaded = self.load(&mut due);
                 if loaded.is_ok() {
                     tracing::info!("Changed certificates and access rules are in force");
@@ -315,7 +315,7 @@ impl AccessGuard {
     }
 
     /// Reads the files that are due. A mistake in the rules does not keep certificates from being replaced, nor the other way round.
-    fn load(&self, due: &mut PendingReloads) -> Result<(), AccessLoadError> {
+    fn load(&self, due: &mut PendingAccessConfigReloads) -> Result<(), AccessLoadError> {
         let mut loaded = Ok(());
         if due.rules {
             loaded = self.load_rules();

@@ -99,7 +99,7 @@ where
                 status = cancellation(&guard, &call, changed_before_response) => return Ok(status.into_http()),
             };
             Ok(if is_stream(&call.path) {
-                response.map(|body| Body::new(RevocableBody::new(body, guard, call, changed)))
+                response.map(|body| Body::new(AccessRevocableResponseBody::new(body, guard, call, changed)))
             } else {
                 response
             })
@@ -108,14 +108,14 @@ where
 }
 
 /// The body of a stream, which ends with an error once the rules do not allow the call any more.
-struct RevocableBody {
+struct AccessRevocableResponseBody {
     inner: Body,
     /// The error; `None` after it was sent.
     revoked: Option<oneshot::Receiver<Status>>,
     task: AbortHandle,
 }
 
-impl RevocableBody {
+impl AccessRevocableResponseBody {
     /// `changed` notices the changes since the first check of the call.
     fn new(inner: Body, guard: AccessGuard, call: CallAuthContext, changed: AccessChangeWatcher) -> Self {
         let (sender, revoked) = oneshot::channel();
@@ -135,7 +135,7 @@ impl RevocableBody {
     }
 }
 
-impl Drop for RevocableBody {
+impl Drop for AccessRevocableResponseBody {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -181,7 +181,7 @@ pub(crate) async fn revocation(
     }
 }
 
-impl http_body::Body for RevocableBody {
+impl http_body::Body for AccessRevocableResponseBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use raftlog_net::budget::ClientFairnessKey;
-use raftlog_net::streams::loads::PartialReadOutcomes;
+use raftlog_net::streams::loads::PartialReadManyOutcomes;
 use raftlog_proto::v1::{ListSubjectsRequest, ReadRequest};
 use tonic::{Code, Status};
 
@@ -15,12 +15,12 @@ use crate::rules::Permission;
 
 /// How much a replicator may reveal in its response to an authorized call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ReadVisibility {
+pub enum AuthorizedReadScope {
     /// The client may read everything.
     Full,
     /// The filter is within the client's prefixes. The response has no hashes, which would let the client test guesses about other subjects.
     Limited,
-    /// As [`ReadVisibility::Limited`], but the call reads one operation by its index. The request has the client's prefixes, and is rejected if the
+    /// As [`AuthorizedReadScope::Limited`], but the call reads one operation by its index. The request has the client's prefixes, and is rejected if the
     /// operation has none of them.
     LimitedToOne,
 }
@@ -70,13 +70,13 @@ impl ReadAuthorizer {
     }
 
     /// How much the client may see in a call that asks for no operations.
-    pub fn visibility(&self) -> ReadVisibility {
+    pub fn visibility(&self) -> AuthorizedReadScope {
         self.limits()
-            .map_or(ReadVisibility::Full, |_| ReadVisibility::Limited)
+            .map_or(AuthorizedReadScope::Full, |_| AuthorizedReadScope::Limited)
     }
 
     /// Checks a call that asks for these subjects and prefixes, or without any for all.
-    pub fn check(&self, subjects: &[String], prefixes: &[String]) -> Result<ReadVisibility, Status> {
+    pub fn check(&self, subjects: &[String], prefixes: &[String]) -> Result<AuthorizedReadScope, Status> {
         if let Some(reading) = &self.0 {
             let texts = [subjects, prefixes].concat();
             if let Some(limits) = &reading.limits {
@@ -88,7 +88,7 @@ impl ReadAuthorizer {
     }
 
     /// Like [`Self::check`]. Only the replicator knows the subject of an index, so a limited client's request for one gets its prefixes.
-    pub fn check_read(&self, request: &mut ReadRequest) -> Result<ReadVisibility, Status> {
+    pub fn check_read(&self, request: &mut ReadRequest) -> Result<AuthorizedReadScope, Status> {
         let has_filter = !(request.subjects.is_empty() && request.subject_prefixes.is_empty());
         let is_for_one = !has_filter && request.to_index == request.from_index.max(1);
         let Some(limits) = self.limits().filter(|_| is_for_one) else {
@@ -96,16 +96,16 @@ impl ReadAuthorizer {
         };
         request.subject_prefixes = limits.granted.prefixes(&[Permission::Read]);
         self.check(&[], &request.subject_prefixes)?;
-        Ok(ReadVisibility::LimitedToOne)
+        Ok(AuthorizedReadScope::LimitedToOne)
     }
 
     /// Checks each read of a call of `ReadMany`, and returns the loads that the client may make. The call gets at most one audit line.
     pub fn check_many(
         &self,
         reads: Vec<ReadRequest>,
-    ) -> Result<(PartialReadOutcomes, Vec<ReadRequest>), Status> {
+    ) -> Result<(PartialReadManyOutcomes, Vec<ReadRequest>), Status> {
         let mut is_audited = false;
-        PartialReadOutcomes::select_loads(reads, |load| {
+        PartialReadManyOutcomes::select_loads(reads, |load| {
             let Some(limits) = self.limits() else {
                 return Ok(());
             };
@@ -120,15 +120,16 @@ impl ReadAuthorizer {
     }
 
     /// Like [`Self::check`], for the list of subjects.
-    pub fn check_list(&self, request: &ListSubjectsRequest) -> Result<ReadVisibility, Status> {
+    pub fn check_list(&self, request: &ListSubjectsRequest) -> Result<AuthorizedReadScope, Status> {
         self.check(&[], std::slice::from_ref(&request.prefix))
     }
 
-    /// Rewrites the message of a replicator's rejection under [`ReadVisibility::LimitedToOne`]. It is the same for all operations.
-    pub fn explain(&self, visibility: ReadVisibility, failure: Status) -> Status {
+    /// Rewrites the message of a replicator's rejection under [`AuthorizedReadScope::LimitedToOne`]. It is the same for all operations.
+    pub fn explain(&self, visibility: AuthorizedReadScope, failure: Status) -> Status {
         match self.limits() {
             Some(limits)
-                if visibility == ReadVisibility::LimitedToOne && failure.code() == Code::PermissionDenied =>
+                if visibility == AuthorizedReadScope::LimitedToOne
+                    && failure.code() == Code::PermissionDenied =>
             {
                 limits
                     .audited(limits.needs_all(Permission::Read, "an operation outside the client's prefixes"))

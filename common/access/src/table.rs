@@ -17,7 +17,7 @@ pub enum LimitedClientAccess {
 
 /// A gRPC method.
 #[derive(Debug)]
-pub struct MethodAccessRow {
+pub struct GrpcMethodAccessSpec {
     /// `SERVICE/METHOD`, in the package `raftlog.v1`.
     pub rpc: &'static str,
     /// The access that a limited client gets.
@@ -30,8 +30,8 @@ const fn row(
     rpc: &'static str,
     limited_access: LimitedClientAccess,
     routes: &'static [&'static str],
-) -> MethodAccessRow {
-    MethodAccessRow {
+) -> GrpcMethodAccessSpec {
+    GrpcMethodAccessSpec {
         rpc,
         limited_access,
         routes,
@@ -40,7 +40,7 @@ const fn row(
 
 /// Every method of the package, and every route.
 #[rustfmt::skip]
-pub static TABLE: &[MethodAccessRow] = {
+pub static TABLE: &[GrpcMethodAccessSpec] = {
     use LimitedClientAccess::{Nothing, OwnConsumers, OwnSubjects, PublicStatus};
     &[
         row("Operations/Append", OwnSubjects, &["POST /v1/operations", "POST /v1/submissions", "POST /v1/cloudevents"]),
@@ -112,8 +112,9 @@ pub static TABLE: &[MethodAccessRow] = {
 pub(crate) fn limited_access(path: &str, request: Option<(&str, &str)>) -> LimitedClientAccess {
     let rpc = path.strip_prefix("/raftlog.v1.");
     let row = TABLE.iter().find(|row| Some(row.rpc) == rpc);
-    let has_route =
-        |row: &&MethodAccessRow| request.is_none_or(|it| row.routes.iter().any(|route| is_for(it, route)));
+    let has_route = |row: &&GrpcMethodAccessSpec| {
+        request.is_none_or(|it| row.routes.iter().any(|route| is_for(it, route)))
+    };
     row.filter(has_route)
         .map_or(LimitedClientAccess::Nothing, |row| row.limited_access)
 }

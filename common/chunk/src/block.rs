@@ -7,7 +7,7 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use crate::compression;
 use crate::corruption::ChunkCorruption;
-use crate::record::{RECORD_BYTES_MAX, RecordDeltaBase, TOMBSTONE_GROWTH_MAX};
+use crate::record::{ChunkDeltaEncodingBase, RECORD_BYTES_MAX, TOMBSTONE_GROWTH_MAX};
 
 /// A block ends with the record by which it reaches this length. Longer blocks compress a little better, and make single reads slower.
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
@@ -64,7 +64,7 @@ impl ChunkBlock {
         Ok(BlockOperationIter {
             block: *self,
             records,
-            previous: RecordDeltaBase::before_block(self.before),
+            previous: ChunkDeltaEncodingBase::before_block(self.before),
         })
     }
 }
@@ -85,7 +85,7 @@ pub(crate) fn check_part(bytes: &[u8], extent: Range<usize>, crc: u32) -> Result
 pub struct BlockOperationIter {
     block: ChunkBlock,
     records: Bytes,
-    previous: RecordDeltaBase,
+    previous: ChunkDeltaEncodingBase,
 }
 
 impl Iterator for BlockOperationIter {

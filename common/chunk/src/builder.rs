@@ -7,7 +7,7 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use crate::block::{BLOCK_BYTES, BLOCK_BYTES_MAX, BLOCK_OPERATIONS_MAX, ChunkBlock};
 use crate::compression;
 use crate::corruption::ChunkCorruption;
-use crate::record::{RecordDeltaBase, TOMBSTONE_GROWTH_MAX};
+use crate::record::{ChunkDeltaEncodingBase, TOMBSTONE_GROWTH_MAX};
 use crate::table::{self, BLOCKS_MAX, CHUNK_BYTES_MAX, UNCOMPRESSED_BYTES_MAX};
 
 /// The hashes of a tombstone take this many bytes, because they do not compress.
@@ -25,7 +25,7 @@ pub struct ChunkBuilder {
     /// The records of the open block, and their operations.
     records: Vec<u8>,
     originals: Vec<LogOperation>,
-    previous: RecordDeltaBase,
+    previous: ChunkDeltaEncodingBase,
 }
 
 impl ChunkBuilder {
@@ -39,7 +39,7 @@ impl ChunkBuilder {
             operations: 0,
             records: Vec::new(),
             originals: Vec::new(),
-            previous: RecordDeltaBase::before_block(before),
+            previous: ChunkDeltaEncodingBase::before_block(before),
         }
     }
 
@@ -106,7 +106,7 @@ impl ChunkBuilder {
         self.operations +=
             usize::try_from(block.last.index.since(end.index)).expect("a block has few operations");
         self.blocks.push(ChunkBlock { offset, ..block });
-        self.previous = RecordDeltaBase::before_block(block.last);
+        self.previous = ChunkDeltaEncodingBase::before_block(block.last);
     }
 
     /// The bytes of a chunk that is not empty.

@@ -11,7 +11,7 @@
 //! | | 4 + 2 | length of the chunk; number of blocks |
 //! | | 8 + 4 for each page | its first index; its CRC-32 |
 //! | | 4 | CRC-32 of all fields above |
-//! | each [`ChunkTablePage`], for 32 blocks | 32 + 4 | the position before its first block; the offset of that block |
+//! | each [`ChunkBlockIndexPage`], for 32 blocks | 32 + 4 | the position before its first block; the offset of that block |
 //! | | 4 + 4 + 4 + 32 for each block | stored length; expanded length; CRC-32 of the stored bytes; position of its last operation |
 //! | each [`ChunkBlock`] | | a zstd frame, or plain [records](record) if both lengths are equal |
 //!
@@ -34,7 +34,7 @@ pub use block::{BlockOperationIter, ChunkBlock};
 pub use builder::{ChunkBuilder, rewrite};
 pub use corruption::ChunkCorruption;
 pub use table::{
-    CHUNK_BYTES_MAX, ChunkHeader, ChunkTablePage, HEADER_BYTES_MAX, REWRITTEN_BYTES_MAX, verify,
+    CHUNK_BYTES_MAX, ChunkBlockIndexPage, ChunkHeader, HEADER_BYTES_MAX, REWRITTEN_BYTES_MAX, verify,
 };
 
 /// Reads the chunk with which `bytes` begin. [`ChunkHeader::bytes`] says where it ends.

@@ -60,13 +60,13 @@ pub enum ChunkRecordError {
 
 /// The values that the next record of a block is relative to.
 #[derive(Debug)]
-pub(crate) struct RecordDeltaBase {
+pub(crate) struct ChunkDeltaEncodingBase {
     pub(crate) position: OperationPosition,
     /// Only the time and the submitter are set.
     attributes: OperationAttributes,
 }
 
-impl RecordDeltaBase {
+impl ChunkDeltaEncodingBase {
     pub(crate) fn before_block(position: OperationPosition) -> Self {
         Self {
             position,

@@ -50,12 +50,12 @@ pub struct ChunkHeader {
     pub bytes: usize,
     /// The CRC of the header. It depends on every byte of the chunk, through the CRCs of pages and blocks.
     pub crc: u32,
-    pages: Vec<ChunkTablePage>,
+    pages: Vec<ChunkBlockIndexPage>,
 }
 
 /// A page of the table, as the header describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ChunkTablePage {
+pub struct ChunkBlockIndexPage {
     first: OperationIndex,
     offset: usize,
     blocks: usize,
@@ -83,7 +83,7 @@ impl ChunkHeader {
         }
         let mut offset = header_bytes(blocks);
         for earlier_blocks in (0..blocks).step_by(BLOCKS_PER_PAGE) {
-            let page = ChunkTablePage {
+            let page = ChunkBlockIndexPage {
                 first: OperationIndex(from.try_get_u64_le()?),
                 offset,
                 blocks: BLOCKS_PER_PAGE.min(blocks - earlier_blocks),
@@ -99,19 +99,19 @@ impl ChunkHeader {
     }
 
     /// The page with the block of an operation of this chunk.
-    pub fn page_of(&self, index: OperationIndex) -> Result<ChunkTablePage, ChunkCorruption> {
+    pub fn page_of(&self, index: OperationIndex) -> Result<ChunkBlockIndexPage, ChunkCorruption> {
         let page = self.pages.iter().rfind(|page| page.first <= index);
         page.copied().ok_or(ChunkCorruption::Table)
     }
 }
 
-impl ChunkTablePage {
+impl ChunkBlockIndexPage {
     /// Its byte range in the chunk.
     pub fn extent(&self) -> Range<usize> {
         self.offset..self.offset + PAGE_FIXED_BYTES + self.blocks * PAGE_BYTES_PER_BLOCK
     }
 
-    /// Reads the bytes at [`ChunkTablePage::extent`]. The blocks adjoin, both in the chunk and in the log.
+    /// Reads the bytes at [`ChunkBlockIndexPage::extent`]. The blocks adjoin, both in the chunk and in the log.
     pub fn decode(&self, mut from: &[u8]) -> Result<Vec<ChunkBlock>, ChunkCorruption> {
         check_part(from, self.extent(), self.crc)?;
         let mut before = OperationPosition::decode(&mut from)?;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::operation::OperationToDeliver;
-use crate::outcome::AttemptOutcomes;
+use crate::outcome::DeliveryAttemptOutcomes;
 
 /// Characters that log lines and statuses take from the output of an endpoint or command.
 const LINE_CHARS_MAX: usize = 500;
@@ -16,7 +16,7 @@ pub trait DeliveryEndpoint: fmt::Display + Send + 'static {
     fn new_instance(&self) -> Self;
 
     /// Makes a single attempt. No part of it runs on after its end, except on the other side of a connection.
-    fn attempt(&mut self, call: &DeliveryCall<'_>) -> impl Future<Output = AttemptOutcomes> + Send;
+    fn attempt(&mut self, call: &DeliveryCall<'_>) -> impl Future<Output = DeliveryAttemptOutcomes> + Send;
 
     /// Ends an attempt that was dropped, and everything else that still runs.
     fn end(&mut self) -> impl Future<Output = ()> + Send;

@@ -12,14 +12,14 @@ pub type DeliveryOutcome = Result<DeliverySuccess, DeliveryFailure>;
 
 /// The result of an attempt at one or more operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AttemptOutcomes {
+pub enum DeliveryAttemptOutcomes {
     /// All operations have this outcome. A result counts only if there is a single operation.
     Whole(DeliveryOutcome),
     /// The outcomes of the first operations, and of at least one. The others were not attempted.
     Each(Vec<DeliveryOutcome>),
 }
 
-impl AttemptOutcomes {
+impl DeliveryAttemptOutcomes {
     /// The outcome of the operation at this position; `None` if it was not attempted.
     pub fn of(&self, position: usize) -> Option<&DeliveryOutcome> {
         match self {

@@ -8,11 +8,11 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind, Member, NodeStatus, ParkingStatus};
 
 use crate::{
-    history_replicas::HistoryReplicas,
+    history_replicas::MemberLogHistoryStatuses,
     member::{self, MemberSpaceShortage},
     observation::{LivenessEvidence, NodeObservation},
     raft_status_view::{newest_configuration, progress},
-    rollback::UpgradeRollback,
+    rollback::VersionRollbackFeasibility,
     words,
 };
 
@@ -44,7 +44,7 @@ pub enum FeatureLevelLagReason<'a> {
     /// The leader, with this node number, does not know that there is a higher level.
     OldLeader(u32),
     /// The leader says why.
-    Wait(&'a FeatureLevelWait, UpgradeRollback),
+    Wait(&'a FeatureLevelWait, VersionRollbackFeasibility),
 }
 
 impl std::fmt::Display for FeatureLevelLagReason<'_> {
@@ -151,8 +151,8 @@ impl<'a> ClusterHealth<'a> {
     }
 
     /// The replicas of the history.
-    pub fn history_replicas(&self) -> HistoryReplicas<'a> {
-        HistoryReplicas::new(self.configuration, self.members.iter().copied())
+    pub fn history_replicas(&self) -> MemberLogHistoryStatuses<'a> {
+        MemberLogHistoryStatuses::new(self.configuration, self.members.iter().copied())
     }
 
     /// The numbers of the members for which this holds.
@@ -184,7 +184,7 @@ impl<'a> ClusterHealth<'a> {
         let old =
             (leader.feature_level_max <= level).then_some(FeatureLevelLagReason::OldLeader(leader.node));
         let wait = leader.feature_level_wait.as_ref();
-        wait.map(|wait| FeatureLevelLagReason::Wait(wait, UpgradeRollback::of(self, level)))
+        wait.map(|wait| FeatureLevelLagReason::Wait(wait, VersionRollbackFeasibility::of(self, level)))
             .or(old)
     }
 

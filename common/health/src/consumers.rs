@@ -13,14 +13,14 @@ const IDLE_MAX_MILLISECONDS: u64 = 120_000;
 
 /// The consumers of a cluster, as far as a caller could observe them.
 #[derive(Clone, Debug, PartialEq)]
-pub enum ConsumersView {
+pub enum ObservedConsumerList {
     /// The consumers that the caller may view, sorted by name.
     Checked(Vec<ObservedConsumer>),
     /// Nothing is known about them, for this reason.
     Unchecked(String),
 }
 
-impl ConsumersView {
+impl ObservedConsumerList {
     /// The consumers, as far as they follow from the statuses of the members; `None` if the leader has to be queried.
     pub fn from_statuses(health: &ClusterHealth<'_>) -> Option<Self> {
         let lacks_replicator = |leader| member::replicator(leader).is_none();

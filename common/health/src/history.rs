@@ -1,4 +1,4 @@
-//! The history of one member that keeps all operations. [`HistoryReplicas`](crate::HistoryReplicas) has the rules that need all members.
+//! The history of one member that keeps all operations. [`MemberLogHistoryStatuses`](crate::MemberLogHistoryStatuses) has the rules that need all members.
 
 use raftlog_proto::v1::{HistoryState, HistoryStatus, KeptHistory, NodeStatus};
 use serde::Serialize;

@@ -9,7 +9,7 @@ use crate::history;
 
 /// The members of a configuration, each with its status if it has responded.
 #[derive(Debug)]
-pub struct HistoryReplicas<'a> {
+pub struct MemberLogHistoryStatuses<'a> {
     members: Vec<(&'a Member, Option<&'a NodeStatus>)>,
 }
 
@@ -24,7 +24,7 @@ pub enum HistoryLossRejection {
     MaybeHeldBy(Vec<u32>),
 }
 
-impl<'a> HistoryReplicas<'a> {
+impl<'a> MemberLogHistoryStatuses<'a> {
     /// Statuses of nodes that the configuration does not list are ignored.
     pub fn new(configuration: &'a [Member], statuses: impl IntoIterator<Item = &'a NodeStatus>) -> Self {
         let statuses: Vec<&NodeStatus> = statuses.into_iter().collect();

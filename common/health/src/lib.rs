@@ -2,9 +2,9 @@
 //!
 //! A caller collects a [`NodeObservation`] of each node. [`member`] has the rules that need a single status, and [`ClusterHealth`] those
 //! that need all: the leader, the majority, and [`WriteAvailability`]. [`findings()`] describes in sentences what these rules find, with
-//! the next step for a user of `raftctl`. The operator maps each [`FindingKind`] to a condition, with sentences about pods.
-//! [`RaftStatusView`] has the stricter facts that the operator needs before it restarts a pod or changes the members. [`HistoryReplicas`]
-//! counts the members with the whole history, also for a leader that is asked to remove a member. [`ConsumersView`] has findings about
+//! the next step for a user of `raftctl`. The operator maps each [`HealthFindingKind`] to a condition, with sentences about pods.
+//! [`RaftStatusView`] has the stricter facts that the operator needs before it restarts a pod or changes the members. [`MemberLogHistoryStatuses`]
+//! counts the members with the whole history, also for a leader that is asked to remove a member. [`ObservedConsumerList`] has findings about
 //! consumers. The operator does not use them: it reads the [`DeliverStatus`] of their workers.
 //!
 //! Nothing here knows Kubernetes, reads a clock, or remembers an earlier status.
@@ -29,12 +29,13 @@ pub mod words;
 extern crate self as raftlog_health;
 
 pub use cluster_health::{ClusterHealth, FeatureLevelLagReason, WriteAvailability};
-pub use consumers::{CONSUMERS_LEVEL, ConsumersView, ObservedConsumer};
+pub use consumers::{CONSUMERS_LEVEL, ObservedConsumer, ObservedConsumerList};
 pub use deliver::{DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverStatus, EndpointState};
 pub use findings::{
-    DeploymentAdvice, FindingImpact, FindingKind, HealthFinding, feature_findings, findings, notes,
+    DeploymentAdvice, HealthFinding, HealthFindingImpact, HealthFindingKind, feature_findings, findings,
+    notes,
 };
-pub use history_replicas::{HistoryLossRejection, HistoryReplicas};
+pub use history_replicas::{HistoryLossRejection, MemberLogHistoryStatuses};
 pub use observation::{LivenessEvidence, NodeObservation, StatusFetchError, UnreachableReason};
 pub use raft_status_view::{RaftStatusView, newest_configuration};
-pub use rollback::UpgradeRollback;
+pub use rollback::VersionRollbackFeasibility;

@@ -9,7 +9,7 @@ use crate::{cluster_health::ClusterHealth, history, member, words};
 
 /// Whether a version that supports only the cluster's feature level can read the directories of all replicators. It is shown as a clause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UpgradeRollback {
+pub enum VersionRollbackFeasibility {
     /// That version can read all directories.
     Possible,
     /// The replicators of these nodes do not report the level of their directories.
@@ -23,7 +23,7 @@ pub enum UpgradeRollback {
     },
 }
 
-impl UpgradeRollback {
+impl VersionRollbackFeasibility {
     pub(crate) fn of(health: &ClusterHealth<'_>, cluster_level: u32) -> Self {
         let mut unchecked = Vec::new();
         let mut nodes = Vec::new();
@@ -58,7 +58,7 @@ fn directory_level(status: &NodeStatus) -> Option<u32> {
     reported.filter(|level| *level > 0).or(of_chunks)
 }
 
-impl fmt::Display for UpgradeRollback {
+impl fmt::Display for VersionRollbackFeasibility {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Possible => formatter.write_str("until then the upgrade can be undone"),

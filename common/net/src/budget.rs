@@ -25,13 +25,13 @@ impl ClientFairnessKey {
 
 /// The tasks of one client that wait for bytes.
 #[derive(Debug, Default)]
-struct ClientWaitQueue {
+struct MemoryBudgetClientQueue {
     tasks: usize,
     /// Of the shares of a client, only the one that holds this lock is in the queue of the budget.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Bytes that [`MemoryBudgetShare`]s take in the order of their requests.
+/// Bytes that [`MemoryBudgetReservation`]s take in the order of their requests.
 #[derive(Debug)]
 pub struct MemoryBudget {
     max: usize,
@@ -39,14 +39,14 @@ pub struct MemoryBudget {
     /// The number of tasks that wait for bytes.
     waiting: watch::Sender<usize>,
     /// Has an entry for a client only while one of its tasks waits.
-    client_queues: Mutex<HashMap<ClientFairnessKey, ClientWaitQueue>>,
+    client_queues: Mutex<HashMap<ClientFairnessKey, MemoryBudgetClientQueue>>,
     used: Gauge,
     evictions: Counter,
 }
 
 /// Bytes that are reserved from a budget until this is dropped.
 #[derive(Debug)]
-pub struct MemoryBudgetShare {
+pub struct MemoryBudgetReservation {
     budget: Arc<MemoryBudget>,
     bytes: usize,
     /// Without a client, a share joins the queue at once.
@@ -54,13 +54,13 @@ pub struct MemoryBudgetShare {
 }
 
 /// The entry of a task in the wait queue of its client.
-struct WaitQueueEntry<'a> {
+struct MemoryBudgetQueueEntry<'a> {
     budget: &'a MemoryBudget,
     client: ClientFairnessKey,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Drop for WaitQueueEntry<'_> {
+impl Drop for MemoryBudgetQueueEntry<'_> {
     fn drop(&mut self) {
         let mut lines = self.budget.client_queues();
         let line = lines.get_mut(&self.client).expect("a place is in a line");
@@ -72,9 +72,9 @@ impl Drop for WaitQueueEntry<'_> {
 }
 
 /// Counts a task that waits for bytes.
-struct BudgetWaiterGuard<'a>(&'a watch::Sender<usize>);
+struct MemoryBudgetWaiterGuard<'a>(&'a watch::Sender<usize>);
 
-impl Drop for BudgetWaiterGuard<'_> {
+impl Drop for MemoryBudgetWaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }
@@ -99,8 +99,8 @@ impl MemoryBudget {
     }
 
     /// A share without bytes.
-    pub fn share(self: &Arc<Self>) -> MemoryBudgetShare {
-        MemoryBudgetShare {
+    pub fn share(self: &Arc<Self>) -> MemoryBudgetReservation {
+        MemoryBudgetReservation {
             budget: Arc::clone(self),
             bytes: 0,
             client: None,
@@ -108,21 +108,21 @@ impl MemoryBudget {
     }
 
     /// A share without bytes, which waits behind the other shares of its client.
-    pub fn share_for(self: &Arc<Self>, client: ClientFairnessKey) -> MemoryBudgetShare {
+    pub fn share_for(self: &Arc<Self>, client: ClientFairnessKey) -> MemoryBudgetReservation {
         let mut share = self.share();
         share.client = Some(client);
         share
     }
 
-    fn client_queues(&self) -> MutexGuard<'_, HashMap<ClientFairnessKey, ClientWaitQueue>> {
+    fn client_queues(&self) -> MutexGuard<'_, HashMap<ClientFairnessKey, MemoryBudgetClientQueue>> {
         self.client_queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn enqueue(&self, client: ClientFairnessKey) -> WaitQueueEntry<'_> {
+    fn enqueue(&self, client: ClientFairnessKey) -> MemoryBudgetQueueEntry<'_> {
         let mut lines = self.client_queues();
         let line = lines.entry(client).or_default();
         line.tasks += 1;
-        WaitQueueEntry {
+        MemoryBudgetQueueEntry {
             budget: self,
             client,
             turn: Arc::clone(&line.turn),
@@ -142,7 +142,7 @@ fn gauged(bytes: usize) -> i64 {
     i64::try_from(bytes).expect("a budget is below 4 GiB")
 }
 
-impl MemoryBudgetShare {
+impl MemoryBudgetReservation {
     /// The number of bytes that it has.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -163,7 +163,7 @@ impl MemoryBudgetShare {
         if !self.try_grow(bytes) {
             let budget = &*self.budget;
             budget.waiting.send_modify(|count| *count += 1);
-            let _waiting = BudgetWaiterGuard(&budget.waiting);
+            let _waiting = MemoryBudgetWaiterGuard(&budget.waiting);
             let place = self.client.map(|client| budget.enqueue(client));
             let _turn = match &place {
                 Some(place) => Some(place.turn.lock().await),
@@ -199,7 +199,7 @@ impl MemoryBudgetShare {
     }
 }
 
-impl Drop for MemoryBudgetShare {
+impl Drop for MemoryBudgetReservation {
     fn drop(&mut self) {
         self.shrink_to(0);
     }

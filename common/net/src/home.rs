@@ -4,14 +4,14 @@ use std::fmt;
 
 /// The namespace and the name of a `RaftCluster`. Its text is `shop/demo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HomeClusterName {
+pub struct NamespacedRaftClusterName {
     /// The namespace.
     pub namespace: String,
     /// The name.
     pub name: String,
 }
 
-impl HomeClusterName {
+impl NamespacedRaftClusterName {
     /// The key in the termination message of a node whose data are a copy. Its value is the home of the original.
     pub const COPY_OF: &str = "copyOf";
 
@@ -37,7 +37,7 @@ impl HomeClusterName {
     }
 }
 
-impl fmt::Display for HomeClusterName {
+impl fmt::Display for NamespacedRaftClusterName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
     }

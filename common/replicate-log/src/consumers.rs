@@ -34,7 +34,7 @@ pub enum ConsumersControl {
 
 /// The changes since the previous checkpoint of the epoch, or since its beginning. One is unconfirmed at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EpochCheckpoint {
+pub struct ConsumerStateDeltaCheckpoint {
     /// The node ignores the checkpoints of earlier epochs.
     pub epoch: u64,
     /// Empty only in the last checkpoint.
@@ -75,7 +75,7 @@ impl ConsumersControl {
     }
 }
 
-impl EpochCheckpoint {
+impl ConsumerStateDeltaCheckpoint {
     pub(crate) fn encode(self) -> v1::ConsumersCheckpoint {
         v1::ConsumersCheckpoint {
             epoch: self.epoch,

@@ -9,8 +9,8 @@ use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
 use crate::{
-    EpochCheckpoint, MalformedReplicationMessage, NotExecutedReason, OperationPosition, OutputBatch,
-    ParkedSetReport, RetainedHistory, StateSnapshot,
+    ConsumerStateDeltaCheckpoint, ExecutorSnapshotDescriptor, MalformedReplicationMessage, NotExecutedReason,
+    OperationPosition, ParkedOperationsReport, RetainedHistory, StateMachineOutputBatch,
 };
 
 /// Maximum size of a chunk of a snapshot, in bytes.
@@ -31,11 +31,11 @@ pub enum FromReplicator {
     /// The status of its executor.
     Executor(Box<ExecutorStatus>),
     /// The current parked set of the leader's replicator. Only sent after [`ToReplicator::Parking`](crate::ToReplicator::Parking).
-    Parking(ParkedSetReport),
+    Parking(ParkedOperationsReport),
     /// The changes in the table of consumers.
-    Checkpoint(EpochCheckpoint),
+    Checkpoint(ConsumerStateDeltaCheckpoint),
     /// The next outputs of the state machine.
-    Outputs(OutputBatch),
+    Outputs(StateMachineOutputBatch),
     /// A client of the replicator needs a read index; the response is
     /// [`ToReplicator::ReadIndexResponse`](crate::ToReplicator::ReadIndexResponse).
     ReadIndex {
@@ -123,7 +123,7 @@ pub struct ReplicatorProgress {
     pub disk_full: bool,
     /// The earliest deadline of the state machine after `executed_index`, if it has one and that is known.
     pub wake_at: Option<UnixMicros>,
-    /// The version of the [`ParkedSetReport`] that belongs to the durable executed index; 0 if the replicator sends none.
+    /// The version of the [`ParkedOperationsReport`] that belongs to the durable executed index; 0 if the replicator sends none.
     pub parking_version: u64,
     /// The number of the state machine's newest output; 0 if it has none, or is not connected.
     pub last_output: u64,
@@ -137,7 +137,7 @@ pub struct SnapshotChunk {
     /// The ID of the request for the snapshot.
     pub id: u64,
     /// Describes the whole snapshot. Present only in the first chunk.
-    pub snapshot: Option<StateSnapshot>,
+    pub snapshot: Option<ExecutorSnapshotDescriptor>,
     /// Offset of the first byte.
     pub offset: u64,
     /// Only empty if the whole state is.
@@ -258,9 +258,11 @@ impl FromReplicator {
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(Box::new(with_short_texts(status))),
-                Message::Parking(report) => Self::Parking(ParkedSetReport::decode(report)?),
-                Message::Checkpoint(checkpoint) => Self::Checkpoint(EpochCheckpoint::decode(checkpoint)?),
-                Message::Outputs(outputs) => Self::Outputs(OutputBatch::decode(outputs)?),
+                Message::Parking(report) => Self::Parking(ParkedOperationsReport::decode(report)?),
+                Message::Checkpoint(checkpoint) => {
+                    Self::Checkpoint(ConsumerStateDeltaCheckpoint::decode(checkpoint)?)
+                }
+                Message::Outputs(outputs) => Self::Outputs(StateMachineOutputBatch::decode(outputs)?),
                 Message::History(_) => {
                     return Err(MalformedReplicationMessage(
                         "a request for history is not for the node's core",
@@ -287,7 +289,7 @@ impl FromReplicator {
                 }
                 Message::Snapshot(chunk) => Self::Snapshot(SnapshotChunk {
                     id: chunk.id,
-                    snapshot: chunk.snapshot.map(|snapshot| StateSnapshot {
+                    snapshot: chunk.snapshot.map(|snapshot| ExecutorSnapshotDescriptor {
                         position: operation_position(snapshot.place),
                         size: snapshot.size,
                     }),
@@ -451,7 +453,7 @@ mod tests {
         }
     }
 
-    fn snapshot(snapshot: Option<StateSnapshot>, bytes: usize) -> FromReplicator {
+    fn snapshot(snapshot: Option<ExecutorSnapshotDescriptor>, bytes: usize) -> FromReplicator {
         FromReplicator::Snapshot(SnapshotChunk {
             id: 4,
             snapshot,
@@ -534,7 +536,7 @@ mod tests {
             results(RESULT_BYTES_MAX),
             snapshot(None, CHUNK_BYTES_MAX),
             snapshot(
-                Some(StateSnapshot {
+                Some(ExecutorSnapshotDescriptor {
                     position: POSITION,
                     size: 100,
                 }),

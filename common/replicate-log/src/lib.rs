@@ -22,7 +22,7 @@ pub mod relayed;
 pub mod selection;
 mod to_replicator;
 
-pub use consumers::{ConsumersControl, EpochCheckpoint};
+pub use consumers::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 pub use copied::{COPIED_BYTES_MAX, CopiedOperations};
 pub use from_replicator::{
     ExecutorQueryRejection, FromReplicator, OperationResult, QueryRejectionKind, ReplicatorPosition,
@@ -30,10 +30,10 @@ pub use from_replicator::{
 };
 pub use hello::{NodeHandshake, PROTOCOL_VERSION, ReplicatorStreamId, parent_from_wire, parent_to_wire};
 pub use history::{ChunkRange, ErasureProgress, RetainedHistory};
-pub use operation::{LogOperation, OperationPosition, STATE_HEADER_BYTES, StateSnapshot};
-pub use outputs::OutputBatch;
+pub use operation::{ExecutorSnapshotDescriptor, LogOperation, OperationPosition, STATE_HEADER_BYTES};
+pub use outputs::StateMachineOutputBatch;
 pub use packed::{ACCEPTS_PACKED_FEED, PackedOperations, unpack_feed};
-pub use parking::{CommittedParkedSet, NotExecutedReason, ParkedSetReport};
+pub use parking::{CommittedParkedOperations, NotExecutedReason, ParkedOperationsReport};
 pub use record::OperationDecodeError;
 pub use to_replicator::{LeadershipUpdate, ReplicatorStartAction, ToReplicator};
 

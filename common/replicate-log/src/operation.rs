@@ -63,7 +63,7 @@ pub const STATE_HEADER_BYTES: usize = 2;
 
 /// The description of an executor's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StateSnapshot {
+pub struct ExecutorSnapshotDescriptor {
     /// The last operation in the state.
     pub position: OperationPosition,
     /// Size of the state in bytes.
@@ -234,8 +234,8 @@ impl From<v1::Place> for OperationPosition {
     }
 }
 
-impl From<StateSnapshot> for v1::Snapshot {
-    fn from(snapshot: StateSnapshot) -> Self {
+impl From<ExecutorSnapshotDescriptor> for v1::Snapshot {
+    fn from(snapshot: ExecutorSnapshotDescriptor) -> Self {
         Self {
             place: Some(snapshot.position.into()),
             size: snapshot.size,

@@ -10,14 +10,14 @@ use crate::MalformedReplicationMessage;
 
 /// The response to [`ToReplicator::OutputsWanted`](crate::ToReplicator::OutputsWanted).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OutputBatch {
+pub struct StateMachineOutputBatch {
     /// As in the request. The first operation is the output with the next number.
     pub after: u64,
     /// Absent if the queue of the state machine does not have that number.
     pub operations: Option<SubmissionOperations>,
 }
 
-impl OutputBatch {
+impl StateMachineOutputBatch {
     /// Takes as many of the outputs that follow `after` as fit into one submission, and replaces those that are invalid.
     pub fn new(after: u64, emitted: Vec<StateMachineOutput>) -> Self {
         let mut bytes = 0;
@@ -88,9 +88,9 @@ mod tests {
 
     /// The subjects that arrive at the node.
     fn subjects(emitted: Vec<StateMachineOutput>) -> Vec<String> {
-        let outputs = OutputBatch::new(7, emitted);
+        let outputs = StateMachineOutputBatch::new(7, emitted);
         assert_eq!(
-            OutputBatch::decode(outputs.clone().encode()).as_ref(),
+            StateMachineOutputBatch::decode(outputs.clone().encode()).as_ref(),
             Ok(&outputs)
         );
         let operations = outputs.operations.iter().flat_map(SubmissionOperations::iter);
@@ -136,7 +136,7 @@ mod tests {
                 operations: "x".into(),
                 packed,
             };
-            assert!(OutputBatch::decode(outputs).is_err());
+            assert!(StateMachineOutputBatch::decode(outputs).is_err());
         }
     }
 }

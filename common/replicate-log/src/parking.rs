@@ -11,18 +11,18 @@ use crate::MalformedReplicationMessage;
 
 /// The committed set. It belongs to the [`LeadershipUpdate`](crate::LeadershipUpdate) that follows, and to later ones until it is replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct CommittedParkedSet {
+pub struct CommittedParkedOperations {
     /// Absent below feature level 3, where the set is not replicated.
     pub set: Option<Arc<ParkedSet>>,
     /// Counts how often the node has begun to lead on this stream.
     pub epoch: u64,
-    /// The version of the last [`ParkedSetReport`] of this epoch that is committed.
+    /// The version of the last [`ParkedOperationsReport`] of this epoch that is committed.
     pub confirmed: u64,
 }
 
 /// The current parked set of the leader's replicator. Its copies of the parked operations are on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ParkedSetReport {
+pub struct ParkedOperationsReport {
     /// The set.
     pub set: Arc<ParkedSet>,
     /// The epoch from whose committed set the replicator has started.
@@ -81,7 +81,7 @@ impl NotExecutedReason {
     }
 }
 
-impl CommittedParkedSet {
+impl CommittedParkedOperations {
     pub(crate) fn encode(&self) -> v1::CommittedParking {
         v1::CommittedParking {
             set: self.set.as_deref().map(encode),
@@ -99,7 +99,7 @@ impl CommittedParkedSet {
     }
 }
 
-impl ParkedSetReport {
+impl ParkedOperationsReport {
     pub(crate) fn encode(&self) -> v1::ParkingReport {
         v1::ParkingReport {
             set: encode(&self.set),

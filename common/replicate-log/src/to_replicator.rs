@@ -7,8 +7,8 @@ use raftlog_proto::v1::{self, ReplicateLogRequest, start};
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::{
-    CommittedParkedSet, ConsumersControl, CopiedOperations, LogOperation, MalformedReplicationMessage,
-    OperationPosition, PackedOperations, StateSnapshot, packed,
+    CommittedParkedOperations, ConsumersControl, CopiedOperations, ExecutorSnapshotDescriptor, LogOperation,
+    MalformedReplicationMessage, OperationPosition, PackedOperations, packed,
 };
 
 /// A message from a node to its replicator. `O` is the form of its operations: a node sends [`PackedOperations`], and a replicator
@@ -43,7 +43,7 @@ pub enum ToReplicator<O = Vec<LogOperation>> {
     /// Whether the node leads. Only sent to a replicator that executes only while its node leads.
     Leading(LeadershipUpdate),
     /// The parked set for the next [`ToReplicator::Leading`]. Only sent to a replicator that supports feature level 3.
-    Parking(CommittedParkedSet),
+    Parking(CommittedParkedOperations),
     /// Controls the serving of consumers. Only sent from feature level 4 on.
     Consumers(ConsumersControl),
     /// Asks for the outputs of the state machine that the leader's log lacks; the single response is
@@ -106,7 +106,7 @@ pub enum ReplicatorStartAction {
     /// The replicator needs this snapshot, which follows in chunks. If the snapshot is above the replicator's commit index, it replaces the
     /// log, and the node sends the operation after it next. Otherwise the log stays, at most the executor's state is replaced, and the
     /// replicator sends its position again.
-    Restore(StateSnapshot),
+    Restore(ExecutorSnapshotDescriptor),
     /// The replicator has no operation, and its member's history begins after this position. The node sends the following operation once
     /// the replicator has reported the position as committed.
     BeginAfter(OperationPosition),
@@ -204,7 +204,7 @@ impl ToReplicator {
             }),
             Message::Copied(copied) => Self::Copied(copied.into()),
             Message::SealHistory(v1::SealHistory { retain_all }) => Self::SealHistory { retain_all },
-            Message::Parking(parking) => Self::Parking(CommittedParkedSet::decode(parking)?),
+            Message::Parking(parking) => Self::Parking(CommittedParkedOperations::decode(parking)?),
             Message::Consumers(control) => Self::Consumers(ConsumersControl::decode(control)?),
             Message::OutputsWanted(v1::OutputsWanted { after }) => Self::OutputsWanted { after },
             Message::ReadIndex(response) => Self::ReadIndexResponse {
@@ -268,7 +268,7 @@ impl ReplicatorStartAction {
                         "a snapshot to restore has no log position",
                     ))?
                     .into();
-                Self::Restore(StateSnapshot { position, size })
+                Self::Restore(ExecutorSnapshotDescriptor { position, size })
             }
             Some(start::Action::BeginAfter(position)) => Self::BeginAfter(position.into()),
             None => {
@@ -311,7 +311,7 @@ mod tests {
             start(ReplicatorStartAction::ResumeFrom(OperationIndex(8))),
             start(ReplicatorStartAction::TruncateTo(OperationIndex(7))),
             start(ReplicatorStartAction::WaitUntil(OperationIndex(9))),
-            start(ReplicatorStartAction::Restore(StateSnapshot {
+            start(ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
                 position: POSITION,
                 size: 100,
             })),

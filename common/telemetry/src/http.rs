@@ -22,7 +22,7 @@ use tokio_io_timeout::TimeoutWriter;
 
 use crate::exposition::{self, MetricsFormat};
 use raftlog_net::address;
-use raftlog_net::listener::{BoundedListener, RequestTimer};
+use raftlog_net::listener::{BoundedListener, Http1HeaderReadTimer};
 
 /// A connection is closed if its client reads nothing of a response for this time.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -108,7 +108,7 @@ pub fn serve_router(listener: BoundedListener, router: Router) -> Pin<Box<dyn Fu
 
 async fn serve_connection(
     connection: impl AsyncRead + AsyncWrite,
-    timer: RequestTimer,
+    timer: Http1HeaderReadTimer,
     router: Router,
 ) -> hyper::Result<()> {
     let mut connection = TimeoutWriter::new(connection);
@@ -384,7 +384,7 @@ mod tests {
             .unwrap();
         let served = tokio::time::timeout(
             WRITE_TIMEOUT * 2,
-            serve_connection(connection, RequestTimer::default(), router),
+            serve_connection(connection, Http1HeaderReadTimer::default(), router),
         )
         .await;
         assert!(served.expect("the connection is still open").is_err());

@@ -25,7 +25,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(20);
 /// Longest wait after a failed write.
 const RETRY_LONGEST: Duration = Duration::from_secs(1);
 
-enum LogQueueItem {
+enum LogLineQueueItem {
     /// One or more lines, without the last newline.
     Line(String),
     /// Called once all earlier items, and these lines, are flushed.
@@ -34,7 +34,7 @@ enum LogQueueItem {
 
 /// The progress of the writing thread, for [`LogLineQueue::drain`].
 #[derive(Default)]
-struct LogFlushProgress {
+struct LoggerFlushProgress {
     /// Number of items that are processed and flushed.
     lines: Mutex<u64>,
     changed: Condvar,
@@ -43,9 +43,9 @@ struct LogFlushProgress {
 /// The queue of lines. Clones share it.
 #[derive(Clone)]
 pub struct LogLineQueue {
-    queue: mpsc::Sender<LogQueueItem>,
+    queue: mpsc::Sender<LogLineQueueItem>,
     queued: Arc<AtomicU64>,
-    written: Arc<LogFlushProgress>,
+    written: Arc<LoggerFlushProgress>,
     metrics: LogOutputMetrics,
     reader_is_gone: Arc<AtomicBool>,
     problem: watch::Receiver<Option<LogOutputFailure>>,
@@ -111,7 +111,7 @@ impl LogLineQueue {
 
     /// Queues a line (without its newline). If the queue is full, drops and counts the line instead of waiting.
     pub fn try_line(&self, line: String) {
-        match self.queue.try_send(LogQueueItem::Line(line)) {
+        match self.queue.try_send(LogLineQueueItem::Line(line)) {
             Ok(()) => self.count_queued(),
             Err(_) => {
                 self.metrics.dropped.inc();
@@ -122,7 +122,7 @@ impl LogLineQueue {
     /// Queues a line (without its newline) as soon as there is space, and never drops it.
     pub async fn line(&self, line: String) {
         // Sending cannot fail: the thread runs as long as this queue exists.
-        if self.queue.send(LogQueueItem::Line(line)).await.is_ok() {
+        if self.queue.send(LogLineQueueItem::Line(line)).await.is_ok() {
             self.count_queued();
         }
     }
@@ -132,7 +132,7 @@ impl LogLineQueue {
     pub async fn once_written(&self, line: Option<String>, then: impl FnOnce() + Send + 'static) {
         if self
             .queue
-            .send(LogQueueItem::Written(line, Box::new(then)))
+            .send(LogLineQueueItem::Written(line, Box::new(then)))
             .await
             .is_ok()
         {
@@ -176,17 +176,17 @@ impl LogLineQueue {
 }
 
 fn write_all(
-    mut lines: mpsc::Receiver<LogQueueItem>,
+    mut lines: mpsc::Receiver<LogLineQueueItem>,
     mut out: BufferedLogOutput<impl Write>,
-    written: &LogFlushProgress,
+    written: &LoggerFlushProgress,
 ) {
     while let Some(first) = lines.blocking_recv() {
         let mut next = Some(first);
         let mut count = 0;
         while let Some(item) = next {
             match item {
-                LogQueueItem::Line(line) => out.line(line),
-                LogQueueItem::Written(line, then) => {
+                LogLineQueueItem::Line(line) => out.line(line),
+                LogLineQueueItem::Written(line, then) => {
                     if let Some(line) = line {
                         out.line(line);
                     }

@@ -17,7 +17,7 @@ const BURST: u32 = 20;
 const PER_SECOND: u32 = 10;
 
 /// A line, and its fields for the JSON format.
-pub trait RateLimitedLine: Display {
+pub trait RateLimitedLogLine: Display {
     /// The other node that it is about.
     fn peer(&self) -> Option<u32> {
         None
@@ -31,7 +31,7 @@ pub trait RateLimitedLine: Display {
 
 raftlog_metrics::declare! {
     /// Counts the lines that were never printed, for all kinds of lines that share it.
-    pub struct SuppressedLineMetrics {
+    pub struct SuppressedLogLineMetrics {
         /// Log lines that were replaced by a later line of the same kind before they were printed
         lines: Counter = "story_lines_suppressed",
     }
@@ -39,13 +39,13 @@ raftlog_metrics::declare! {
 
 /// Logs one kind of line, `T`, limited by a token bucket. Clones share the bucket.
 #[derive(Debug)]
-pub struct RateLimitedLog<T> {
+pub struct RateLimitedLogger<T> {
     limiter: Arc<Mutex<CoalescingRateLimiter<T>>>,
-    suppressed: SuppressedLineMetrics,
+    suppressed: SuppressedLogLineMetrics,
     runtime: Handle,
 }
 
-impl<T> Clone for RateLimitedLog<T> {
+impl<T> Clone for RateLimitedLogger<T> {
     fn clone(&self) -> Self {
         Self {
             limiter: Arc::clone(&self.limiter),
@@ -55,9 +55,9 @@ impl<T> Clone for RateLimitedLog<T> {
     }
 }
 
-impl<T: RateLimitedLine + Send + 'static> RateLimitedLog<T> {
+impl<T: RateLimitedLogLine + Send + 'static> RateLimitedLogger<T> {
     /// Creates a log with its own bucket. Lines that are held back are printed from `runtime`.
-    pub fn new(suppressed: &SuppressedLineMetrics, runtime: Handle) -> Self {
+    pub fn new(suppressed: &SuppressedLogLineMetrics, runtime: Handle) -> Self {
         let gate = Arc::new(Mutex::new(CoalescingRateLimiter::new(BURST, PER_SECOND)));
         Self {
             limiter: gate,
@@ -98,7 +98,7 @@ impl<T: RateLimitedLine + Send + 'static> RateLimitedLog<T> {
     }
 }
 
-async fn release_at<T: RateLimitedLine>(gate: Arc<Mutex<CoalescingRateLimiter<T>>>, mut wait: Duration) {
+async fn release_at<T: RateLimitedLogLine>(gate: Arc<Mutex<CoalescingRateLimiter<T>>>, mut wait: Duration) {
     loop {
         tokio::time::sleep(wait).await;
         let now = clock::now();
@@ -111,7 +111,7 @@ async fn release_at<T: RateLimitedLine>(gate: Arc<Mutex<CoalescingRateLimiter<T>
     }
 }
 
-fn log(line: Option<impl RateLimitedLine>) {
+fn log(line: Option<impl RateLimitedLogLine>) {
     if let Some(line) = line {
         tracing::info!(peer = line.peer(), index = line.index(), "{line}");
     }
@@ -127,7 +127,7 @@ mod tests {
     /// A line that reports when it is printed.
     struct TestLogLine(u32, Sender<u32>);
 
-    impl RateLimitedLine for TestLogLine {}
+    impl RateLimitedLogLine for TestLogLine {}
 
     impl fmt::Display for TestLogLine {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -154,8 +154,8 @@ mod tests {
     async fn flood_is_printed_as_a_burst_and_the_latest_line() {
         use tracing_subscriber::layer::SubscriberExt as _;
         let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(TestFormatLayer));
-        let suppressed = SuppressedLineMetrics::default();
-        let story = RateLimitedLog::new(&suppressed, Handle::current());
+        let suppressed = SuppressedLogLineMetrics::default();
+        let story = RateLimitedLogger::new(&suppressed, Handle::current());
         let (printed, seen) = channel();
         for i in 1..=1_000 {
             story.log(TestLogLine(i, printed.clone()));

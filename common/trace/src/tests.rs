@@ -58,7 +58,7 @@ pub(crate) fn read(flag: &str, variables: &str) -> anyhow::Result<Option<Tracing
 }
 
 #[derive(Clone, Copy)]
-enum CollectorReply {
+enum MockOtlpCollectorReply {
     /// Accepts all but this number of spans.
     Accept(i64),
     /// With the seconds to wait.
@@ -66,7 +66,7 @@ enum CollectorReply {
     Denied,
 }
 
-impl CollectorReply {
+impl MockOtlpCollectorReply {
     fn to_response(self, is_grpc: bool) -> Response<Body> {
         let http = |status| Response::builder().status(status);
         match (self, is_grpc) {
@@ -101,7 +101,10 @@ impl CollectorReply {
 type RecordedOtlpRequests = Arc<Mutex<Vec<(Instant, HeaderMap, Bytes)>>>;
 
 /// Starts a mock collector that gives these responses, and then accepts everything. Returns its URL.
-async fn collector(responses: &[CollectorReply], tls: Option<TlsAcceptor>) -> (String, RecordedOtlpRequests) {
+async fn collector(
+    responses: &[MockOtlpCollectorReply],
+    tls: Option<TlsAcceptor>,
+) -> (String, RecordedOtlpRequests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}", listener.local_addr().unwrap());
@@ -118,7 +121,7 @@ async fn collector(responses: &[CollectorReply], tls: Option<TlsAcceptor>) -> (S
             let response = responses
                 .get(seen.len())
                 .copied()
-                .unwrap_or(CollectorReply::Accept(0));
+                .unwrap_or(MockOtlpCollectorReply::Accept(0));
             seen.push((Instant::now(), head.headers, body));
             Ok::<_, Infallible>(response.to_response(head.uri.path() != "/v1/traces"))
         }
@@ -167,7 +170,7 @@ async fn export(url: &str, variables: &str, is_exiting: bool) -> ([u64; 3], Stri
 #[tokio::test]
 async fn retry_waits_as_long_as_the_collector_asks() {
     for protocol in PROTOCOLS {
-        let (url, requests) = collector(&[CollectorReply::Unavailable(Some(1))], None).await;
+        let (url, requests) = collector(&[MockOtlpCollectorReply::Unavailable(Some(1))], None).await;
         let outcome = export(&url, &format!("PROTOCOL={protocol}"), false).await;
         assert_eq!(outcome, ([3, 0, 1], String::new()), "{protocol}");
         let requests = requests.lock().unwrap();
@@ -181,7 +184,7 @@ async fn retry_waits_as_long_as_the_collector_asks() {
 #[tokio::test]
 async fn spans_outlast_an_outage_of_seconds() {
     for protocol in PROTOCOLS {
-        let (url, _) = collector(&[CollectorReply::Unavailable(None); 4], None).await;
+        let (url, _) = collector(&[MockOtlpCollectorReply::Unavailable(None); 4], None).await;
         let outcome = export(&url, &format!("PROTOCOL={protocol}"), false).await;
         assert_eq!(outcome, ([3, 0, 4], String::new()), "{protocol}");
     }
@@ -192,14 +195,19 @@ async fn losses_are_counted_and_reported_without_secrets() {
     for protocol in PROTOCOLS {
         for (response, is_exiting, expected, words) in [
             (
-                CollectorReply::Accept(2),
+                MockOtlpCollectorReply::Accept(2),
                 false,
                 [1, 2, 0],
                 "too old for [hidden]",
             ),
-            (CollectorReply::Denied, false, [0, 3, 1], "check the collector"),
             (
-                CollectorReply::Unavailable(None),
+                MockOtlpCollectorReply::Denied,
+                false,
+                [0, 3, 1],
+                "check the collector",
+            ),
+            (
+                MockOtlpCollectorReply::Unavailable(None),
                 true,
                 [0, 3, 1],
                 "check the collector",

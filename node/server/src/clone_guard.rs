@@ -1,7 +1,7 @@
 //! Keeps a copy of a member's data from running. A copy has the IDs and keys of its original, so the other members cannot tell them
 //! apart: it has to stop before it sends them anything. `raft-node recover` gives it new IDs, and then it may run.
 //!
-//! On Kubernetes, data are a copy if the configuration lists their member in another [`HomeClusterName`]. On hosts, members may move, so data are a
+//! On Kubernetes, data are a copy if the configuration lists their member in another [`NamespacedRaftClusterName`]. On hosts, members may move, so data are a
 //! copy once their member was seen running at its listed address.
 
 use std::fs;
@@ -9,7 +9,7 @@ use std::io::Write as _;
 
 use anyhow::{anyhow, bail};
 use raftlog_core::NodeCoreStatus;
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_raft::membership::RaftMember;
 use raftlog_storage::identity::DataDirectoryIdentity;
 use raftlog_storage::{DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileDisk};
@@ -33,7 +33,7 @@ pub(crate) async fn reject_cloned_data(
     dialer: &PeerDialer,
 ) -> anyhow::Result<()> {
     let listed = opened.configuration.member(opened.member_id);
-    if let Some(advertised) = HomeClusterName::of_address(&config.client_address) {
+    if let Some(advertised) = NamespacedRaftClusterName::of_address(&config.client_address) {
         let hosts = fs::read_to_string(HOSTS).unwrap_or_default();
         let actual = actual_home(&advertised, &hosts);
         if let Some(listed) = listed {
@@ -55,7 +55,7 @@ pub(crate) async fn reject_cloned_data(
 
 /// The home of this pod, according to the file `hosts`. A copied pod still advertises the address of its original, but its kubelet writes
 /// the real name into that file.
-fn actual_home(advertised: &HomeClusterName, hosts: &str) -> HomeClusterName {
+fn actual_home(advertised: &NamespacedRaftClusterName, hosts: &str) -> NamespacedRaftClusterName {
     let own_entries = hosts.strip_prefix(KUBELET_HOSTS_HEADER).unwrap_or_default();
     // Aliases from the spec of the pod follow after a comment.
     let own_entries = own_entries.split('#').next().unwrap_or_default();
@@ -63,18 +63,22 @@ fn actual_home(advertised: &HomeClusterName, hosts: &str) -> HomeClusterName {
         let [_, service, namespace, "svc", ..] = name.split('.').collect::<Vec<_>>()[..] else {
             return None;
         };
-        Some(HomeClusterName::new(namespace, service.strip_suffix("-peers")?))
+        Some(NamespacedRaftClusterName::new(
+            namespace,
+            service.strip_suffix("-peers")?,
+        ))
     });
     home.unwrap_or_else(|| advertised.clone())
 }
 
 fn reject_outside_home(
-    here: &HomeClusterName,
+    here: &NamespacedRaftClusterName,
     listed: &RaftMember,
     opened: &NodeCoreStatus,
     disk: &mut FileDisk,
 ) -> anyhow::Result<()> {
-    let Some(original) = HomeClusterName::of_address(&listed.client_address).filter(|home| home != here)
+    let Some(original) =
+        NamespacedRaftClusterName::of_address(&listed.client_address).filter(|home| home != here)
     else {
         return Ok(());
     };
@@ -94,8 +98,7 @@ fn reject_outside_home(
         "the data of this pod are a copy of RaftCluster {original}, and would disturb it: to make {here} a cluster of its own, follow \
          docs/operating/copies.md"
     );
-    let report =
-        serde_json::json!({HomeClusterName::COPY_OF: original.to_string(), "error": error.to_string()});
+    let report = serde_json::json!({NamespacedRaftClusterName::COPY_OF: original.to_string(), "error": error.to_string()});
     // The file exists only in a pod.
     let file = fs::OpenOptions::new().write(true).open(TERMINATION_LOG);
     let _ = file.and_then(|mut file| write!(file, "{report}"));
@@ -180,7 +183,7 @@ mod tests {
             (entry.to_owned(), "shop/demo"),
             (String::new(), "shop/demo"),
         ] {
-            let actual = actual_home(&HomeClusterName::new("shop", "demo"), &hosts);
+            let actual = actual_home(&NamespacedRaftClusterName::new("shop", "demo"), &hosts);
             assert_eq!(actual.to_string(), expected, "{hosts}");
         }
     }

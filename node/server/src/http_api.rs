@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_access::{CallerIdentity, ReadVisibility};
+use raftlog_access::{AuthorizedReadScope, CallerIdentity};
 use raftlog_http_api::{HttpApiBackend, HttpCaller, ReplicatorReadBackend};
-use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::{self, StreamSlot};
 use raftlog_proto::v1::{consumer_answer, consumer_call};
 use raftlog_proto::{error, reason, v1};
@@ -66,7 +66,7 @@ impl HttpApiBackend for NodeHttpBackend {
         client: HttpCaller<'_>,
         request: consumer_call::Request,
         timeout: Duration,
-    ) -> Result<(consumer_answer::Response, MemoryBudgetShare), Status> {
+    ) -> Result<(consumer_answer::Response, MemoryBudgetReservation), Status> {
         let origin = self.origin(client, timeout)?;
         let span = span(client);
         let context = span.as_ref().map(|span| span.context().clone());
@@ -123,7 +123,7 @@ impl ReplicatorReadBackend for LogReadRelay {
     async fn read(
         &self,
         slot: &Arc<StreamSlot>,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status> {
         self.read_body(visibility, slot, request, None).await
@@ -132,7 +132,7 @@ impl ReplicatorReadBackend for LogReadRelay {
     async fn watch(
         &self,
         slot: &Arc<StreamSlot>,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status> {
         self.stream("Watch", visibility, slot, request, None).await
@@ -141,7 +141,7 @@ impl ReplicatorReadBackend for LogReadRelay {
     async fn list_subjects(
         &self,
         slot: &Arc<StreamSlot>,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         request: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status> {
         self.stream("ListSubjects", visibility, slot, request, None).await

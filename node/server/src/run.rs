@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use prometheus_client::registry::Registry;
-use raftlog_access::{AccessFiles, AccessGuard};
+use raftlog_access::{AccessControlFilePaths, AccessGuard};
 use raftlog_http_api::HttpApi;
 use raftlog_net::listener;
 use raftlog_net::listener::{BoundedListener, ConnectionLimiter};
@@ -25,7 +25,7 @@ use raftlog_storage::{
 use raftlog_telemetry::http;
 use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::process;
-use raftlog_telemetry::rate_limited_log::SuppressedLineMetrics;
+use raftlog_telemetry::rate_limited_log::SuppressedLogLineMetrics;
 use raftlog_tls::{PortAudience, TlsReloader};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -155,7 +155,7 @@ pub(crate) async fn run_embedded(
 /// Reads certificates and access rules.
 fn open_guard(config: &NodeServerConfig) -> anyhow::Result<(TlsReloader, AccessGuard)> {
     let security = TlsReloader::new(config.tls_files.clone(), config.tls_modes);
-    let access = AccessFiles {
+    let access = AccessControlFilePaths {
         rules: config.access.clone(),
         token_keys: config.data_dir.join(TOKEN_KEYS),
         for_member: true,
@@ -334,7 +334,7 @@ fn start(
     logging.lines().register(&mut registry);
     listeners.connections.register(&mut registry);
     guard.register(&mut registry);
-    let suppressed = SuppressedLineMetrics::default();
+    let suppressed = SuppressedLogLineMetrics::default();
     suppressed.register(&mut registry);
     let metrics = NodeMetrics::default();
     metrics.register(&mut registry);

@@ -2,7 +2,7 @@
 //! tool copies manifests into another namespace unchanged, and their pods may start before any operator sees them.
 
 use kube::ResourceExt as _;
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use serde_json::{Value, json};
 
 use super::{DesiredKubeObject, KubeObjectKind};
@@ -13,12 +13,12 @@ pub const NAMESPACE: &str = "NAMESPACE_OF_POD";
 const ADDRESSES: [&str; 2] = ["RAFTCTL_ENDPOINTS", "RAFTCTL_REPLICATORS"];
 
 /// The namespace and the name of a RaftCluster or RaftConsumer.
-pub fn of(owner: &impl kube::Resource) -> HomeClusterName {
-    HomeClusterName::new(&owner.namespace().unwrap_or_default(), &owner.name_any())
+pub fn of(owner: &impl kube::Resource) -> NamespacedRaftClusterName {
+    NamespacedRaftClusterName::new(&owner.namespace().unwrap_or_default(), &owner.name_any())
 }
 
 /// The RaftCluster that a template of members was made for.
-pub fn of_template(template: &Value) -> Option<HomeClusterName> {
+pub fn of_template(template: &Value) -> Option<NamespacedRaftClusterName> {
     let containers = template.pointer("/spec/containers")?.as_array()?;
     let node = containers.iter().find(|container| container["name"] == "node")?;
     let mut variables = node["env"].as_array()?.iter();
@@ -26,7 +26,10 @@ pub fn of_template(template: &Value) -> Option<HomeClusterName> {
     let [_, service, namespace, _] = advertise["value"].as_str()?.split('.').collect::<Vec<_>>()[..] else {
         return None;
     };
-    Some(HomeClusterName::new(namespace, service.strip_suffix("-peers")?))
+    Some(NamespacedRaftClusterName::new(
+        namespace,
+        service.strip_suffix("-peers")?,
+    ))
 }
 
 /// Makes the addresses of a Deployment's own namespace follow its pods, so that a copy of them does not reach the original cluster.

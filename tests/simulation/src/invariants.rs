@@ -1583,8 +1583,10 @@ mod tests {
                 states: vec![state],
                 ..InvariantChecker::default()
             };
-            let outputs =
-                raftlog_replicate_log::OutputBatch::new(0, numbers.iter().copied().map(output).collect());
+            let outputs = raftlog_replicate_log::StateMachineOutputBatch::new(
+                0,
+                numbers.iter().copied().map(output).collect(),
+            );
             let submission = Submission::new(
                 outputs.operations.unwrap(),
                 SubmitterIdentity::state_machine(),

@@ -7,7 +7,8 @@ use std::{
 
 use clap::Args;
 use raftlog_health::{
-    ClusterHealth, ConsumersView, FindingImpact, FindingKind, HealthFinding, NodeObservation, member, words,
+    ClusterHealth, HealthFinding, HealthFindingImpact, HealthFindingKind, NodeObservation,
+    ObservedConsumerList, member, words,
 };
 use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
@@ -75,12 +76,12 @@ struct ClusterHealthReport {
     /// The problems and remarks, as `explain` reports them.
     findings: Vec<HealthFinding>,
     #[serde(serialize_with = "consumers::serialize")]
-    consumers: ConsumersView,
+    consumers: ObservedConsumerList,
 }
 
 impl ClusterHealthReport {
     /// Adds the consumers. They belong to the teams that run their workers, so they never change the verdict.
-    fn add_consumers(&mut self, consumers: ConsumersView) {
+    fn add_consumers(&mut self, consumers: ObservedConsumerList) {
         let findings = consumers.findings();
         self.remarks
             .extend(findings.iter().map(|finding| words::uncapitalize(&finding.cause)));
@@ -213,27 +214,27 @@ fn evaluate_locally(nodes: &[NodeObservation]) -> ClusterHealthReport {
     let given = nodes.iter().filter(|node| !node.is_discovered);
     let own: Vec<u32> = given.filter_map(NodeObservation::number).collect();
     evaluate_with(nodes, |finding| match finding.impact {
-        FindingImpact::Unavailable => true,
+        HealthFindingImpact::Unavailable => true,
         // This must not get the node restarted, because it would then use the certificate that it has rejected.
-        _ if finding.problem == FindingKind::SecurityFiles => false,
+        _ if finding.problem == HealthFindingKind::SecurityFiles => false,
         // A restart brings back no history.
         _ if matches!(
             finding.problem,
-            FindingKind::ChunkDamaged | FindingKind::HistoryLost
+            HealthFindingKind::ChunkDamaged | HealthFindingKind::HistoryLost
         ) =>
         {
             false
         }
-        FindingImpact::Degraded => {
+        HealthFindingImpact::Degraded => {
             finding.nodes.is_empty() || finding.nodes.iter().any(|node| own.contains(node))
         }
-        FindingImpact::Execution | FindingImpact::Notice => false,
+        HealthFindingImpact::Execution | HealthFindingImpact::Notice => false,
     })
 }
 
 /// Evaluates the responses of all members.
 fn evaluate(nodes: &[NodeObservation]) -> ClusterHealthReport {
-    evaluate_with(nodes, |finding| finding.impact != FindingImpact::Notice)
+    evaluate_with(nodes, |finding| finding.impact != HealthFindingImpact::Notice)
 }
 
 fn evaluate_with(
@@ -275,7 +276,7 @@ fn evaluate_with(
             .collect(),
         unreachable_members: ready.flat_map(member::failed_connections).collect(),
         findings,
-        consumers: ConsumersView::Unchecked("the verdict comes first".to_owned()),
+        consumers: ObservedConsumerList::Unchecked("the verdict comes first".to_owned()),
     }
 }
 

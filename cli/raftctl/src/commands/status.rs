@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::BinaryBytes;
 use raftlog_client::Endpoint;
-use raftlog_health::{ClusterHealth, FindingKind, LivenessEvidence, NodeObservation, member, words};
+use raftlog_health::{ClusterHealth, HealthFindingKind, LivenessEvidence, NodeObservation, member, words};
 use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
@@ -78,7 +78,7 @@ fn notes(nodes: &[NodeObservation]) -> Vec<String> {
         raftlog_health::feature_findings(&health, crate::terminal::advice::IN_FINDINGS).into_iter();
     let sentences = findings
         .map(|finding| match finding.problem {
-            FindingKind::HistoryLost => format!("{}: {}", finding.cause, finding.next),
+            HealthFindingKind::HistoryLost => format!("{}: {}", finding.cause, finding.next),
             _ => finding.cause,
         })
         .chain(raftlog_health::notes(&health));

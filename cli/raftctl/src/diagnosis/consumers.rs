@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use raftlog_client::{Client, Endpoint, Error, Options};
-use raftlog_health::{ClusterHealth, ConsumersView, FindingKind, NodeObservation, ObservedConsumer};
+use raftlog_health::{
+    ClusterHealth, HealthFindingKind, NodeObservation, ObservedConsumer, ObservedConsumerList,
+};
 use raftlog_http_api::{ConsumerJson, QueueJson};
 use raftlog_proto::v1::{Consumer, ListQueuesRequest, Queue, QueueState};
 use serde::{Serialize, Serializer};
@@ -28,16 +30,16 @@ pub(crate) async fn check(
     nodes: &[NodeObservation],
     wanted: ConsumerSelection<'_>,
     timeout: Duration,
-) -> ConsumersView {
-    match ConsumersView::from_statuses(&ClusterHealth::new(nodes)) {
+) -> ObservedConsumerList {
+    match ObservedConsumerList::from_statuses(&ClusterHealth::new(nodes)) {
         Some(known) => known,
         // A rejected call would be a line in the audit log.
-        None if common.lacks_read => ConsumersView::Unchecked(
+        None if common.lacks_read => ObservedConsumerList::Unchecked(
             "that needs the permission read; `raftctl consumer list` shows them".to_owned(),
         ),
         None => fetch(common, nodes, wanted, timeout)
             .await
-            .unwrap_or_else(|error| ConsumersView::Unchecked(error.to_string())),
+            .unwrap_or_else(|error| ObservedConsumerList::Unchecked(error.to_string())),
     }
 }
 
@@ -47,7 +49,7 @@ pub(crate) async fn fetch(
     nodes: &[NodeObservation],
     wanted: ConsumerSelection<'_>,
     timeout: Duration,
-) -> Result<ConsumersView, Error> {
+) -> Result<ObservedConsumerList, Error> {
     let health = ClusterHealth::new(nodes);
     let is_member = |node: &&NodeObservation| {
         node.status
@@ -64,7 +66,7 @@ pub(crate) async fn fetch(
         ..Options::default()
     };
     let client = Client::with_credentials(endpoints.collect(), options, common.for_all_connections())?;
-    list(&client, wanted).await.map(ConsumersView::Checked)
+    list(&client, wanted).await.map(ObservedConsumerList::Checked)
 }
 
 /// The consumers by name, with their oldest parked queues.
@@ -111,7 +113,7 @@ pub(crate) async fn with_parked(client: Client, consumer: Consumer) -> ObservedC
 }
 
 /// A line for each consumer, followed by indented lines for its parked queues.
-pub(crate) fn lines(consumers: &ConsumersView) -> Vec<String> {
+pub(crate) fn lines(consumers: &ObservedConsumerList) -> Vec<String> {
     let mut lines = Vec::new();
     for observed in consumers.checked().unwrap_or_default() {
         lines.push(format!(
@@ -142,7 +144,7 @@ struct ConsumerHealthReport<'a> {
     /// The oldest.
     parked_queues: Vec<QueueJson<'a>>,
     /// The kinds of the findings about it.
-    problems: Vec<FindingKind>,
+    problems: Vec<HealthFindingKind>,
 }
 
 impl<'a> ConsumerHealthReport<'a> {
@@ -161,7 +163,10 @@ impl<'a> ConsumerHealthReport<'a> {
 }
 
 /// Writes a list, or null if the consumers were not checked.
-pub(crate) fn serialize<S: Serializer>(consumers: &ConsumersView, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<S: Serializer>(
+    consumers: &ObservedConsumerList,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     match consumers.checked() {
         Some(all) => serializer.collect_seq(all.iter().map(ConsumerHealthReport::of)),
         None => serializer.serialize_none(),

@@ -1,6 +1,6 @@
 //! Collects the state of a cluster for the web UI.
 
-use raftlog_health::{ClusterHealth, FindingImpact, NodeObservation, member};
+use raftlog_health::{ClusterHealth, HealthFindingImpact, NodeObservation, member};
 use raftlog_proto::v1::NodeStatus;
 use raftlog_web_ui::{
     UiClusterState, UiHealthFinding, UiMember, UiOperation, UiOperationDetails, UiStateSource,
@@ -70,7 +70,7 @@ impl UiStateSource for UiStateCollector {
         let findings = raftlog_health::findings(&health, advice::IN_FINDINGS);
         let unavailable = findings
             .iter()
-            .any(|finding| finding.impact != FindingImpact::Notice)
+            .any(|finding| finding.impact != HealthFindingImpact::Notice)
             && !health.is_available();
         let findings = findings
             .into_iter()

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::Error;
-use raftlog_health::{ClusterHealth, ConsumersView, NodeObservation, ObservedConsumer};
+use raftlog_health::{ClusterHealth, NodeObservation, ObservedConsumer, ObservedConsumerList};
 use raftlog_proto::reason;
 use raftlog_web_ui::{UiConsumer, UiParkedQueue};
 use tokio::sync::Mutex;
@@ -23,12 +23,16 @@ const INTERVAL_IF_DENIED: Duration = Duration::from_secs(30);
 
 /// The result of the latest check, and when the next is due.
 #[derive(Default)]
-pub(super) struct ConsumerStatusCache(Mutex<Option<(ConsumersView, Instant)>>);
+pub(super) struct ConsumerStatusCache(Mutex<Option<(ObservedConsumerList, Instant)>>);
 
 impl ConsumerStatusCache {
-    pub(super) async fn latest(&self, common: &CommandContext, nodes: &[NodeObservation]) -> ConsumersView {
-        let known = ConsumersView::from_statuses(&ClusterHealth::new(nodes));
-        if let Some(known) = known.or_else(|| operations::rejection().map(ConsumersView::Unchecked)) {
+    pub(super) async fn latest(
+        &self,
+        common: &CommandContext,
+        nodes: &[NodeObservation],
+    ) -> ObservedConsumerList {
+        let known = ObservedConsumerList::from_statuses(&ClusterHealth::new(nodes));
+        if let Some(known) = known.or_else(|| operations::rejection().map(ObservedConsumerList::Unchecked)) {
             return known;
         }
         let mut latest = self.0.lock().await;
@@ -45,7 +49,7 @@ impl ConsumerStatusCache {
             }
             _ => INTERVAL,
         };
-        let consumers = response.unwrap_or_else(|error| ConsumersView::Unchecked(error.to_string()));
+        let consumers = response.unwrap_or_else(|error| ObservedConsumerList::Unchecked(error.to_string()));
         *latest = Some((consumers.clone(), Instant::now() + interval));
         consumers
     }

@@ -48,12 +48,12 @@ pub(crate) struct IssuerKeySource {
 #[derive(Clone)]
 struct CachedIssuerKeys {
     issuer: Option<Arc<TokenIssuer>>,
-    fetch: KeyFetchState,
+    fetch: JwksFetchState,
 }
 
 /// The latest attempt to fetch keys.
 #[derive(Clone, Copy)]
-enum KeyFetchState {
+enum JwksFetchState {
     Pending,
     Succeeded {
         begun: Instant,
@@ -71,7 +71,7 @@ impl CachedIssuerKeys {
 
     /// Whether the keys are at least as new as any token that existed at this time.
     fn is_as_of(&self, time: Instant) -> bool {
-        matches!(self.fetch, KeyFetchState::Succeeded { begun } if begun >= time)
+        matches!(self.fetch, JwksFetchState::Succeeded { begun } if begun >= time)
     }
 }
 
@@ -84,7 +84,7 @@ impl IssuerKeySource {
         Self {
             known: watch::Sender::new(CachedIssuerKeys {
                 issuer: published.map(|published| Arc::new(TokenIssuer::new(&published))),
-                fetch: KeyFetchState::Pending,
+                fetch: JwksFetchState::Pending,
             }),
             wanted: Arc::default(),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
@@ -111,7 +111,7 @@ impl IssuerKeySource {
             (TokenVerifyError::UnknownKey, _) if known.is_as_of(arrived) => {
                 rejected("its signing key is not among those of this Kubernetes cluster")
             }
-            (TokenVerifyError::OtherIssuer, fetch) if known.is_as_of(arrived) || matches!(fetch, KeyFetchState::Impossible) => {
+            (TokenVerifyError::OtherIssuer, fetch) if known.is_as_of(arrived) || matches!(fetch, JwksFetchState::Impossible) => {
                 rejected("another Kubernetes cluster has issued it")
             }
             _ => TokenRejection::Transient(
@@ -129,7 +129,7 @@ impl IssuerKeySource {
             let mut known = self.known.subscribe();
             let is_settled = |known: &CachedIssuerKeys| {
                 known.is_as_of(time)
-                    || matches!(known.fetch, KeyFetchState::Failed | KeyFetchState::Impossible)
+                    || matches!(known.fetch, JwksFetchState::Failed | JwksFetchState::Impossible)
             };
             // Without a response, the former keys decide again.
             let _ = timeout(WAIT_MAX, known.wait_for(is_settled)).await;
@@ -143,7 +143,7 @@ impl IssuerKeySource {
             Err(why) => {
                 warn_of(&format!("{why:#}"));
                 self.known
-                    .send_modify(|known| known.fetch = KeyFetchState::Impossible);
+                    .send_modify(|known| known.fetch = JwksFetchState::Impossible);
             }
         }
     }
@@ -168,7 +168,7 @@ impl IssuerKeySource {
                     problem = Some(why);
                     failures += 1;
                     self.known
-                        .send_modify(|known| known.fetch = KeyFetchState::Failed);
+                        .send_modify(|known| known.fetch = JwksFetchState::Failed);
                     RETRIES.after(failures)
                 }
             };
@@ -188,7 +188,7 @@ impl IssuerKeySource {
                 Some(previous) => issuer.after(previous, now()),
                 None => issuer,
             }));
-            known.fetch = KeyFetchState::Succeeded { begun };
+            known.fetch = JwksFetchState::Succeeded { begun };
         });
         // A slow disk must not block the thread, which may be that of the node.
         let path = self.stored.clone();

@@ -15,11 +15,11 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::guarded::{ChildOutputPipes, GuardedChildProcess};
-use super::long_response::{RawResponseLine, next_response};
+use super::long_response::{RawSubprocessResponseLine, next_response};
 use super::{CommandLine, environment, output, response};
 use crate::endpoint::{DeliveryCall, DeliveryEndpoint};
 use crate::operation::{Base64Bytes, DeliveryMetadata};
-use crate::outcome::{AttemptOutcomes, DeliveryFailure, DeliveryOutcome, DeliverySuccess};
+use crate::outcome::{DeliveryAttemptOutcomes, DeliveryFailure, DeliveryOutcome, DeliverySuccess};
 
 /// An ended process has written all its output already, but processes that it left running may keep the pipe
 /// open for ever.
@@ -31,14 +31,14 @@ const CALL_TIME_MIN: Duration = Duration::from_secs(20);
 const RESULTS_BYTES_MAX: usize = 64 << 20;
 
 /// An endpoint that passes operations to a process as lines. One process runs at a time.
-pub struct ExecLinesEndpoint {
+pub struct StreamingSubprocessEndpoint {
     command: CommandLine,
-    running: Option<ExecLinesProcess>,
+    running: Option<StreamingSubprocess>,
     /// Kills a process, and returns why. The task completes even if the attempt that waits for it is dropped.
     ending: Option<JoinHandle<Option<DeliveryFailure>>>,
 }
 
-struct ExecLinesProcess {
+struct StreamingSubprocess {
     guarded: GuardedChildProcess,
     stdout: BufReader<ChildStdout>,
     /// Returns the last line of the process on stderr, once the process has ended.
@@ -58,7 +58,7 @@ enum ProcessRestartReason {
 
 /// The line that a process reads for an operation.
 #[derive(Debug, Serialize)]
-struct OperationLine<'a> {
+struct SubprocessOperationJson<'a> {
     index: u64,
     term: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,7 +74,7 @@ struct OperationLine<'a> {
     tracestate: Option<&'a str>,
 }
 
-impl ExecLinesEndpoint {
+impl StreamingSubprocessEndpoint {
     /// Starts nothing before the first attempt.
     pub fn new(command: CommandLine) -> Self {
         Self {
@@ -85,14 +85,14 @@ impl ExecLinesEndpoint {
     }
 
     /// The running process, started if there is none.
-    async fn running(&mut self, call: &DeliveryCall<'_>) -> io::Result<&mut ExecLinesProcess> {
+    async fn running(&mut self, call: &DeliveryCall<'_>) -> io::Result<&mut StreamingSubprocess> {
         // A process that ended between two operations has not failed at either.
         if self.running.as_mut().is_some_and(|it| it.guarded.has_ended()) {
             self.end().await;
         }
         match &mut self.running {
             Some(running) => Ok(running),
-            none => Ok(none.insert(ExecLinesProcess::start(&self.command, call)?)),
+            none => Ok(none.insert(StreamingSubprocess::start(&self.command, call)?)),
         }
     }
 
@@ -106,7 +106,7 @@ impl ExecLinesEndpoint {
     }
 }
 
-impl ExecLinesProcess {
+impl StreamingSubprocess {
     fn start(command: &CommandLine, call: &DeliveryCall<'_>) -> io::Result<Self> {
         let (guarded, ChildOutputPipes { stdout, stderr }) =
             GuardedChildProcess::start(command, None, environment(call))?;
@@ -191,29 +191,31 @@ impl ExecLinesProcess {
     }
 }
 
-impl fmt::Display for ExecLinesEndpoint {
+impl fmt::Display for StreamingSubprocessEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the process {}", self.command)
     }
 }
 
-impl DeliveryEndpoint for ExecLinesEndpoint {
+impl DeliveryEndpoint for StreamingSubprocessEndpoint {
     fn new_instance(&self) -> Self {
         Self::new(self.command.clone())
     }
 
-    async fn attempt(&mut self, call: &DeliveryCall<'_>) -> AttemptOutcomes {
+    async fn attempt(&mut self, call: &DeliveryCall<'_>) -> DeliveryAttemptOutcomes {
         let lines = match lines(call) {
             Ok(lines) => lines,
             Err(error) => {
-                return AttemptOutcomes::Each(vec![Err(DeliveryFailure::transient(error.to_string()))]);
+                return DeliveryAttemptOutcomes::Each(vec![Err(DeliveryFailure::transient(
+                    error.to_string(),
+                ))]);
             }
         };
         let running = match self.running(call).await {
             Ok(running) => running,
             Err(error) => {
                 let failed = DeliveryFailure::no_response(format!("it cannot be started: {error}"));
-                return AttemptOutcomes::Each(vec![Err(failed)]);
+                return DeliveryAttemptOutcomes::Each(vec![Err(failed)]);
             }
         };
         let mut outcomes = Vec::with_capacity(call.operations.len());
@@ -230,7 +232,7 @@ impl DeliveryEndpoint for ExecLinesEndpoint {
                 .unwrap_or_else(|| DeliveryFailure::transient("it is killed"));
             outcomes.extend(has_failed.then_some(Err(failed)));
         }
-        AttemptOutcomes::Each(outcomes)
+        DeliveryAttemptOutcomes::Each(outcomes)
     }
 
     async fn end(&mut self) {
@@ -264,10 +266,10 @@ async fn read_responses(
         })?;
         let mut outcome = match response.ok_or(ProcessRestartReason::Ended)? {
             // The process has handled the operation, and would give the same response again.
-            RawResponseLine::TooLong => Err(DeliveryFailure::permanent(
+            RawSubprocessResponseLine::TooLong => Err(DeliveryFailure::permanent(
                 "its answer is too long to be read: answer only with the documented fields",
             )),
-            RawResponseLine::Readable(response) => {
+            RawSubprocessResponseLine::Readable(response) => {
                 response::of_line(&response, operation.index, call.leader_term)
                     .map_err(|why| ProcessRestartReason::Invalid(why.to_string()))?
             }
@@ -286,7 +288,7 @@ async fn read_responses(
 fn lines(call: &DeliveryCall<'_>) -> serde_json::Result<Vec<u8>> {
     let mut lines = Vec::new();
     for operation in call.operations {
-        let line = OperationLine {
+        let line = SubprocessOperationJson {
             index: operation.index,
             term: operation.term,
             leader_term: call.leader_term,

@@ -16,7 +16,7 @@ const STRING_CHARS_MAX: usize = crate::operation::base64_chars(RESULT_BYTES_MAX)
 
 /// An unparsed response line of a process.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum RawResponseLine {
+pub(super) enum RawSubprocessResponseLine {
     /// The line, or an abridged form of it.
     Readable(Vec<u8>),
     /// An object with so many fields that even its abridged form is too long.
@@ -24,7 +24,9 @@ pub(super) enum RawResponseLine {
 }
 
 /// The next line, or the last line without a newline; `None` at the end.
-pub(super) async fn next_response(from: &mut (impl AsyncBufRead + Unpin)) -> Option<RawResponseLine> {
+pub(super) async fn next_response(
+    from: &mut (impl AsyncBufRead + Unpin),
+) -> Option<RawSubprocessResponseLine> {
     let mut line = Vec::new();
     let mut abridged = None;
     let has_line = output::next_line(from, |part| {
@@ -39,13 +41,13 @@ pub(super) async fn next_response(from: &mut (impl AsyncBufRead + Unpin)) -> Opt
         return None;
     }
     let Some(AbridgedJson { kept, .. }) = abridged else {
-        return Some(RawResponseLine::Readable(line));
+        return Some(RawSubprocessResponseLine::Readable(line));
     };
     let is_too_long = kept.len() == RESPONSE_BYTES_MAX && kept.starts_with(b"{");
     Some(if is_too_long {
-        RawResponseLine::TooLong
+        RawSubprocessResponseLine::TooLong
     } else {
-        RawResponseLine::Readable(kept)
+        RawSubprocessResponseLine::Readable(kept)
     })
 }
 
@@ -113,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    async fn read(text: &str) -> Vec<RawResponseLine> {
+    async fn read(text: &str) -> Vec<RawSubprocessResponseLine> {
         let mut from = text.as_bytes();
         let mut lines = Vec::new();
         while let Some(line) = next_response(&mut from).await {
@@ -126,7 +128,7 @@ mod tests {
     async fn an_answer_up_to_the_limit_is_kept_as_it_is() {
         let longest = "[".repeat(RESPONSE_BYTES_MAX);
         let lines = read(&format!("\n{longest}\nlast")).await;
-        let expected = ["", &longest, "last"].map(|line| RawResponseLine::Readable(line.into()));
+        let expected = ["", &longest, "last"].map(|line| RawSubprocessResponseLine::Readable(line.into()));
         assert!(lines == expected);
     }
 
@@ -161,7 +163,11 @@ mod tests {
             ),
         ] {
             let lines = read(&format!("{line}\nnext")).await;
-            let [RawResponseLine::Readable(found), RawResponseLine::Readable(next)] = &lines[..] else {
+            let [
+                RawSubprocessResponseLine::Readable(found),
+                RawSubprocessResponseLine::Readable(next),
+            ] = &lines[..]
+            else {
                 panic!("{} lines", lines.len())
             };
             let found: Value = serde_json::from_slice(found).unwrap();
@@ -179,12 +185,12 @@ mod tests {
         assert_eq!(
             lines,
             [
-                RawResponseLine::TooLong,
-                RawResponseLine::Readable(b"next".to_vec())
+                RawSubprocessResponseLine::TooLong,
+                RawSubprocessResponseLine::Readable(b"next".to_vec())
             ]
         );
         // This is no response at all.
         let lines = read(&"x".repeat(2 * RESPONSE_BYTES_MAX)).await;
-        assert!(matches!(&lines[..], [RawResponseLine::Readable(_)]));
+        assert!(matches!(&lines[..], [RawSubprocessResponseLine::Readable(_)]));
     }
 }

@@ -16,8 +16,8 @@ use anyhow::anyhow;
 
 use crate::endpoint::{DeliveryCall, DeliveryCaller};
 
-pub use lines::ExecLinesEndpoint;
-pub use operation::ExecPerOperationEndpoint;
+pub use lines::StreamingSubprocessEndpoint;
+pub use operation::PerOperationSubprocessEndpoint;
 
 /// An executable and its arguments, run without a shell.
 #[derive(Debug, Clone, PartialEq, Eq)]

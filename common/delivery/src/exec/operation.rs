@@ -13,17 +13,17 @@ use super::response::CommandExit;
 use super::{CommandLine, environment, output, response};
 use crate::endpoint::{DeliveryCall, DeliveryEndpoint};
 use crate::operation::OperationToDeliver;
-use crate::outcome::{AttemptOutcomes, DeliveryFailure, DeliveryOutcome};
+use crate::outcome::{DeliveryAttemptOutcomes, DeliveryFailure, DeliveryOutcome};
 
 /// An endpoint that starts a command for each operation. One command runs at a time.
-pub struct ExecPerOperationEndpoint {
+pub struct PerOperationSubprocessEndpoint {
     command: CommandLine,
     running: Option<GuardedChildProcess>,
     /// Kills a command. The task completes even if the attempt that waits for it is dropped.
     ending: Option<JoinHandle<Option<CommandExit>>>,
 }
 
-impl ExecPerOperationEndpoint {
+impl PerOperationSubprocessEndpoint {
     /// Starts nothing before the first attempt.
     pub fn new(command: CommandLine) -> Self {
         Self {
@@ -94,22 +94,22 @@ impl ExecPerOperationEndpoint {
     }
 }
 
-impl fmt::Display for ExecPerOperationEndpoint {
+impl fmt::Display for PerOperationSubprocessEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the command {}", self.command)
     }
 }
 
-impl DeliveryEndpoint for ExecPerOperationEndpoint {
+impl DeliveryEndpoint for PerOperationSubprocessEndpoint {
     fn new_instance(&self) -> Self {
         Self::new(self.command.clone())
     }
 
-    async fn attempt(&mut self, call: &DeliveryCall<'_>) -> AttemptOutcomes {
+    async fn attempt(&mut self, call: &DeliveryCall<'_>) -> DeliveryAttemptOutcomes {
         let [operation] = call.operations else {
             unreachable!("--batch is refused with a command per operation");
         };
-        AttemptOutcomes::Whole(self.run(call, operation).await)
+        DeliveryAttemptOutcomes::Whole(self.run(call, operation).await)
     }
 
     async fn end(&mut self) {

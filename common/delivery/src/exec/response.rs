@@ -73,7 +73,7 @@ pub(super) fn of_command(
 /// The JSON line with which a process responds.
 #[derive(Debug, Deserialize)]
 #[serde(expecting = "struct Line")]
-struct ExecResponse {
+struct SubprocessResponseJson {
     index: u64,
     #[serde(default)]
     ok: bool,
@@ -128,7 +128,7 @@ pub(super) fn of_line(line: &[u8], index: u64, leader_term: Option<u64>) -> anyh
                 .collect::<String>()
         )
     };
-    let response: ExecResponse = serde_json::from_slice(line)
+    let response: SubprocessResponseJson = serde_json::from_slice(line)
         .map_err(|error| anyhow!("{}, which is not the JSON of an answer: {error}", quoted()))?;
     if response.index != index {
         bail!("{}, where operation {index} is without an answer", quoted());

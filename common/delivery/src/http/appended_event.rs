@@ -24,14 +24,14 @@ const NO_DATA: &str = "null";
 const LITERAL_NULL: &str = "literal-null";
 
 /// The ways in which the delivery of an event differs from that of another operation.
-pub(super) struct AppendedCloudEvent<'a> {
+pub(super) struct CloudEventDeliveryOverrides<'a> {
     /// Its `dataschema` and its extensions.
     pub(super) attributes: DeliveryHeaders<'a>,
     /// The event has no data, and the operation's data are only a placeholder.
     pub(super) is_empty: bool,
 }
 
-impl<'a> AppendedCloudEvent<'a> {
+impl<'a> CloudEventDeliveryOverrides<'a> {
     /// Nothing differs for an operation that is no event, or for an executor, whose receivers get operations as they are stored.
     pub(super) fn of(caller: DeliveryCaller<'_>, operation: &OperationToDeliver<'a>) -> Self {
         let headers = &operation.fields_or_empty().headers;

@@ -18,7 +18,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 const AGE_MAX: Duration = Duration::from_secs(30);
 const USER_AGENT: &str = concat!("raft-replicator/", env!("CARGO_PKG_VERSION"));
 
-pub(super) struct WebhookConnection {
+pub(super) struct HttpDeliveryConnection {
     proxy: Option<SecretUrl>,
     /// Absent during an attempt, so that one that fails or is dropped closes the connection.
     idle: Option<SingleConnectionClient>,
@@ -31,7 +31,7 @@ pub(super) struct SingleConnectionClient {
     since: Instant,
 }
 
-impl WebhookConnection {
+impl HttpDeliveryConnection {
     pub(super) fn new(proxy: Option<SecretUrl>) -> Self {
         Self { proxy, idle: None }
     }
@@ -89,7 +89,7 @@ mod tests {
     fn a_connection_that_works_is_replaced_when_it_is_old() {
         let tls = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
         let tls = Arc::new(tls.with_no_client_auth());
-        let mut connection = WebhookConnection::new(None);
+        let mut connection = HttpDeliveryConnection::new(None);
         let start = Instant::now();
         for (second, opened) in [(0, 0), (29, 0), (30, 30), (59, 30), (600, 600)] {
             let open = connection

@@ -10,7 +10,7 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, Heade
 use serde::{Serialize, Serializer};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::appended_event::AppendedCloudEvent;
+use super::appended_event::CloudEventDeliveryOverrides;
 use super::media_type;
 use crate::endpoint::{DeliveryCall, DeliveryCaller};
 use crate::operation::{Base64Bytes, DeliveryHeaders, DeliveryMetadata, OperationToDeliver};
@@ -93,7 +93,7 @@ impl CloudEventRequest {
             (name("ce-raftlogindex"), operation.index.into()),
             (name("ce-raftlogterm"), operation.term.into()),
         ]);
-        let event = AppendedCloudEvent::of(call.caller, operation);
+        let event = CloudEventDeliveryOverrides::of(call.caller, operation);
         if let Some(content_type) = own_type(fields).or((!event.is_empty).then_some(default_type)) {
             headers.insert(CONTENT_TYPE, content_type.try_into()?);
         }
@@ -138,7 +138,7 @@ impl CloudEventRequest {
         let source = source(call);
         let events = call.operations.iter().map(|operation| {
             let fields = operation.fields_or_empty();
-            let event = AppendedCloudEvent::of(call.caller, operation);
+            let event = CloudEventDeliveryOverrides::of(call.caller, operation);
             let trace = event_trace(call, operation);
             BatchedCloudEvent {
                 specversion: SPEC_VERSION,
@@ -218,7 +218,7 @@ pub(super) fn uses_default_type(call: &DeliveryCall<'_>) -> bool {
     match (call.caller, call.operations) {
         (DeliveryCaller::Consumer(_), [operation]) if !call.is_batch => {
             own_type(operation.fields_or_empty()).is_none()
-                && !AppendedCloudEvent::of(call.caller, operation).is_empty
+                && !CloudEventDeliveryOverrides::of(call.caller, operation).is_empty
         }
         _ => false,
     }

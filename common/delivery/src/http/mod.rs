@@ -28,13 +28,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::endpoint::{DeliveryCall, DeliveryCaller, DeliveryEndpoint, printable_line};
 use crate::outcome::{
-    AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
+    DeliveryAttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
 };
-use connection::{SingleConnectionClient, WebhookConnection};
+use connection::{HttpDeliveryConnection, SingleConnectionClient};
 use event::CloudEventRequest;
 use file::FileBackedSetting;
 use response::{HttpResponseHead, HttpResponseOutcome, classify, is_about_endpoint};
-use signature::WebhookSigningSecrets;
+use signature::HttpDeliverySigningSecrets;
 
 pub use flags::HttpDeliveryFlags;
 use flags::IdempotencyKeyFormat;
@@ -45,38 +45,38 @@ const REASON_BYTES_MAX: usize = 4 << 10;
 const REASON_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// An endpoint that posts to one URL, over at most one connection.
-pub struct WebhookEndpoint {
-    connection: WebhookConnection,
+pub struct HttpDeliveryEndpoint {
+    connection: HttpDeliveryConnection,
     url: SecretUrl,
     content_type: String,
     key_format: IdempotencyKeyFormat,
     /// Statuses of failures that count like 503.
     down_statuses: Vec<u16>,
     /// Shared by all instances for the same URL.
-    files: Arc<Mutex<WebhookCredentialFiles>>,
+    files: Arc<Mutex<HttpDeliveryCredentialFiles>>,
 }
 
 /// The settings that can change while the replicator runs.
-struct WebhookCredentialFiles {
-    trust: WebhookTrustRoots,
+struct HttpDeliveryCredentialFiles {
+    trust: HttpDeliveryTrustRoots,
     /// The user's headers. The last file has precedence.
     headers: Vec<FileBackedSetting<HeaderMap>>,
-    secrets: Option<FileBackedSetting<WebhookSigningSecrets>>,
+    secrets: Option<FileBackedSetting<HttpDeliverySigningSecrets>>,
     /// The last result, and the time just before the files were read for it.
-    last: Option<(Instant, Result<WebhookCredentials, DeliveryFailure>)>,
+    last: Option<(Instant, Result<HttpDeliveryCredentials, DeliveryFailure>)>,
 }
 
 /// The contents of the files for an attempt.
 #[derive(Clone)]
-struct WebhookCredentials {
+struct HttpDeliveryCredentials {
     tls: Arc<ClientConfig>,
     headers: Vec<Arc<HeaderMap>>,
-    secrets: Option<Arc<WebhookSigningSecrets>>,
+    secrets: Option<Arc<HttpDeliverySigningSecrets>>,
 }
 
-impl WebhookCredentialFiles {
+impl HttpDeliveryCredentialFiles {
     /// The contents of the files, as read after `begin`. Attempts that have waited during one read share the next read.
-    async fn since(&mut self, begin: Instant) -> Result<WebhookCredentials, DeliveryFailure> {
+    async fn since(&mut self, begin: Instant) -> Result<HttpDeliveryCredentials, DeliveryFailure> {
         if let Some((_, settings)) = self.last.as_ref().filter(|(read, _)| *read > begin) {
             return settings.clone();
         }
@@ -86,10 +86,10 @@ impl WebhookCredentialFiles {
         settings
     }
 
-    async fn read(&mut self) -> anyhow::Result<WebhookCredentials> {
+    async fn read(&mut self) -> anyhow::Result<HttpDeliveryCredentials> {
         let tls = match &mut self.trust {
-            WebhookTrustRoots::System(tls) => Arc::clone(tls),
-            WebhookTrustRoots::Private(file) => file.value().await?,
+            HttpDeliveryTrustRoots::System(tls) => Arc::clone(tls),
+            HttpDeliveryTrustRoots::Private(file) => file.value().await?,
         };
         let mut headers = Vec::new();
         for file in &mut self.headers {
@@ -99,7 +99,7 @@ impl WebhookCredentialFiles {
             Some(file) => Some(file.value().await?),
             None => None,
         };
-        Ok(WebhookCredentials {
+        Ok(HttpDeliveryCredentials {
             tls,
             headers,
             secrets,
@@ -107,13 +107,13 @@ impl WebhookCredentialFiles {
     }
 }
 
-impl fmt::Display for WebhookEndpoint {
+impl fmt::Display for HttpDeliveryEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the endpoint {}", self.url)
     }
 }
 
-enum WebhookTrustRoots {
+enum HttpDeliveryTrustRoots {
     /// The CAs that the system trusts.
     System(Arc<ClientConfig>),
     /// The CAs in a file.
@@ -121,21 +121,21 @@ enum WebhookTrustRoots {
 }
 
 /// The body of a response.
-enum WebhookResponseBody {
+enum HttpDeliveryResponseBody {
     /// The whole body, or as much as was requested.
     Read(Bytes),
     /// The connection broke, or the time ran out.
     Broken,
 }
 
-impl WebhookEndpoint {
+impl HttpDeliveryEndpoint {
     /// Posts to `url`, as the other flags say. The error is one line.
     pub fn new(url: SecretUrl, flags: &HttpDeliveryFlags) -> anyhow::Result<Self> {
         let trust = match &flags.http_ca {
             Some(path) => {
-                WebhookTrustRoots::Private(FileBackedSetting::new("--http-ca", path.clone(), trusting))
+                HttpDeliveryTrustRoots::Private(FileBackedSetting::new("--http-ca", path.clone(), trusting))
             }
-            None => WebhookTrustRoots::System(Arc::new(trusting_the_system(&url, flags)?)),
+            None => HttpDeliveryTrustRoots::System(Arc::new(trusting_the_system(&url, flags)?)),
         };
         let lines = flags.http_headers.clone();
         let lines = lines.map(|path| FileBackedSetting::new("--http-headers", path, headers::of_lines));
@@ -143,15 +143,19 @@ impl WebhookEndpoint {
         let token = token.map(|path| FileBackedSetting::new("--http-token-file", path, headers::of_token));
         let secrets = flags.http_signing_secret_file.clone();
         let secrets = secrets.map(|path| {
-            FileBackedSetting::new("--http-signing-secret-file", path, WebhookSigningSecrets::parse)
+            FileBackedSetting::new(
+                "--http-signing-secret-file",
+                path,
+                HttpDeliverySigningSecrets::parse,
+            )
         });
         Ok(Self {
-            connection: WebhookConnection::new(flags.http_proxy.clone()),
+            connection: HttpDeliveryConnection::new(flags.http_proxy.clone()),
             url,
             content_type: flags.content_type().to_owned(),
             key_format: flags.key_format(),
             down_statuses: Vec::new(),
-            files: Arc::new(Mutex::new(WebhookCredentialFiles {
+            files: Arc::new(Mutex::new(HttpDeliveryCredentialFiles {
                 trust,
                 headers: lines.into_iter().chain(token).collect(),
                 secrets,
@@ -176,7 +180,7 @@ impl WebhookEndpoint {
     async fn send(
         &mut self,
         call: &DeliveryCall<'_>,
-    ) -> Result<(Response, SingleConnectionClient, WebhookCredentials), DeliveryFailure> {
+    ) -> Result<(Response, SingleConnectionClient, HttpDeliveryCredentials), DeliveryFailure> {
         let begin = Instant::now();
         let settings = self.files.lock().await.since(begin).await?;
         let open = self.connection.take(&settings.tls, begin);
@@ -201,7 +205,7 @@ impl WebhookEndpoint {
         &self,
         open: &SingleConnectionClient,
         call: &DeliveryCall<'_>,
-        settings: &WebhookCredentials,
+        settings: &HttpDeliveryCredentials,
     ) -> anyhow::Result<Request> {
         let CloudEventRequest {
             key,
@@ -239,11 +243,11 @@ impl WebhookEndpoint {
         &self,
         caller: DeliveryCaller<'_>,
         response: Response,
-        settings: &WebhookCredentials,
+        settings: &HttpDeliveryCredentials,
         until: Instant,
     ) -> String {
         let until = until.min(Instant::now() + REASON_TIME_MAX);
-        let WebhookResponseBody::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
+        let HttpDeliveryResponseBody::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
             return String::new();
         };
         let headers = settings.headers.iter().flat_map(|headers| headers.values());
@@ -274,8 +278,8 @@ impl WebhookEndpoint {
             // The endpoint has executed the operation, even where its body breaks off.
             HttpResponseOutcome::Executed => {
                 let result = match body(response, RESULT_BYTES_MAX, until).await {
-                    WebhookResponseBody::Read(result) if !call.is_batch => Some(result),
-                    WebhookResponseBody::Read(_) | WebhookResponseBody::Broken => None,
+                    HttpDeliveryResponseBody::Read(result) if !call.is_batch => Some(result),
+                    HttpDeliveryResponseBody::Read(_) | HttpDeliveryResponseBody::Broken => None,
                 };
                 self.connection.keep(open);
                 return Ok(DeliverySuccess { result });
@@ -302,10 +306,10 @@ impl WebhookEndpoint {
     }
 }
 
-impl DeliveryEndpoint for WebhookEndpoint {
+impl DeliveryEndpoint for HttpDeliveryEndpoint {
     fn new_instance(&self) -> Self {
         Self {
-            connection: WebhookConnection::new(self.connection.proxy().cloned()),
+            connection: HttpDeliveryConnection::new(self.connection.proxy().cloned()),
             url: self.url.clone(),
             content_type: self.content_type.clone(),
             key_format: self.key_format,
@@ -314,8 +318,8 @@ impl DeliveryEndpoint for WebhookEndpoint {
         }
     }
 
-    async fn attempt(&mut self, call: &DeliveryCall<'_>) -> AttemptOutcomes {
-        AttemptOutcomes::Whole(self.post(call).await)
+    async fn attempt(&mut self, call: &DeliveryCall<'_>) -> DeliveryAttemptOutcomes {
+        DeliveryAttemptOutcomes::Whole(self.post(call).await)
     }
 
     /// Nothing to do: dropping an attempt closes its connection.
@@ -356,7 +360,7 @@ fn head<'a>(response: &'a Response, url: &SecretUrl) -> HttpResponseHead<'a> {
 
 /// Reads at most `bytes_max` bytes of the body. The connection is closed if there is more, and reused
 /// otherwise.
-async fn body(mut response: Response, bytes_max: usize, until: Instant) -> WebhookResponseBody {
+async fn body(mut response: Response, bytes_max: usize, until: Instant) -> HttpDeliveryResponseBody {
     let mut read = Vec::new();
     loop {
         match timeout_at(until, response.chunk()).await {
@@ -364,11 +368,11 @@ async fn body(mut response: Response, bytes_max: usize, until: Instant) -> Webho
                 let free = bytes_max.saturating_sub(read.len());
                 read.extend_from_slice(chunk.get(..free).unwrap_or(&chunk));
                 if chunk.len() > free {
-                    return WebhookResponseBody::Read(read.into());
+                    return HttpDeliveryResponseBody::Read(read.into());
                 }
             }
-            Ok(Ok(None)) => return WebhookResponseBody::Read(read.into()),
-            Ok(Err(_)) | Err(_) => return WebhookResponseBody::Broken,
+            Ok(Ok(None)) => return HttpDeliveryResponseBody::Read(read.into()),
+            Ok(Err(_)) | Err(_) => return HttpDeliveryResponseBody::Broken,
         }
     }
 }

@@ -21,13 +21,13 @@ const SECRET_BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// The secrets that sign requests. There is at least one.
-pub(super) struct WebhookSigningSecrets {
+pub(super) struct HttpDeliverySigningSecrets {
     keys: Vec<hmac::Key>,
     /// The secrets in base64, so that they can be hidden where a response repeats them.
     texts: Vec<String>,
 }
 
-impl WebhookSigningSecrets {
+impl HttpDeliverySigningSecrets {
     /// The secrets in a file, where white space separates them. A line that begins with `#` is a comment.
     pub(super) fn parse(contents: &[u8]) -> anyhow::Result<Self> {
         const FORM: &str = "whsec_ and base64, such as the output of `echo whsec_$(openssl rand -base64 32)`";
@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn every_secret_signs_id_time_and_body() {
         let secrets =
-            WebhookSigningSecrets::parse(b"# new\r\nwhsec_b25lMQ==\r\n\r\n whsec_b25lMQ whsec_dHdv").unwrap();
+            HttpDeliverySigningSecrets::parse(b"# new\r\nwhsec_b25lMQ==\r\n\r\n whsec_b25lMQ whsec_dHdv")
+                .unwrap();
         let now = UNIX_EPOCH + Duration::from_millis(1_800_000_000_999);
         let values = secrets
             .sign("c1/7", b"body", now)
@@ -121,7 +122,7 @@ mod tests {
             ("whsec_hidden00\nwhsec_hidden!", "line 2 "),
             (&many, "more than"),
         ] {
-            let error = WebhookSigningSecrets::parse(text.as_bytes())
+            let error = HttpDeliverySigningSecrets::parse(text.as_bytes())
                 .err()
                 .unwrap()
                 .to_string();

@@ -5,7 +5,7 @@
 
 use raftlog_proto::v1::{ConsumerCauses, Queue};
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{consumers::ObservedConsumer, words};
 
 /// A lease is long once it has run for this many times its timeout.
@@ -64,7 +64,12 @@ fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<HealthFinding>
         "`raftctl consumer queues {name} --failing` shows the errors; correct the failure, or, if no worker need ever get the operation, \
          run `raftctl consumer drop {name} INDEX`"
     );
-    Some(notice(FindingKind::ConsumerFailing, cause, consequence, next))
+    Some(notice(
+        HealthFindingKind::ConsumerFailing,
+        cause,
+        consequence,
+        next,
+    ))
 }
 
 fn waits_for_worker(observed: &ObservedConsumer, queue: &Queue) -> Option<HealthFinding> {
@@ -72,7 +77,7 @@ fn waits_for_worker(observed: &ObservedConsumer, queue: &Queue) -> Option<Health
     let worker = &queue.waits_for;
     (!worker.is_empty()).then(|| {
         notice(
-            FindingKind::ConsumerWaitsForWorker,
+            HealthFindingKind::ConsumerWaitsForWorker,
             format!(
                 "Consumer {name} keeps {} from worker {worker:?}, whose handler has not returned since its lease was ended",
                 operation(queue)
@@ -98,7 +103,7 @@ fn long_lease(observed: &ObservedConsumer, queue: &Queue) -> Option<HealthFindin
             format!("worker {:?}", queue.worker)
         };
         notice(
-            FindingKind::ConsumerLongLease,
+            HealthFindingKind::ConsumerLongLease,
             format!(
                 "Consumer {name} has leased {} to {worker} for {}",
                 operation(queue),
@@ -136,7 +141,7 @@ fn unserved(observed: &ObservedConsumer, causes: &ConsumerCauses) -> Option<Heal
         ),
     };
     Some(notice(
-        FindingKind::ConsumerUnserved,
+        HealthFindingKind::ConsumerUnserved,
         cause,
         "Those operations wait; if the latest update lacks their entries of the filter, they are given up after ten minutes",
         unserved_remedy(name),
@@ -150,10 +155,15 @@ pub(super) fn unserved_remedy(name: &str) -> String {
     )
 }
 
-pub(super) fn notice(problem: FindingKind, cause: String, consequence: &str, next: String) -> HealthFinding {
+pub(super) fn notice(
+    problem: HealthFindingKind,
+    cause: String,
+    consequence: &str,
+    next: String,
+) -> HealthFinding {
     HealthFinding {
         problem,
-        impact: FindingImpact::Notice,
+        impact: HealthFindingImpact::Notice,
         nodes: Vec::new(),
         cause,
         consequence: consequence.to_owned(),

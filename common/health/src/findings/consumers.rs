@@ -5,11 +5,11 @@
 use raftlog_proto::v1::ConsumerStall;
 
 use super::{
-    FindingKind, HealthFinding,
+    HealthFinding, HealthFindingKind,
     consumer_causes::{self, notice},
 };
 use crate::{
-    consumers::{ConsumersView, ObservedConsumer},
+    consumers::{ObservedConsumer, ObservedConsumerList},
     words,
 };
 
@@ -18,7 +18,7 @@ const AGE_MAX_MILLISECONDS: u64 = 300_000;
 /// From this share of the retention on, a consumer is near its end, as for the alert `RaftConsumerNearRetention`.
 const RETENTION_NEARLY_USED: f64 = 0.8;
 
-impl ConsumersView {
+impl ObservedConsumerList {
     /// The findings about all consumers.
     pub fn findings(&self) -> Vec<HealthFinding> {
         let all = self.checked().unwrap_or_default().iter();
@@ -56,14 +56,14 @@ fn stalled(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let status = observed.status();
     Some(match status.stalled() {
         ConsumerStall::Unspecified if status.chunk_damaged => notice(
-            FindingKind::ConsumerChunkDamaged,
+            HealthFindingKind::ConsumerChunkDamaged,
             format!("Consumer {name} needs operations that the leader has in a damaged chunk"),
             "It skips nothing by itself, and goes on once the file is put back or a member with an intact copy leads",
             "`raftctl explain` names the file, and the ways to repair it".to_owned(),
         ),
         ConsumerStall::Unspecified => return None,
         ConsumerStall::OutOfRange => notice(
-            FindingKind::ConsumerOutOfRange,
+            HealthFindingKind::ConsumerOutOfRange,
             format!("Consumer {name} needs operations that no member has any more"),
             "It skips nothing by itself, so the affected queues wait, or the whole consumer",
             format!(
@@ -72,7 +72,7 @@ fn stalled(observed: &ObservedConsumer) -> Option<HealthFinding> {
             ),
         ),
         ConsumerStall::TooManyQueues if status.unserved_queues > 0 => notice(
-            FindingKind::ConsumerTooManyQueues,
+            HealthFindingKind::ConsumerTooManyQueues,
             format!(
                 "Consumer {name} cannot open another queue, next to {} that no worker has in its filter",
                 status.unserved_queues
@@ -81,7 +81,7 @@ fn stalled(observed: &ObservedConsumer) -> Option<HealthFinding> {
             consumer_causes::unserved_remedy(name),
         ),
         ConsumerStall::TooManyQueues => notice(
-            FindingKind::ConsumerTooManyQueues,
+            HealthFindingKind::ConsumerTooManyQueues,
             format!(
                 "Consumer {name} cannot open another queue, next to {} that fail",
                 status.waiting.max(status.failing).saturating_add(status.parked)
@@ -124,7 +124,7 @@ fn near_retention(observed: &ObservedConsumer) -> Option<HealthFinding> {
         (index, _) => (format!("operation {index}"), "what holds it up"),
     };
     Some(notice(
-        FindingKind::ConsumerNearRetention,
+        HealthFindingKind::ConsumerNearRetention,
         format!(
             "Consumer {name} still needs {operation}, which has used {:.0} % of its retention",
             (status.retention_used * 100.0).floor()
@@ -141,7 +141,7 @@ fn paused(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     observed.status().paused.then(|| {
         notice(
-            FindingKind::ConsumerPaused,
+            HealthFindingKind::ConsumerPaused,
             format!("Consumer {name} is paused"),
             "Its workers get no new leases, and its operations wait for as long as retention keeps them",
             format!("once the reason for the pause has passed, run `raftctl consumer resume {name}`"),
@@ -153,7 +153,7 @@ fn without_workers(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     (observed.has_pending() && observed.has_workers() == Some(false)).then(|| {
         notice(
-            FindingKind::ConsumerWithoutWorkers,
+            HealthFindingKind::ConsumerWithoutWorkers,
             format!(
                 "Consumer {name} has pending operations, and nobody has pulled for at least {}",
                 words::time(observed.idle_milliseconds())
@@ -172,7 +172,7 @@ fn parked(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let parked = observed.status().parked;
     (parked > 0).then(|| {
         notice(
-            FindingKind::ConsumerParked,
+            HealthFindingKind::ConsumerParked,
             format!(
                 "Consumer {name} has {}",
                 words::count(parked.into(), "parked queue")
@@ -217,7 +217,7 @@ fn behind(observed: &ObservedConsumer, cause: Option<&HealthFinding>) -> Option<
         format!("add workers, or make them faster; `raftctl consumer queues {name}` shows the oldest queues")
     };
     Some(notice(
-        FindingKind::ConsumerBehind,
+        HealthFindingKind::ConsumerBehind,
         format!(
             "Consumer {name} is behind: operation {} is {} old, and still pending",
             status.oldest_pending_index,

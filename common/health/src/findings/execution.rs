@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, NodeStatus};
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
     cluster_health::ClusterHealth,
     history,
@@ -44,8 +44,8 @@ fn disconnected(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         format!(" at {}", words::list(&addresses.collect::<Vec<_>>()))
     };
     Some(HealthFinding {
-        problem: FindingKind::ReplicatorDisconnected,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::ReplicatorDisconnected,
+        impact: HealthFindingImpact::Degraded,
         cause: format!(
             "The {} of {}{at} {} not connected to {}",
             words::pluralize(nodes.len(), "replicator", "replicators"),
@@ -105,11 +105,11 @@ fn failure_finding(
     };
     HealthFinding {
         problem: if is_stopped {
-            FindingKind::ExecutorStopped
+            HealthFindingKind::ExecutorStopped
         } else {
-            FindingKind::ExecutorFails
+            HealthFindingKind::ExecutorFails
         },
-        impact: FindingImpact::Execution,
+        impact: HealthFindingImpact::Execution,
         cause: format!(
             "The {} of {} {verb}{at} after {}: {}",
             words::pluralize(nodes.len(), "executor", "executors"),
@@ -153,8 +153,8 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<HealthFinding
     if let Some(restore) = &executor.restore {
         let progress = format!("{} of {} bytes", restore.received_bytes, restore.total_bytes);
         return Some(finding(
-            FindingKind::Restoring,
-            FindingImpact::Notice,
+            HealthFindingKind::Restoring,
+            HealthFindingImpact::Notice,
             format!(
                 "The executor of node {node} restores a snapshot up to operation {}: {progress}",
                 restore.index
@@ -170,12 +170,12 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<HealthFinding
             .map(|failure| format!(": {}", failure.message));
         // Scripts wait for a new cluster before they start its state machines.
         let impact = if view.commit_index == 0 {
-            FindingImpact::Notice
+            HealthFindingImpact::Notice
         } else {
-            FindingImpact::Execution
+            HealthFindingImpact::Execution
         };
         return Some(finding(
-            FindingKind::ExecutorAway,
+            HealthFindingKind::ExecutorAway,
             impact,
             format!(
                 "The state machine of node {node} is not connected to its replicator{}",
@@ -187,7 +187,7 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<HealthFinding
     }
     (executor.skipped_operations > 0).then(|| {
         finding(
-            FindingKind::Skipped, FindingImpact::Notice,
+            HealthFindingKind::Skipped, HealthFindingImpact::Notice,
             format!(
                 "The replicator of node {node} has skipped {} since it started",
                 words::count(executor.skipped_operations, "operation")
@@ -221,8 +221,8 @@ fn differing(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         )
     });
     Some(HealthFinding {
-        problem: FindingKind::ExecutorsDiffer,
-        impact: FindingImpact::Execution,
+        problem: HealthFindingKind::ExecutorsDiffer,
+        impact: HealthFindingImpact::Execution,
         nodes: groups.values().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect(),
         cause: format!("The replicators differ in their executor settings: {}", settings.collect::<Vec<_>>().join("; ")),
         consequence: if some_on_leader && some_on_every_node {
@@ -271,11 +271,11 @@ fn stalled(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         calls && waiting(view) == 1 && member::backlog(view).stalled_milliseconds < CALL_MILLISECONDS_MAX
     };
     Some(HealthFinding {
-        problem: FindingKind::ExecutionStalled,
+        problem: HealthFindingKind::ExecutionStalled,
         impact: if views().all(may_be_working) {
-            FindingImpact::Notice
+            HealthFindingImpact::Notice
         } else {
-            FindingImpact::Execution
+            HealthFindingImpact::Execution
         },
         cause: format!(
             "{} {} completed nothing for {}: execution stands at operation {index}, with {} to go",
@@ -305,8 +305,8 @@ fn slow(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         _ => format!("{before} {}", words::time(milliseconds)),
     };
     Some(HealthFinding {
-        problem: FindingKind::ExecutionLags,
-        impact: FindingImpact::Execution,
+        problem: HealthFindingKind::ExecutionLags,
+        impact: HealthFindingImpact::Execution,
         cause: format!(
             "{} {} slower than the writes: {} {}{}{}",
             executors(&nodes),

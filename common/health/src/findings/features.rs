@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
     cluster_health::ClusterHealth,
     history,
@@ -73,8 +73,8 @@ fn old_replicators(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let level = affected().next()?.feature_level;
     let nodes: Vec<u32> = affected().map(|view| view.node).collect();
     Some(HealthFinding {
-        problem: FindingKind::OldReplicator,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::OldReplicator,
+        impact: HealthFindingImpact::Degraded,
         cause: format!(
             "The {} of {} {} not support feature level {level}, which the cluster uses",
             words::pluralize(nodes.len(), "replicator", "replicators"),
@@ -125,8 +125,8 @@ fn retention(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     );
     let lacks_it = |node: &u32| nodes.get(node) == Some(&false) || replicators.get(node) == Some(&false);
     Some(HealthFinding {
-        problem: FindingKind::RetentionDiffers,
-        impact: FindingImpact::Notice,
+        problem: HealthFindingKind::RetentionDiffers,
+        impact: HealthFindingImpact::Notice,
         nodes: nodes.keys().copied().filter(lacks_it).collect(),
         cause,
         consequence:
@@ -155,8 +155,8 @@ fn clocks(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     });
     let described: Vec<String> = described.collect();
     (!offsets.is_empty()).then(|| HealthFinding {
-        problem: FindingKind::ClocksDiffer,
-        impact: FindingImpact::Notice,
+        problem: HealthFindingKind::ClocksDiffer,
+        impact: HealthFindingImpact::Notice,
         nodes: offsets.iter().map(|(_, node)| *node).collect(),
         cause: format!("The clocks of the members differ: {}", words::list(&described)),
         consequence: "Operations get the median time of a majority, which is wrong if too many clocks are, and it never goes back".to_owned(),
@@ -187,7 +187,7 @@ mod tests {
         (1..=5).map(|node| changed(node, member)).collect()
     }
 
-    fn found(nodes: &[NodeObservation]) -> Vec<(FindingKind, Vec<u32>)> {
+    fn found(nodes: &[NodeObservation]) -> Vec<(HealthFindingKind, Vec<u32>)> {
         let findings = crate::findings(&ClusterHealth::new(nodes), ADVICE);
         findings
             .into_iter()
@@ -203,7 +203,7 @@ mod tests {
             replicator(view).retain_all = view.node < 4;
             replicator(view).feature_level_max = if view.node == 5 { 0 } else { 3 };
         });
-        assert_eq!(found(&nodes), [(FindingKind::RetentionDiffers, vec![2, 4])]);
+        assert_eq!(found(&nodes), [(HealthFindingKind::RetentionDiffers, vec![2, 4])]);
         let cause = retention(&ClusterHealth::new(&nodes)).unwrap().cause;
         assert!(
             cause.ends_with("but not on node 2 and on the replicator of node 4"),
@@ -223,7 +223,7 @@ mod tests {
                 }];
             }
         });
-        assert_eq!(found(&nodes), [(FindingKind::OldReplicator, vec![3])]);
+        assert_eq!(found(&nodes), [(HealthFindingKind::OldReplicator, vec![3])]);
     }
 
     #[test]
@@ -246,7 +246,7 @@ mod tests {
                 view.progress = followers.collect();
             });
             let expected: Vec<_> = expected
-                .map(|node| (FindingKind::ClocksDiffer, vec![node]))
+                .map(|node| (HealthFindingKind::ClocksDiffer, vec![node]))
                 .into_iter()
                 .collect();
             assert_eq!(found(&nodes), expected);

@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs, reason = "the sentences of its finding describe each")]
-pub enum FindingKind {
+pub enum HealthFindingKind {
     Tls,
     NoAnswer,
     NotFormed,
@@ -76,7 +76,7 @@ pub enum FindingKind {
     ConsumerBehind,
 }
 
-impl fmt::Display for FindingKind {
+impl fmt::Display for HealthFindingKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
     }
@@ -85,7 +85,7 @@ impl fmt::Display for FindingKind {
 /// The effect of a problem on clients.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
-pub enum FindingImpact {
+pub enum HealthFindingImpact {
     /// Submissions wait or are rejected.
     Unavailable,
     /// A member or an address does not work as it should.
@@ -100,9 +100,9 @@ pub enum FindingImpact {
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub struct HealthFinding {
     /// The kind of the problem.
-    pub problem: FindingKind,
+    pub problem: HealthFindingKind,
     /// The effect of the problem on clients.
-    pub impact: FindingImpact,
+    pub impact: HealthFindingImpact,
     /// Numbers of the nodes that have the problem, as far as they are known.
     pub nodes: Vec<u32>,
     /// A sentence that says what is wrong.

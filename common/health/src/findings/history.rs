@@ -2,8 +2,8 @@
 
 use raftlog_proto::v1::{HistoryState, KeptHistory, NodeStatus};
 
-use super::{DeploymentAdvice, FindingImpact, FindingKind, HealthFinding};
-use crate::{HistoryReplicas, cluster_health::ClusterHealth, history, member, words};
+use super::{DeploymentAdvice, HealthFinding, HealthFindingImpact, HealthFindingKind};
+use crate::{MemberLogHistoryStatuses, cluster_health::ClusterHealth, history, member, words};
 
 pub(super) fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<HealthFinding> {
     let copies = health.history_replicas();
@@ -16,7 +16,7 @@ pub(super) fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> 
     findings
 }
 
-fn lost(copies: &HistoryReplicas<'_>) -> Option<HealthFinding> {
+fn lost(copies: &MemberLogHistoryStatuses<'_>) -> Option<HealthFinding> {
     if !copies.is_lost() {
         return None;
     }
@@ -38,8 +38,8 @@ fn lost(copies: &HistoryReplicas<'_>) -> Option<HealthFinding> {
         )
     };
     Some(HealthFinding {
-        problem: FindingKind::HistoryLost,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::HistoryLost,
+        impact: HealthFindingImpact::Degraded,
         nodes: Vec::new(),
         cause: cause.to_owned(),
         consequence: "Reads of the missing operations fail, and members that lack them are not ready"
@@ -52,7 +52,11 @@ fn lost(copies: &HistoryReplicas<'_>) -> Option<HealthFinding> {
 }
 
 /// How to give a member the history again. A replicator that keeps its directory would also keep its damage.
-fn replacement(status: &NodeStatus, copies: &HistoryReplicas<'_>, advice: DeploymentAdvice) -> String {
+fn replacement(
+    status: &NodeStatus,
+    copies: &MemberLogHistoryStatuses<'_>,
+    advice: DeploymentAdvice,
+) -> String {
     let node = status.node;
     if copies.whole().iter().all(|whole| *whole == node) {
         return format!(
@@ -83,8 +87,8 @@ fn damaged(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
         "Reads of these operations fail there"
     };
     Some(HealthFinding {
-        problem: FindingKind::ChunkDamaged,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::ChunkDamaged,
+        impact: HealthFindingImpact::Degraded,
         nodes: vec![status.node],
         cause: format!(
             "The replicator of node {} has a damaged or missing chunk: {}, with the operations {first} to {last}",
@@ -104,7 +108,7 @@ fn incomplete(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
     let reached = history.copied_through;
     let (problem, cause, next) = match history.state() {
         HistoryState::Copying => (
-            FindingKind::HistoryCopying,
+            HealthFindingKind::HistoryCopying,
             format!(
                 "Node {node} copies the history, and has reached operation {reached} of {}",
                 history.copy_target
@@ -112,14 +116,14 @@ fn incomplete(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
             "wait with `raftctl health --wait`".to_owned(),
         ),
         HistoryState::CopyStalled => (
-            FindingKind::HistoryLacking,
+            HealthFindingKind::HistoryLacking,
             format!("Node {node} lacks the history after operation {reached}, and no other member sends it"),
             format!(
                 "check that node {node} reaches a member that has it; if the copy does not continue, {replacement}"
             ),
         ),
         HistoryState::Lacking => (
-            FindingKind::HistoryLacking,
+            HealthFindingKind::HistoryLacking,
             format!("The replicator of node {node} lacks a part of the history, or does not keep it"),
             format!(
                 "start that replicator with --retain-all and its own directory; if that does not help, {replacement}"
@@ -129,7 +133,7 @@ fn incomplete(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
     };
     Some(HealthFinding {
         problem,
-        impact: FindingImpact::Degraded,
+        impact: HealthFindingImpact::Degraded,
         nodes: vec![node],
         cause,
         consequence: "The member is not ready, and counts as no copy of the history".to_owned(),

@@ -2,7 +2,7 @@
 
 use raftlog_proto::v1::NodeStatus;
 
-use super::{DeploymentAdvice, FindingImpact, FindingKind, HealthFinding};
+use super::{DeploymentAdvice, HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
     cluster_health::{ClusterHealth, WriteAvailability},
     member::{self, reasons_except},
@@ -51,8 +51,8 @@ fn no_response(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFi
         .any(|node| node.unreachable_reason() == Some(UnreachableReason::Untrusted))
     {
         return HealthFinding {
-            problem: FindingKind::Tls,
-            impact: FindingImpact::Unavailable,
+            problem: HealthFindingKind::Tls,
+            impact: HealthFindingImpact::Unavailable,
             nodes: Vec::new(),
             cause: format!(
                 "No connection to {} is accepted: {}",
@@ -66,8 +66,8 @@ fn no_response(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFi
         };
     }
     HealthFinding {
-        problem: FindingKind::NoAnswer,
-        impact: FindingImpact::Unavailable,
+        problem: HealthFindingKind::NoAnswer,
+        impact: HealthFindingImpact::Unavailable,
         nodes: Vec::new(),
         cause: format!(
             "No node answers at {}: {}",
@@ -94,8 +94,8 @@ fn not_formed(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFin
         "start all nodes, each with the others as --peer, and wait with `raftctl health --wait`"
     };
     HealthFinding {
-        problem: FindingKind::NotFormed,
-        impact: FindingImpact::Unavailable,
+        problem: HealthFindingKind::NotFormed,
+        impact: HealthFindingImpact::Unavailable,
         nodes: numbers(&health.unformed),
         cause: format!(
             "There is no cluster yet: {}",
@@ -117,8 +117,8 @@ fn different_clusters(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         .filter(|view| view.cluster_id != 0 && view.cluster_id != *own)
         .collect();
     Some(HealthFinding {
-        problem: FindingKind::DifferentClusters,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::DifferentClusters,
+        impact: HealthFindingImpact::Degraded,
         nodes: numbers(&others),
         cause: format!(
             "The addresses belong to different clusters: {}",
@@ -146,8 +146,8 @@ fn no_leader(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFind
             .filter(|view| view.disk_stalled)
             .collect();
         HealthFinding {
-            problem: FindingKind::NoLeaderDisksStalled,
-            impact: FindingImpact::Unavailable,
+            problem: HealthFindingKind::NoLeaderDisksStalled,
+            impact: HealthFindingImpact::Unavailable,
             nodes: numbers(&stalled),
             cause: format!(
                 "There is no leader, because the disks of {} complete nothing",
@@ -166,8 +166,8 @@ fn no_leader(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFind
         no_connection(health, &isolated)
     } else if let Some(leader) = health.unreachable_leader {
         HealthFinding {
-            problem: FindingKind::LeaderSilent,
-            impact: FindingImpact::Unavailable,
+            problem: HealthFindingKind::LeaderSilent,
+            impact: HealthFindingImpact::Unavailable,
             nodes: vec![leader],
             cause: format!("No leader answers: node {leader}, which was elected in term {}, is silent", health.term),
             consequence: "Unless only this host is cut off from it, writes wait until the others have elected a new leader".to_owned(),
@@ -175,8 +175,8 @@ fn no_leader(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFind
         }
     } else if health.nodes.iter().any(|node| node.liveness_evidence.is_some()) {
         HealthFinding {
-            problem: FindingKind::NoLeaderKnown,
-            impact: FindingImpact::Unavailable,
+            problem: HealthFindingKind::NoLeaderKnown,
+            impact: HealthFindingImpact::Unavailable,
             nodes: numbers(&health.members),
             cause: format!(
                 "No leader is known to {}, and the other members cannot be reached from here",
@@ -188,8 +188,8 @@ fn no_leader(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFind
         }
     } else {
         HealthFinding {
-            problem: FindingKind::Election,
-            impact: FindingImpact::Unavailable,
+            problem: HealthFindingKind::Election,
+            impact: HealthFindingImpact::Unavailable,
             nodes: Vec::new(),
             cause: format!(
                 "There is no leader in term {}: {working} of {} voters answer, and an election is under way",
@@ -226,8 +226,8 @@ fn no_majority(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFi
         ),
     };
     HealthFinding {
-        problem: FindingKind::NoMajority,
-        impact: FindingImpact::Unavailable,
+        problem: HealthFindingKind::NoMajority,
+        impact: HealthFindingImpact::Unavailable,
         nodes: Vec::new(),
         cause: format!(
             "{}, because only {working} of {} voters {}, and a majority needs {majority}",
@@ -254,8 +254,8 @@ fn no_connection(health: &ClusterHealth<'_>, isolated: &[&NodeStatus]) -> Health
     let failures = isolated.iter().copied().flat_map(member::failed_connections);
     let failures: Vec<String> = failures.take(QUOTED_FAILURES_MAX).collect();
     HealthFinding {
-        problem: FindingKind::NoLeaderDisconnected,
-        impact: FindingImpact::Unavailable,
+        problem: HealthFindingKind::NoLeaderDisconnected,
+        impact: HealthFindingImpact::Unavailable,
         nodes: numbers(isolated),
         cause: format!(
             "There is no leader, because the nodes cannot reach each other: {}",

@@ -1,6 +1,6 @@
 //! Log time, compared with the wall clocks of the members.
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{cluster_health::ClusterHealth, words};
 
 /// Smaller offsets come from the delay of messages, and end within seconds.
@@ -17,14 +17,14 @@ pub(super) fn finding(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let time = words::time(size / words::MICROS_PER_MILLI);
     let (problem, cause, consequence, next) = if offset > 0 {
         (
-            FindingKind::LogTimeAhead,
+            HealthFindingKind::LogTimeAhead,
             format!("The time of the log is {time} ahead of the members' clocks"),
             "New operations get a time in the future, because it never goes back. Timers continue, up to a ninth slower, until the clocks have caught up",
             "check the clocks of the hosts with `timedatectl`, and correct them if they are behind; if they are right, they were ahead earlier, and the log loses a tenth of the time that passes",
         )
     } else {
         (
-            FindingKind::LogTimeBehind,
+            HealthFindingKind::LogTimeBehind,
             format!("The members' clocks have jumped, and the time of the log is {time} behind them"),
             "Operations and timers continue with the earlier time. The log follows the clocks within 20 minutes, and cannot go back then",
             "check the clocks of the hosts with `timedatectl` now; if they are wrong, correct them, and restart no node before that",
@@ -34,9 +34,9 @@ pub(super) fn finding(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         problem,
         // A restart does not help, and makes the log follow a jump. So the health check of a container must not fail.
         impact: if size > OFFSET_MAX_MICROS {
-            FindingImpact::Execution
+            HealthFindingImpact::Execution
         } else {
-            FindingImpact::Notice
+            HealthFindingImpact::Notice
         },
         nodes: Vec::new(),
         cause,
@@ -55,12 +55,18 @@ mod tests {
         for (seconds, expected) in [
             (2, None),
             (-2, None),
-            (30, Some((FindingKind::LogTimeAhead, FindingImpact::Notice))),
+            (
+                30,
+                Some((HealthFindingKind::LogTimeAhead, HealthFindingImpact::Notice)),
+            ),
             (
                 86_400,
-                Some((FindingKind::LogTimeAhead, FindingImpact::Execution)),
+                Some((HealthFindingKind::LogTimeAhead, HealthFindingImpact::Execution)),
             ),
-            (-61, Some((FindingKind::LogTimeBehind, FindingImpact::Execution))),
+            (
+                -61,
+                Some((HealthFindingKind::LogTimeBehind, HealthFindingImpact::Execution)),
+            ),
         ] {
             let nodes = with([changed(1, |view| {
                 view.log_time_offset_micros = Some(seconds * 1_000_000);

@@ -2,7 +2,7 @@
 
 use raftlog_proto::v1::{NodeStatus, NotReadyKind, UnreachableMember};
 
-use super::{DeploymentAdvice, FindingImpact, FindingKind, HealthFinding};
+use super::{DeploymentAdvice, HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
     cluster_health::ClusterHealth,
     history,
@@ -37,13 +37,13 @@ fn unreachable_reason(node: &NodeObservation) -> Option<UnreachableReason> {
     }
 }
 
-fn problem(kind: UnreachableReason) -> FindingKind {
+fn problem(kind: UnreachableReason) -> HealthFindingKind {
     match kind {
-        UnreachableReason::ConnectionRefused => FindingKind::NotRunning,
-        UnreachableReason::TimedOut => FindingKind::NotResponding,
-        UnreachableReason::OtherNode => FindingKind::WrongAddress,
+        UnreachableReason::ConnectionRefused => HealthFindingKind::NotRunning,
+        UnreachableReason::TimedOut => HealthFindingKind::NotResponding,
+        UnreachableReason::OtherNode => HealthFindingKind::WrongAddress,
         UnreachableReason::NoPortForward | UnreachableReason::Untrusted | UnreachableReason::Failed => {
-            FindingKind::Unreachable
+            HealthFindingKind::Unreachable
         }
     }
 }
@@ -120,8 +120,8 @@ fn describe(
     // An address with a node number belongs to a member, such as a learner.
     if all_voters_response && numbers.is_empty() {
         return HealthFinding {
-            problem: FindingKind::WrongEndpoint,
-            impact: FindingImpact::Degraded,
+            problem: HealthFindingKind::WrongEndpoint,
+            impact: HealthFindingImpact::Degraded,
             nodes: numbers,
             cause,
             consequence: format!(
@@ -135,7 +135,7 @@ fn describe(
     }
     HealthFinding {
         problem: problem(kind),
-        impact: FindingImpact::Degraded,
+        impact: HealthFindingImpact::Degraded,
         nodes: numbers,
         cause,
         consequence: health.effect_on_writes(),
@@ -176,11 +176,11 @@ fn not_ready(view: &NodeStatus, advice: DeploymentAdvice) -> Option<HealthFindin
     };
     Some(HealthFinding {
         problem: if was_removed {
-            FindingKind::Removed
+            HealthFindingKind::Removed
         } else {
-            FindingKind::NotReady
+            HealthFindingKind::NotReady
         },
-        impact: FindingImpact::Degraded,
+        impact: HealthFindingImpact::Degraded,
         nodes: vec![view.node],
         cause: format!("Node {} is not ready: {others}", view.node),
         consequence: "Until then, clients and load balancers should use the other nodes".to_owned(),
@@ -196,8 +196,8 @@ fn follows(view: &NodeStatus, health: &ClusterHealth<'_>) -> bool {
 fn not_added(view: &NodeStatus, health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFinding {
     if let Some(member) = health.working_member_with_same_number(view) {
         return HealthFinding {
-            problem: FindingKind::DuplicateId,
-            impact: FindingImpact::Degraded,
+            problem: HealthFindingKind::DuplicateId,
+            impact: HealthFindingImpact::Degraded,
             nodes: vec![view.node],
             cause: format!("A second process uses --id {}, which belongs to the member at {}", view.node, member.client_address),
             consequence: "That member works; the second process is not a member, and stores and executes nothing".to_owned(),
@@ -207,8 +207,8 @@ fn not_added(view: &NodeStatus, health: &ClusterHealth<'_>, advice: DeploymentAd
     }
     if health.has_lost_data(view.node) {
         return HealthFinding {
-            problem: FindingKind::DataLost,
-            impact: FindingImpact::Degraded,
+            problem: HealthFindingKind::DataLost,
+            impact: HealthFindingImpact::Degraded,
             nodes: vec![view.node],
             cause: format!(
                 "Node {} has started without its data, so it is no longer the member that the others know",
@@ -227,8 +227,8 @@ fn not_added(view: &NodeStatus, health: &ClusterHealth<'_>, advice: DeploymentAd
     }
     let reason = reasons_except(view, &[]);
     HealthFinding {
-        problem: FindingKind::NotAdded,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::NotAdded,
+        impact: HealthFindingImpact::Degraded,
         nodes: vec![view.node],
         cause: format!("Node {} is not a member of the cluster: it {reason}", view.node),
         consequence: "It stores and executes nothing".to_owned(),
@@ -246,8 +246,8 @@ fn deposed(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     }
     let verb = words::pluralize(behind.len(), "does", "do");
     Some(HealthFinding {
-        problem: FindingKind::WithoutLeader,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::WithoutLeader,
+        impact: HealthFindingImpact::Degraded,
         cause: format!(
             "{} {verb} not hear from node {leader}, which leads term {}",
             words::capitalize(&words::nodes(&behind)),
@@ -273,8 +273,8 @@ fn unreachable_from_leader(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
         members.any(|view| view.member_id == failure.member_id && !follows(view, health))
     });
     let finding = |failure: &UnreachableMember| HealthFinding {
-        problem: FindingKind::Disconnected,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::Disconnected,
+        impact: HealthFindingImpact::Degraded,
         nodes: vec![failure.node],
         cause: format!(
             "The leader cannot reach node {} at {}: {}",

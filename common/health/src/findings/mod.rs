@@ -16,7 +16,7 @@ mod security;
 mod space;
 mod state;
 
-pub use finding::{FindingImpact, FindingKind, HealthFinding};
+pub use finding::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 
 use crate::cluster_health::ClusterHealth;
 
@@ -63,8 +63,8 @@ pub fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<Hea
     space::put_full_disks_first(&mut findings);
     findings.sort_by_key(|finding| {
         (
-            finding.impact != FindingImpact::Unavailable,
-            finding.problem != FindingKind::HistoryLost,
+            finding.impact != HealthFindingImpact::Unavailable,
+            finding.problem != HealthFindingKind::HistoryLost,
         )
     });
     findings

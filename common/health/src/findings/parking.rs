@@ -2,7 +2,7 @@
 
 use raftlog_proto::v1::ParkingStatus;
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{cluster_health::ClusterHealth, words};
 
 /// The next step for an operation that waits for space to be parked, and so is not listed yet.
@@ -25,8 +25,8 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
         Some((found().map(|(node, _)| *node).collect::<Vec<_>>(), *most))
     };
     let full = with(|parking| parking.full).map(|(nodes, most)| HealthFinding {
-        problem: FindingKind::ParkingFull,
-        impact: FindingImpact::Execution,
+        problem: HealthFindingKind::ParkingFull,
+        impact: HealthFindingImpact::Execution,
         cause: format!(
             "There is no room to park another operation on {}, next to {} with {} bytes",
             words::nodes(&nodes),
@@ -38,8 +38,8 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
         next: without_space(most).to_owned(),
     });
     let unavailable = with(|parking| !parking.unavailable.is_empty()).map(|(nodes, most)| HealthFinding {
-        problem: FindingKind::ParkingUnavailable,
-        impact: FindingImpact::Notice,
+        problem: HealthFindingKind::ParkingUnavailable,
+        impact: HealthFindingImpact::Notice,
         cause: format!(
             "Nothing can be parked on {}: {}",
             words::nodes(&nodes),
@@ -72,9 +72,9 @@ fn parked(nodes: Vec<u32>, most: &ParkingStatus, differ: bool) -> HealthFinding 
         ),
     };
     HealthFinding {
-        problem: FindingKind::Parked,
+        problem: HealthFindingKind::Parked,
         // Parking is there to keep the cluster healthy while a subject fails.
-        impact: FindingImpact::Notice,
+        impact: HealthFindingImpact::Notice,
         cause: format!(
             "{}{} {} parked on {}, from operation {} on{given_up}",
             if differ { "Up to " } else { "" },
@@ -98,7 +98,7 @@ mod tests {
     fn found(
         on_leader: bool,
         parking: impl Fn(u32) -> ParkingStatus,
-    ) -> Vec<(FindingKind, FindingImpact, String)> {
+    ) -> Vec<(HealthFindingKind, HealthFindingImpact, String)> {
         let nodes = with((1..=5).map(|node| {
             executor(node, |view| {
                 view.on_leader = on_leader;
@@ -121,7 +121,10 @@ mod tests {
     fn copies_of_followers_are_not_counted_and_only_a_full_set_is_unhealthy() {
         assert_eq!(found(true, |_| holding(0)), []);
         let [(problem, impact, cause)] = found(true, |_| holding(2)).try_into().unwrap();
-        assert_eq!((problem, impact), (FindingKind::Parked, FindingImpact::Notice));
+        assert_eq!(
+            (problem, impact),
+            (HealthFindingKind::Parked, HealthFindingImpact::Notice)
+        );
         assert!(cause.starts_with("2 operations are parked on node "), "{cause}");
         let [(_, _, cause)] = found(false, |node| holding(u64::from(node) / 2))
             .try_into()
@@ -137,7 +140,7 @@ mod tests {
         let [(problem, impact, cause), _] = found(false, full).try_into().unwrap();
         assert_eq!(
             (problem, impact),
-            (FindingKind::ParkingFull, FindingImpact::Execution)
+            (HealthFindingKind::ParkingFull, HealthFindingImpact::Execution)
         );
         assert!(cause.contains("on node 3,"), "{cause}");
         for operations in [0, 1] {

@@ -1,6 +1,6 @@
 //! Members that cannot be reached from here, and are not down.
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
     cluster_health::ClusterHealth,
     observation::{LivenessEvidence, NodeObservation},
@@ -14,8 +14,8 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     let finding = |node: &NodeObservation| {
         let number = node.number()?;
         Some(HealthFinding {
-            problem: FindingKind::WrongEndpoint,
-            impact: FindingImpact::Degraded,
+            problem: HealthFindingKind::WrongEndpoint,
+            impact: HealthFindingImpact::Degraded,
             nodes: vec![number],
             cause: format!(
                 "Node {number} answers other members, but not this host at {}",

@@ -1,6 +1,6 @@
 //! Certificates and access rules that are not in force.
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{cluster_health::ClusterHealth, words};
 
 pub(super) fn findings(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
@@ -8,8 +8,8 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let problem = problems.find(|problem| !problem.is_empty())?;
     let nodes = health.nodes_with(|view| !view.security_problem.is_empty());
     Some(HealthFinding {
-        problem: FindingKind::SecurityFiles,
-        impact: FindingImpact::Degraded,
+        problem: HealthFindingKind::SecurityFiles,
+        impact: HealthFindingImpact::Degraded,
         cause: format!(
             "Certificates or access rules of {} are not in force: {problem}",
             words::nodes(&nodes)

@@ -2,25 +2,25 @@
 
 use raftlog_proto::v1::NodeStatus;
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{
     cluster_health::{ClusterHealth, WriteAvailability},
     words,
 };
 
 /// Problems that a full disk causes on its node, and whose advice would be wrong there.
-const CAUSED_BY_FULL_DISKS: [FindingKind; 3] = [
-    FindingKind::NoLeaderDisksStalled,
-    FindingKind::DiskStalled,
-    FindingKind::ExecutionStalled,
+const CAUSED_BY_FULL_DISKS: [HealthFindingKind; 3] = [
+    HealthFindingKind::NoLeaderDisksStalled,
+    HealthFindingKind::DiskStalled,
+    HealthFindingKind::ExecutionStalled,
 ];
 
 /// Moves the finding about full disks to the front, and removes the findings that it explains.
 pub(super) fn put_full_disks_first(findings: &mut Vec<HealthFinding>) {
-    findings.sort_by_key(|finding| finding.problem != FindingKind::DiskFull);
+    findings.sort_by_key(|finding| finding.problem != HealthFindingKind::DiskFull);
     let Some(first) = findings
         .first()
-        .filter(|first| first.problem == FindingKind::DiskFull)
+        .filter(|first| first.problem == HealthFindingKind::DiskFull)
     else {
         return;
     };
@@ -45,7 +45,7 @@ pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     if is_rejected(health)
         && !findings
             .iter()
-            .any(|finding| finding.impact == FindingImpact::Unavailable)
+            .any(|finding| finding.impact == HealthFindingImpact::Unavailable)
     {
         findings.push(no_space());
     }
@@ -57,11 +57,11 @@ fn is_rejected(health: &ClusterHealth<'_>) -> bool {
     matches!(health.writes(), WriteAvailability::NoSpace(_))
 }
 
-fn impact(stops_writes: bool) -> FindingImpact {
+fn impact(stops_writes: bool) -> HealthFindingImpact {
     if stops_writes {
-        FindingImpact::Unavailable
+        HealthFindingImpact::Unavailable
     } else {
-        FindingImpact::Degraded
+        HealthFindingImpact::Degraded
     }
 }
 
@@ -81,8 +81,8 @@ fn without_space(health: &ClusterHealth<'_>, reason: &str) -> String {
 /// The members without space cannot be reached from here.
 fn no_space() -> HealthFinding {
     HealthFinding {
-        problem: FindingKind::NoRoom,
-        impact: FindingImpact::Unavailable,
+        problem: HealthFindingKind::NoRoom,
+        impact: HealthFindingImpact::Unavailable,
         nodes: Vec::new(),
         cause: "The leader reports that the disks or logs of too many members are full".to_owned(),
         consequence: "Submissions are refused with DISK_FULL or BACKPRESSURE".to_owned(),
@@ -94,7 +94,7 @@ fn disk_full(health: &ClusterHealth<'_>, nodes: Vec<u32>) -> HealthFinding {
     let verb = words::pluralize(nodes.len(), "The disk of {} is full", "The disks of {} are full");
     let (impact, consequence) = if health.leader.is_none() && health.majority_needs_disk_space() {
         (
-            FindingImpact::Unavailable,
+            HealthFindingImpact::Unavailable,
             "No majority of the voters has free space, so writes are refused. Until a majority can store a vote and an entry, there is \
              no leader, and linearizable reads wait"
                 .to_owned(),
@@ -103,7 +103,7 @@ fn disk_full(health: &ClusterHealth<'_>, nodes: Vec<u32>) -> HealthFinding {
         (impact(is_rejected(health)), without_space(health, "DISK_FULL"))
     };
     HealthFinding {
-        problem: FindingKind::DiskFull,
+        problem: HealthFindingKind::DiskFull,
         impact,
         cause: verb.replace("{}", &words::nodes(&nodes)),
         nodes,
@@ -121,7 +121,7 @@ fn disk_stalled(health: &ClusterHealth<'_>, nodes: Vec<u32>) -> HealthFinding {
         "The disks of {} complete",
     );
     HealthFinding {
-        problem: FindingKind::DiskStalled,
+        problem: HealthFindingKind::DiskStalled,
         impact: impact(health.writes() == WriteAvailability::Stalled),
         cause: format!("{} nothing", disks.replace("{}", &words::nodes(&nodes))),
         nodes,
@@ -148,7 +148,7 @@ fn log_growth(health: &ClusterHealth<'_>, view: &NodeStatus) -> Option<HealthFin
     };
     let (problem, cause) = if view.log_full {
         (
-            FindingKind::LogFull,
+            HealthFindingKind::LogFull,
             format!(
                 "Node {} takes no new entries: its log is full, as {why}",
                 view.node
@@ -156,7 +156,7 @@ fn log_growth(health: &ClusterHealth<'_>, view: &NodeStatus) -> Option<HealthFin
         )
     } else {
         (
-            FindingKind::SnapshotsFail,
+            HealthFindingKind::SnapshotsFail,
             format!("Node {} cannot shorten its log, as {why}", view.node),
         )
     };
@@ -164,7 +164,7 @@ fn log_growth(health: &ClusterHealth<'_>, view: &NodeStatus) -> Option<HealthFin
         (impact(is_rejected(health)), without_space(health, "BACKPRESSURE"))
     } else {
         (
-            FindingImpact::Degraded,
+            HealthFindingImpact::Degraded,
             "Its log grows until it is full; then it takes no new entries".to_owned(),
         )
     };

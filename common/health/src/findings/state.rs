@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use raftlog_proto::v1::NodeStatus;
 
-use super::{FindingImpact, FindingKind, HealthFinding};
+use super::{HealthFinding, HealthFindingImpact, HealthFindingKind};
 use crate::{cluster_health::ClusterHealth, member, words};
 
 pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
@@ -47,8 +47,8 @@ fn dropped_values(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
         .collect();
     let fields = Vec::from_iter(fields).join(",");
     (!nodes.is_empty()).then(|| HealthFinding {
-        problem: FindingKind::ValuesDropped,
-        impact: FindingImpact::Execution,
+        problem: HealthFindingKind::ValuesDropped,
+        impact: HealthFindingImpact::Execution,
         cause: format!("{} dropped stored values of {fields} from a snapshot", machines_of(&nodes)),
         nodes,
         consequence: "The state there lacks these values. Such a member postpones its snapshots while another is sound; otherwise its \
@@ -64,8 +64,8 @@ fn dropped_values(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
 fn changed_results(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let (nodes, index) = reporting(health, member::changed_result)?;
     Some(HealthFinding {
-        problem: FindingKind::ResultsChanged,
-        impact: FindingImpact::Execution,
+        problem: HealthFindingKind::ResultsChanged,
+        impact: HealthFindingImpact::Execution,
         cause: format!(
             "{} applied operations again with other results than before, first operation {index}",
             machines_of(&nodes)
@@ -82,8 +82,8 @@ fn changed_results(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
 fn minority_results(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let (nodes, index) = reporting(health, member::minority_result)?;
     Some(HealthFinding {
-        problem: FindingKind::ResultsDiffer,
-        impact: FindingImpact::Execution,
+        problem: HealthFindingKind::ResultsDiffer,
+        impact: HealthFindingImpact::Execution,
         cause: format!(
             "{} gave another result than the majority for operation {index}",
             machines_of(&nodes)
@@ -97,8 +97,8 @@ fn minority_results(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
 fn differing_outputs(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let (nodes, index) = reporting(health, member::differing_output)?;
     Some(HealthFinding {
-        problem: FindingKind::OutputsDiffer,
-        impact: FindingImpact::Execution,
+        problem: HealthFindingKind::OutputsDiffer,
+        impact: HealthFindingImpact::Execution,
         cause: format!(
             "{} emitted other outputs than the log has, first at operation {index}",
             machines_of(&nodes)

@@ -5,7 +5,7 @@ use raftlog_proto::v1::{
 };
 
 use super::fixture::{changed, leaderless, unreachable, with};
-use crate::{ClusterHealth, ConsumersView, FindingImpact, NodeObservation, ObservedConsumer};
+use crate::{ClusterHealth, HealthFindingImpact, NodeObservation, ObservedConsumer, ObservedConsumerList};
 
 const NOW_MICROS: u64 = 1_800_000_000_000_000;
 
@@ -221,7 +221,7 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
         ),
     ];
     for (case, consumer, problems, text) in cases {
-        let findings = ConsumersView::Checked(vec![consumer]).findings();
+        let findings = ObservedConsumerList::Checked(vec![consumer]).findings();
         let names: Vec<String> = findings.iter().map(|it| it.problem.to_string()).collect();
         let expected: Vec<String> = problems
             .split_whitespace()
@@ -229,7 +229,7 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
             .collect();
         assert_eq!(names, expected, "{case}");
         assert!(
-            findings.iter().all(|it| it.impact == FindingImpact::Notice),
+            findings.iter().all(|it| it.impact == HealthFindingImpact::Notice),
             "{case}"
         );
         let rendered: String = findings.iter().map(crate::HealthFinding::render).collect();
@@ -340,7 +340,7 @@ fn a_cause_is_named_and_then_no_finding_advises_more_workers() {
         let names: Vec<String> = findings.iter().map(|it| it.problem.to_string()).collect();
         assert_eq!(names.join(" ").replace("consumer-", ""), problems);
         assert!(
-            findings.iter().all(|it| it.impact == FindingImpact::Notice),
+            findings.iter().all(|it| it.impact == HealthFindingImpact::Notice),
             "{problems}"
         );
         let rendered: String = findings.iter().map(crate::HealthFinding::render).collect();
@@ -395,11 +395,11 @@ fn an_old_cluster_has_no_consumers_and_only_a_leader_knows_those_of_a_new_one() 
         for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
             status.feature_level = level;
         }
-        ConsumersView::from_statuses(&ClusterHealth::new(&nodes))
+        ObservedConsumerList::from_statuses(&ClusterHealth::new(&nodes))
     };
     let without_leader = || with((1..=5).map(leaderless));
     let without_replicator = |node| with([changed(node, |view| view.replicator = None)]);
-    let none = Some(ConsumersView::Checked(Vec::new()));
+    let none = Some(ObservedConsumerList::Checked(Vec::new()));
     for level in [0, 3] {
         assert_eq!(
             (&at(level, with([])), &at(level, without_leader())),

@@ -5,7 +5,7 @@ use raftlog_proto::v1::{
 
 use super::fixture::*;
 use crate::{
-    ClusterHealth, FindingImpact, HealthFinding, NodeObservation, UnreachableReason, findings, member,
+    ClusterHealth, HealthFinding, HealthFindingImpact, NodeObservation, UnreachableReason, findings, member,
 };
 
 type FindingTestCase = (
@@ -594,9 +594,9 @@ fn a_single_long_call_does_not_fail_a_health_check() {
         found.iter().map(|finding| finding.impact).collect::<Vec<_>>()
     };
     for (waiting, seconds, expected) in [
-        (1, 15, FindingImpact::Notice),
-        (1, 30, FindingImpact::Execution),
-        (2, 15, FindingImpact::Execution),
+        (1, 15, HealthFindingImpact::Notice),
+        (1, 30, HealthFindingImpact::Execution),
+        (2, 15, HealthFindingImpact::Execution),
     ] {
         let mut node = executor(5, |view| view.kind = "http".to_owned());
         let view = node.status.as_mut().unwrap();

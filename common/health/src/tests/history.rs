@@ -7,8 +7,8 @@ use raftlog_proto::v1::{HistoryStatus, KeptHistory, NodeStatus};
 
 use super::fixture::{ADVICE, changed, replicator};
 use crate::{
-    ClusterHealth, DeploymentAdvice, FindingKind, HistoryLossRejection, NodeObservation, findings, history,
-    notes,
+    ClusterHealth, DeploymentAdvice, HealthFindingKind, HistoryLossRejection, NodeObservation, findings,
+    history, notes,
 };
 
 /// Three members whose nodes have discarded the operations before 8. Those without a state do not respond.
@@ -146,7 +146,10 @@ fn each_member_gets_one_finding_and_advice_for_its_platform() {
     let health = ClusterHealth::new(&nodes);
     let found = findings(&health, ADVICE);
     let problems: Vec<_> = found.iter().map(|finding| finding.problem).collect();
-    assert_eq!(problems, [FindingKind::ChunkDamaged, FindingKind::HistoryCopying]);
+    assert_eq!(
+        problems,
+        [HealthFindingKind::ChunkDamaged, HealthFindingKind::HistoryCopying]
+    );
     assert!(found[0].next.contains("a new replicator"));
     let in_pods = DeploymentAdvice {
         when_operator_managed: |_| Some(String::new()),
@@ -168,7 +171,7 @@ fn each_member_gets_one_finding_and_advice_for_its_platform() {
 fn no_replacement_is_advised_without_a_whole_copy() {
     let nodes = cluster(&[Damaged, CopyStalled]);
     let found = findings(&ClusterHealth::new(&nodes), ADVICE);
-    assert_eq!(found[0].problem, FindingKind::HistoryLost);
+    assert_eq!(found[0].problem, HealthFindingKind::HistoryLost);
     for step in ["node 3, which may have it", "archive restore", "accept-loss"] {
         assert!(found[0].next.contains(step), "{found:?}");
     }

@@ -24,7 +24,9 @@ use tonic::{Extensions, Request, Status};
 
 use super::ListenerState;
 use super::frames::{GREETING, Http2FrameTracker, PREFACE};
-use super::idle::{Http1ServerActivity, Http1ServerObserver, IDLE_MIN, IdleConnectionState, RequestTimer};
+use super::idle::{
+    Http1HeaderReadTimer, Http1ServerActivity, Http1ServerObserver, IDLE_MIN, IdleConnectionState,
+};
 use super::secured::{ConnectionSecurity, ConnectionTlsState, PortSecurity, TlsChangeFuture};
 use super::slots::InboundConnectionId;
 use super::transport::{HANDSHAKE, InboundTransport};
@@ -160,7 +162,7 @@ impl InboundConnection {
 
     /// The timer for the server of HTTP/1 that gets this connection. The connection then limits its idle time, and the time for the
     /// headers of each request.
-    pub fn request_timer(&mut self) -> RequestTimer {
+    pub fn request_timer(&mut self) -> Http1HeaderReadTimer {
         if self.idle.is_none() {
             self.header_timer
                 .get_or_insert_with(|| Box::pin(sleep(HEADER_TIMEOUT)));

@@ -78,17 +78,17 @@ impl IdleConnectionState {
 /// The timer for hyper's server of HTTP/1. It never expires, because hyper would count idle time towards its limit for headers. It only
 /// tells the connection when the server waits for headers: hyper holds a sleep for exactly that time, and uses the timer for nothing else.
 #[derive(Debug, Clone, Default)]
-pub struct RequestTimer {
+pub struct Http1HeaderReadTimer {
     /// Counts each beginning and each end of a wait, so it is odd during one.
     changes: Arc<AtomicU64>,
 }
 
-struct HeaderWaitGuard(RequestTimer);
+struct Http1HeaderWaitGuard(Http1HeaderReadTimer);
 
-impl hyper::rt::Timer for RequestTimer {
+impl hyper::rt::Timer for Http1HeaderReadTimer {
     fn sleep(&self, _: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
         self.changes.fetch_add(1, Ordering::Relaxed);
-        Box::pin(HeaderWaitGuard(self.clone()))
+        Box::pin(Http1HeaderWaitGuard(self.clone()))
     }
 
     fn sleep_until(&self, _: std::time::Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
@@ -96,9 +96,9 @@ impl hyper::rt::Timer for RequestTimer {
     }
 }
 
-impl hyper::rt::Sleep for HeaderWaitGuard {}
+impl hyper::rt::Sleep for Http1HeaderWaitGuard {}
 
-impl Future for HeaderWaitGuard {
+impl Future for Http1HeaderWaitGuard {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
@@ -106,7 +106,7 @@ impl Future for HeaderWaitGuard {
     }
 }
 
-impl Drop for HeaderWaitGuard {
+impl Drop for Http1HeaderWaitGuard {
     fn drop(&mut self) {
         self.0.changes.fetch_add(1, Ordering::Relaxed);
     }
@@ -119,16 +119,16 @@ pub(super) enum Http1ServerActivity {
     Responds,
 }
 
-/// A connection's view of its [`RequestTimer`].
+/// A connection's view of its [`Http1HeaderReadTimer`].
 pub(super) struct Http1ServerObserver {
-    pub(super) timer: RequestTimer,
+    pub(super) timer: Http1HeaderReadTimer,
     seen: u64,
 }
 
 impl Http1ServerObserver {
     /// The wait for the first request is no change: it began when the connection was accepted.
     pub(super) fn new() -> Self {
-        let timer = RequestTimer::default();
+        let timer = Http1HeaderReadTimer::default();
         Self { timer, seen: 1 }
     }
 

@@ -39,10 +39,10 @@ use raftlog_time::bucket::TokenBucket;
 pub use coalescing::CoalescingSocket;
 pub use connection::{CallerConnection, InboundConnection, mark_internal, mark_management};
 use handshakes::HandshakeFailureLog;
-pub use idle::RequestTimer;
+pub use idle::Http1HeaderReadTimer;
 pub use secured::ConnectionSecurity;
 use secured::PortSecurity;
-use slots::{AcceptOutcome, ConnectionSlotTable, InboundConnectionId};
+use slots::{ConnectionAcceptOutcome, ConnectionSlotTable, InboundConnectionId};
 
 /// Each port may use a quarter of the file descriptors. A process has at most three ports, which leaves a quarter for its own connections
 /// and files.
@@ -80,11 +80,11 @@ pub fn connections_max(descriptors: u64) -> usize {
 
 /// Label `port`: the purpose of a port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PortLabel {
+struct PortMetricLabel {
     port: &'static str,
 }
 
-type GaugesByPort = Family<PortLabel, Gauge<u64, AtomicU64>>;
+type GaugesByPort = Family<PortMetricLabel, Gauge<u64, AtomicU64>>;
 
 /// The limit on the connections of each port of a process, and their metrics.
 #[derive(Debug, Clone)]
@@ -104,11 +104,11 @@ raftlog_metrics::declare! {
         /// Connections within the limit that only the cluster itself can use, by port
         reserved: GaugesByPort = "raftlog_connections_reserved",
         /// Connections closed because the port had too many, by port
-        refused: Family<PortLabel, Counter> = "connections_refused",
+        refused: Family<PortMetricLabel, Counter> = "connections_refused",
         /// Idle connections of HTTP/1 that were closed because a new connection needed their slot, by port
-        displaced: Family<PortLabel, Counter> = "raftlog_connections_displaced",
+        displaced: Family<PortMetricLabel, Counter> = "raftlog_connections_displaced",
         /// TLS handshakes of clients and members that failed, by port; the log has the reasons
-        handshakes: Family<PortLabel, Counter> = "raftlog_tls_handshake_failures",
+        handshakes: Family<PortMetricLabel, Counter> = "raftlog_tls_handshake_failures",
     }
 }
 
@@ -143,7 +143,7 @@ impl ConnectionLimiter {
     }
 
     fn bound_with(&self, reserved: usize, name: &'static str, listener: TcpListener) -> BoundedListener {
-        let label = PortLabel { port: name };
+        let label = PortMetricLabel { port: name };
         self.metrics.limit.get_or_create(&label).set(number(self.max));
         self.metrics.reserved.get_or_create(&label).set(number(reserved));
         let port = ListenerState {
@@ -298,8 +298,8 @@ impl BoundedListener {
         let (signal, decision) = oneshot::channel();
         let accepted = self.port.with(|slots| slots.accept(clock::now(), signal));
         let (id, decision) = match accepted {
-            Some(AcceptOutcome::Client(id)) => (id, None),
-            Some(AcceptOutcome::OnTrial { id, replaced }) => {
+            Some(ConnectionAcceptOutcome::Client(id)) => (id, None),
+            Some(ConnectionAcceptOutcome::OnTrial { id, replaced }) => {
                 if replaced {
                     self.port.rejected.inc();
                 }

@@ -37,11 +37,11 @@ pub(super) struct ConnectionSlotTable<S> {
     displaced: u64,
     internal: BTreeSet<InboundConnectionId>,
     /// The connections on trial, in the order of their arrival.
-    trials: BTreeMap<InboundConnectionId, TrialConnection<S>>,
+    trials: BTreeMap<InboundConnectionId, ConnectionAwaitingAdmission<S>>,
 }
 
 #[derive(Debug)]
-struct TrialConnection<S> {
+struct ConnectionAwaitingAdmission<S> {
     /// From this time on, a new connection may take this connection's slot.
     replaceable_at: MonotonicTime,
     _signal: S,
@@ -49,7 +49,7 @@ struct TrialConnection<S> {
 
 /// How a connection was accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AcceptOutcome {
+pub(super) enum ConnectionAcceptOutcome {
     /// The connection has the slot of a client.
     Client(InboundConnectionId),
     /// The connection is in the reserve until it is known whose connection it is.
@@ -76,12 +76,12 @@ impl<S> ConnectionSlotTable<S> {
     }
 
     /// Accepts a new connection, if there is a slot for it.
-    pub(super) fn accept(&mut self, now: MonotonicTime, signal: S) -> Option<AcceptOutcome> {
+    pub(super) fn accept(&mut self, now: MonotonicTime, signal: S) -> Option<ConnectionAcceptOutcome> {
         let id = self.next;
         if (self.open() < self.max && self.has_slot_for_client()) || self.displace() {
             self.clients.insert(id, None);
             self.next += 1;
-            return Some(AcceptOutcome::Client(id));
+            return Some(ConnectionAcceptOutcome::Client(id));
         }
         let replaced = self.open() >= self.max;
         if replaced {
@@ -89,13 +89,13 @@ impl<S> ConnectionSlotTable<S> {
             let (&oldest, _) = trials.find(|(_, trial)| trial.replaceable_at <= now)?;
             self.trials.remove(&oldest);
         }
-        let trial = TrialConnection {
+        let trial = ConnectionAwaitingAdmission {
             replaceable_at: now + TRIAL_MIN,
             _signal: signal,
         };
         self.trials.insert(id, trial);
         self.next += 1;
-        Some(AcceptOutcome::OnTrial { id, replaced })
+        Some(ConnectionAcceptOutcome::OnTrial { id, replaced })
     }
 
     /// The connection is internal to the cluster, and keeps its slot.
@@ -202,16 +202,16 @@ mod tests {
 
     const LATER: MonotonicTime = MonotonicTime(1_000_000);
 
-    fn on_trial(id: InboundConnectionId, replaced: bool) -> AcceptOutcome {
-        AcceptOutcome::OnTrial { id, replaced }
+    fn on_trial(id: InboundConnectionId, replaced: bool) -> ConnectionAcceptOutcome {
+        ConnectionAcceptOutcome::OnTrial { id, replaced }
     }
 
     #[test]
     fn clients_cannot_take_the_reserve_and_nodes_get_in_whatever_clients_hold() {
         let mut slots = ConnectionSlotTable::new(4, 2);
         let now = MonotonicTime(0);
-        assert_eq!(slots.accept(now, ()), Some(AcceptOutcome::Client(0)));
-        assert_eq!(slots.accept(now, ()), Some(AcceptOutcome::Client(1)));
+        assert_eq!(slots.accept(now, ()), Some(ConnectionAcceptOutcome::Client(0)));
+        assert_eq!(slots.accept(now, ()), Some(ConnectionAcceptOutcome::Client(1)));
         assert_eq!(slots.accept(now, ()), Some(on_trial(2, false)));
         assert_eq!(slots.accept(now, ()), Some(on_trial(3, false)));
         // Both trials have just begun.
@@ -250,8 +250,14 @@ mod tests {
         let mut slots = ConnectionSlotTable::new(3, 1);
         slots.accept(MonotonicTime(0), ());
         slots.mark_internal(0);
-        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(1)));
-        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(2)));
+        assert_eq!(
+            slots.accept(MonotonicTime(0), ()),
+            Some(ConnectionAcceptOutcome::Client(1))
+        );
+        assert_eq!(
+            slots.accept(MonotonicTime(0), ()),
+            Some(ConnectionAcceptOutcome::Client(2))
+        );
         assert_eq!(slots.accept(LATER, ()), None);
         assert_eq!((slots.open(), slots.internal()), (3, 1));
     }
@@ -293,9 +299,15 @@ mod tests {
         assert!(!slots.offer(4, ()), "it is on trial");
         assert!([3, 2, 1, 0].into_iter().all(|id| slots.offer(id, ())));
         assert!(slots.withdraw(3) && slots.release(2));
-        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(5)));
+        assert_eq!(
+            slots.accept(MonotonicTime(0), ()),
+            Some(ConnectionAcceptOutcome::Client(5))
+        );
         assert_eq!(slots.displaced(), 0, "a slot was free");
-        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(6)));
+        assert_eq!(
+            slots.accept(MonotonicTime(0), ()),
+            Some(ConnectionAcceptOutcome::Client(6))
+        );
         assert!(!slots.withdraw(1) && slots.holds(0));
         assert!(slots.admit(4) && !slots.holds(0));
         assert_eq!(slots.accept(MonotonicTime(0), ()), Some(on_trial(7, false)));
@@ -306,9 +318,12 @@ mod tests {
     #[test]
     fn port_without_a_reserve_refuses_connections_beyond_its_limit() {
         let mut slots = ConnectionSlotTable::new(1, 0);
-        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(0)));
+        assert_eq!(
+            slots.accept(MonotonicTime(0), ()),
+            Some(ConnectionAcceptOutcome::Client(0))
+        );
         assert_eq!(slots.accept(LATER, ()), None);
         assert!(slots.release(0));
-        assert_eq!(slots.accept(LATER, ()), Some(AcceptOutcome::Client(1)));
+        assert_eq!(slots.accept(LATER, ()), Some(ConnectionAcceptOutcome::Client(1)));
     }
 }

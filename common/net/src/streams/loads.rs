@@ -13,8 +13,8 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::grpc::{PREFIX_BYTES, prefix};
-use super::{PIECE_BYTES, PacedBodyWriter, StreamSlot};
-use crate::budget::{MemoryBudget, MemoryBudgetShare};
+use super::{BackpressuredHttpBodyWriter, PIECE_BYTES, StreamSlot};
+use crate::budget::{MemoryBudget, MemoryBudgetReservation};
 
 /// Maximum number of reads in a `ReadManyRequest`.
 pub const LOADS_MAX: usize = 256;
@@ -102,9 +102,9 @@ impl EncodedReadOutcome {
 
 /// The outcomes of a call of `ReadMany`. Those that are `None` belong to the reads that are still to be served.
 #[derive(Debug)]
-pub struct PartialReadOutcomes(Vec<Option<EncodedReadOutcome>>);
+pub struct PartialReadManyOutcomes(Vec<Option<EncodedReadOutcome>>);
 
-impl PartialReadOutcomes {
+impl PartialReadManyOutcomes {
     /// Returns the loads that pass `check`. The other reads get their outcome.
     pub fn select_loads(
         reads: Vec<ReadRequest>,
@@ -188,13 +188,13 @@ impl EncodedReadOutcomes {
 }
 
 /// Whether a message of this length may be sent as a whole.
-fn try_reserve(share: &mut MemoryBudgetShare, length: usize) -> bool {
+fn try_reserve(share: &mut MemoryBudgetReservation, length: usize) -> bool {
     length <= PIECE_BYTES || length <= RESPONSE_BYTES_MAX && share.try_grow(length)
 }
 
 /// A successful response with this message, which keeps its slot and share until the connection has written it.
-async fn whole_body(message: Vec<u8>, slot: Arc<StreamSlot>, share: MemoryBudgetShare) -> Body {
-    let (mut writer, body) = PacedBodyWriter::open(Some(slot));
+async fn whole_body(message: Vec<u8>, slot: Arc<StreamSlot>, share: MemoryBudgetReservation) -> Body {
+    let (mut writer, body) = BackpressuredHttpBodyWriter::open(Some(slot));
     writer.ready().await;
     writer.send(message, Some(share));
     writer.complete_with(&Status::ok(""));
@@ -240,7 +240,7 @@ mod tests {
         let slot = || slots.take(StreamSlotKind::Finite, None).unwrap();
         let respond = || {
             let outcomes = [50_000, 9_000, 9_000, 10].map(loaded);
-            PartialReadOutcomes(vec![None; 4]).into_body(outcomes.into(), slot(), &budget)
+            PartialReadManyOutcomes(vec![None; 4]).into_body(outcomes.into(), slot(), &budget)
         };
         let unread = respond().await;
         assert_eq!(needs_streams(respond().await).await, [true, false, true, false]);

@@ -15,14 +15,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
 use super::slots::StreamSlot;
-use crate::budget::MemoryBudgetShare;
+use crate::budget::MemoryBudgetReservation;
 
-/// The maximum size of a piece that [`PacedBodyWriter::write`] makes. It needs no share of a budget.
+/// The maximum size of a piece that [`BackpressuredHttpBodyWriter::write`] makes. It needs no share of a budget.
 pub const PIECE_BYTES: usize = 16 << 10;
 
 /// The sending end of a response. Dropping it before the response is complete aborts the response.
 #[derive(Debug)]
-pub struct PacedBodyWriter {
+pub struct BackpressuredHttpBodyWriter {
     /// `None` completes the response. Before that, the queue has at most one piece and the trailers.
     frames: mpsc::UnboundedSender<Option<Frame<Bytes>>>,
     /// Has one permit, which a piece holds until it is written.
@@ -35,9 +35,9 @@ pub struct PacedBodyWriter {
     slot: Option<Arc<StreamSlot>>,
 }
 
-/// The body that a [`PacedBodyWriter`] writes.
+/// The body that a [`BackpressuredHttpBodyWriter`] writes.
 #[derive(Debug)]
-pub struct PacedBody {
+pub struct BackpressuredHttpBody {
     frames: mpsc::UnboundedReceiver<Option<Frame<Bytes>>>,
     is_complete: bool,
 }
@@ -45,7 +45,7 @@ pub struct PacedBody {
 /// Bytes that were passed to a connection. It drops them when they are written, or when the client has gone.
 struct ResponseBodyPiece {
     bytes: Vec<u8>,
-    _share: Option<MemoryBudgetShare>,
+    _share: Option<MemoryBudgetReservation>,
     _slot: Option<Arc<StreamSlot>>,
     _permit: OwnedSemaphorePermit,
 }
@@ -56,9 +56,9 @@ impl AsRef<[u8]> for ResponseBodyPiece {
     }
 }
 
-impl PacedBodyWriter {
+impl BackpressuredHttpBodyWriter {
     /// Both ends of a response. It keeps its slot for as long as it uses memory.
-    pub fn open(slot: Option<Arc<StreamSlot>>) -> (Self, PacedBody) {
+    pub fn open(slot: Option<Arc<StreamSlot>>) -> (Self, BackpressuredHttpBody) {
         let (frames, queue) = mpsc::unbounded_channel();
         let writer = Self {
             frames,
@@ -68,7 +68,7 @@ impl PacedBodyWriter {
             is_torn: false,
             slot,
         };
-        let body = PacedBody {
+        let body = BackpressuredHttpBody {
             frames: queue,
             is_complete: false,
         };
@@ -91,7 +91,7 @@ impl PacedBodyWriter {
     }
 
     /// Sends a piece of any size, which keeps its share until it is written. [`Self::ready`] must have returned just before.
-    pub fn send(&mut self, bytes: Vec<u8>, share: Option<MemoryBudgetShare>) {
+    pub fn send(&mut self, bytes: Vec<u8>, share: Option<MemoryBudgetReservation>) {
         let piece = ResponseBodyPiece {
             bytes,
             _share: share,
@@ -150,7 +150,7 @@ impl PacedBodyWriter {
     }
 }
 
-impl http_body::Body for PacedBody {
+impl http_body::Body for BackpressuredHttpBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -187,7 +187,7 @@ mod tests {
     async fn a_response_keeps_its_slot_until_its_last_piece_is_written() {
         let slots = StreamLimiter::new(1, 2, &Gauge::default(), &Counter::default());
         let take = || slots.take(StreamSlotKind::Following, None);
-        let (mut writer, mut body) = PacedBodyWriter::open(take().ok());
+        let (mut writer, mut body) = BackpressuredHttpBodyWriter::open(take().ok());
         let text = "0123456789".repeat(5_000);
         let sent = text.clone();
         tokio::spawn(async move {
@@ -207,7 +207,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_has_one_piece_at_a_time_and_a_dropped_outlet_aborts() {
-        let (mut writer, mut body) = PacedBodyWriter::open(None);
+        let (mut writer, mut body) = BackpressuredHttpBodyWriter::open(None);
         let text = vec![7; 3 * PIECE_BYTES];
         let writing = writer.write(&text);
         assert!(timeout(Duration::from_secs(1), writing).await.is_err());

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 const BATCHES_MAX: usize = 8_192;
 
 /// Encoded operations.
-pub trait TailBatch {
+pub trait EncodedLogTailBatch {
     /// The last index that it covers.
     fn through(&self) -> u64;
 
@@ -26,17 +26,17 @@ pub trait TailBatch {
 
 /// The memory of all tails.
 #[derive(Debug)]
-pub struct TailCachePool<B> {
+pub struct LogTailCachePool<B> {
     bytes_max: usize,
     last_id: AtomicU64,
-    cached: Mutex<CachedTailBatches<B>>,
+    cached: Mutex<CachedLogTailBatches<B>>,
 }
 
 /// The ID of a tail, and the last index that a batch covers.
 type TailCacheKey = (u64, u64);
 
 #[derive(Debug)]
-struct CachedTailBatches<B> {
+struct CachedLogTailBatches<B> {
     /// Each batch with the index after which it begins.
     batches: BTreeMap<TailCacheKey, (u64, Arc<B>)>,
     /// The oldest first. Some may be gone.
@@ -49,8 +49,8 @@ struct CachedTailBatches<B> {
 /// The HTTP API has a tail for each shared watch, whose responses have the same filter and format. The replicator has one tail with hashes
 /// and one without. Both have all operations, and each response applies its filter afterwards.
 #[derive(Debug)]
-pub struct LogTailCache<B: TailBatch> {
-    pool: Arc<TailCachePool<B>>,
+pub struct LogTailCache<B: EncodedLogTailBatch> {
+    pool: Arc<LogTailCachePool<B>>,
     id: u64,
     is_reading: AtomicBool,
     /// The erasures up to this index are applied to all batches. It changes only under the lock of the batches.
@@ -60,12 +60,12 @@ pub struct LogTailCache<B: TailBatch> {
 }
 
 /// Marks the end of a response's read when dropped, even if the read is cancelled.
-struct TailReadGuard<'a, B: TailBatch>(&'a LogTailCache<B>);
+struct LogTailCacheFillGuard<'a, B: EncodedLogTailBatch>(&'a LogTailCache<B>);
 
-impl<B: TailBatch> TailCachePool<B> {
+impl<B: EncodedLogTailBatch> LogTailCachePool<B> {
     /// `bytes_max` has to leave enough of the batches' budget for reading another.
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        let kept = CachedTailBatches {
+        let kept = CachedLogTailBatches {
             batches: BTreeMap::new(),
             order: VecDeque::new(),
             bytes: 0,
@@ -88,12 +88,12 @@ impl<B: TailBatch> TailCachePool<B> {
         })
     }
 
-    fn cached(&self) -> MutexGuard<'_, CachedTailBatches<B>> {
+    fn cached(&self) -> MutexGuard<'_, CachedLogTailBatches<B>> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<B: TailBatch> CachedTailBatches<B> {
+impl<B: EncodedLogTailBatch> CachedLogTailBatches<B> {
     fn remove_tail(&mut self, id: u64) {
         let own = self.batches.extract_if((id, 0)..=(id, u64::MAX), |_, _| true);
         self.bytes -= own.map(|(_, (_, batch))| batch.bytes()).sum::<usize>();
@@ -104,7 +104,7 @@ impl<B: TailBatch> CachedTailBatches<B> {
     }
 }
 
-impl<B: TailBatch> LogTailCache<B> {
+impl<B: EncodedLogTailBatch> LogTailCache<B> {
     /// A batch that covers the index `after + 1`. It may begin earlier, so the caller has to skip the operations up to `after`.
     pub fn find(&self, after: u64) -> Option<Arc<B>> {
         let kept = self.pool.cached();
@@ -126,7 +126,7 @@ impl<B: TailBatch> LogTailCache<B> {
                 return Ok(batch);
             }
             if !self.is_reading.swap(true, Ordering::AcqRel) {
-                let _reading = TailReadGuard(self);
+                let _reading = LogTailCacheFillGuard(self);
                 // Boxed, so that the task of every response is not as large as this rare step.
                 let batch = Box::pin(read()).await?;
                 self.push(after, Arc::clone(&batch));
@@ -169,13 +169,13 @@ impl<B: TailBatch> LogTailCache<B> {
     }
 }
 
-impl<B: TailBatch> Drop for LogTailCache<B> {
+impl<B: EncodedLogTailBatch> Drop for LogTailCache<B> {
     fn drop(&mut self) {
         self.pool.cached().remove_tail(self.id);
     }
 }
 
-impl<B: TailBatch> Drop for TailReadGuard<'_, B> {
+impl<B: EncodedLogTailBatch> Drop for LogTailCacheFillGuard<'_, B> {
     fn drop(&mut self) {
         self.0.is_reading.store(false, Ordering::Release);
         self.0.has_read.notify_waiters();
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     /// Has one byte, and ends at this index.
-    impl TailBatch for u64 {
+    impl EncodedLogTailBatch for u64 {
         fn last_erasure(&self) -> u64 {
             0
         }
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn tails_keep_their_latest_batches_within_one_limit() {
-        let tails = TailCachePool::new(3);
+        let tails = LogTailCachePool::new(3);
         let one = tails.open();
         let other = tails.open();
         for (after, through) in [(0, 2_u64), (2, 4), (6, 8)] {
@@ -223,7 +223,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_response_reads_for_all_and_another_goes_on_if_it_leaves() {
-        let tail = TailCachePool::new(3).open();
+        let tail = LogTailCachePool::new(3).open();
         let reads = AtomicU64::new(0);
         let second = Duration::from_secs(1);
         let get = |after| {

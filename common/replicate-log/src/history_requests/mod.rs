@@ -17,8 +17,8 @@ use raftlog_time::UnixMicros;
 pub use copy::CopyOperationsRequest;
 pub use erasure::{ErasureProgressRequest, ErasureProgressResponse, ErasureRangeRequest};
 pub use search::{
-    CountMatchesRequest, CountMatchesResponse, FindTimeRequest, FindTimeResponse, ReadMatchesRequest,
-    ReadMatchesResponse, SelectedRange,
+    FilteredLogCountRequest, FilteredLogCountResponse, FilteredLogReadRequest, FilteredLogReadResponse,
+    LogIndexForTimeRequest, LogIndexForTimeResponse, SubjectFilteredLogRange,
 };
 
 /// A request for history, with the type of its response and the encoding of both.
@@ -40,11 +40,11 @@ pub trait HistoryRpc {
 #[derive(Debug, Clone, PartialEq)]
 pub enum AnyHistoryRequest {
     /// Reads the selected operations.
-    ReadMatches(ReadMatchesRequest),
+    ReadMatches(FilteredLogReadRequest),
     /// Counts the selected operations.
-    CountMatches(CountMatchesRequest),
+    CountMatches(FilteredLogCountRequest),
     /// Finds the index of a time.
-    FindTime(FindTimeRequest),
+    FindTime(LogIndexForTimeRequest),
     /// Copies all operations.
     CopyOperations(CopyOperationsRequest),
     /// Finds the range of a new erasure.
@@ -58,11 +58,13 @@ impl AnyHistoryRequest {
     pub fn decode(message: v1::HistoryQuestion) -> Option<Self> {
         let from = OperationIndex(message.from_index);
         let to = OperationIndex(message.to_index);
-        let range = SelectedRange::decode(message.selection, from, to);
+        let range = SubjectFilteredLogRange::decode(message.selection, from, to);
         Some(match message.wanted? {
-            Wanted::OperationsBytes(bytes) => Self::ReadMatches(ReadMatchesRequest::decode(range?, bytes)),
-            Wanted::Count(_) => Self::CountMatches(CountMatchesRequest { range: range? }),
-            Wanted::SinceMicros(time) => Self::FindTime(FindTimeRequest {
+            Wanted::OperationsBytes(bytes) => {
+                Self::ReadMatches(FilteredLogReadRequest::decode(range?, bytes))
+            }
+            Wanted::Count(_) => Self::CountMatches(FilteredLogCountRequest { range: range? }),
+            Wanted::SinceMicros(time) => Self::FindTime(LogIndexForTimeRequest {
                 time: UnixMicros(time),
                 to: range?.to,
             }),

@@ -16,7 +16,7 @@ const SENT_BYTES_MAX: u32 = 1 << 20;
 
 /// A range of committed operations, and the selection of its **matches**.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SelectedRange {
+pub struct SubjectFilteredLogRange {
     /// The subjects that match.
     pub selection: SubjectSelection,
     /// The first index; at least 1.
@@ -25,7 +25,7 @@ pub struct SelectedRange {
     pub to: OperationIndex,
 }
 
-impl SelectedRange {
+impl SubjectFilteredLogRange {
     pub(super) fn decode(
         selection: Option<Selection>,
         from: OperationIndex,
@@ -61,24 +61,24 @@ impl SelectedRange {
 
 /// Asks for the first matches of a range, without tombstones.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReadMatchesRequest {
+pub struct FilteredLogReadRequest {
     /// The range to search.
-    pub range: SelectedRange,
+    pub range: SubjectFilteredLogRange,
     /// The response ends with the operation that reaches this size.
     pub bytes_max: usize,
 }
 
-/// The response to a [`ReadMatchesRequest`].
+/// The response to a [`FilteredLogReadRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReadMatchesResponse {
+pub struct FilteredLogReadResponse {
     /// All matches up to `through`, in ascending order.
     pub operations: Vec<LoggedOperation>,
     /// The last index that was searched. It may be before the end of the range.
     pub through: OperationIndex,
 }
 
-impl ReadMatchesRequest {
-    pub(super) fn decode(range: SelectedRange, bytes: u32) -> Self {
+impl FilteredLogReadRequest {
+    pub(super) fn decode(range: SubjectFilteredLogRange, bytes: u32) -> Self {
         Self {
             range,
             bytes_max: bytes.clamp(1, SENT_BYTES_MAX) as usize,
@@ -86,8 +86,8 @@ impl ReadMatchesRequest {
     }
 }
 
-impl HistoryRpc for ReadMatchesRequest {
-    type Response = ReadMatchesResponse;
+impl HistoryRpc for FilteredLogReadRequest {
+    type Response = FilteredLogReadResponse;
 
     fn encode(&self) -> v1::HistoryQuestion {
         let bytes = self.bytes_max.try_into().unwrap_or(u32::MAX);
@@ -120,28 +120,28 @@ impl HistoryRpc for ReadMatchesRequest {
             last = index;
             operations.push(operation);
         }
-        Some(ReadMatchesResponse { operations, through })
+        Some(FilteredLogReadResponse { operations, through })
     }
 }
 
 /// Asks for the number of matches in a range, including tombstones.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CountMatchesRequest {
+pub struct FilteredLogCountRequest {
     /// The range to search.
-    pub range: SelectedRange,
+    pub range: SubjectFilteredLogRange,
 }
 
-/// The response to a [`CountMatchesRequest`].
+/// The response to a [`FilteredLogCountRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CountMatchesResponse {
+pub struct FilteredLogCountResponse {
     /// The number of matches up to `through`.
     pub count: u64,
     /// The last index that was searched. It may be before the end of the range.
     pub through: OperationIndex,
 }
 
-impl HistoryRpc for CountMatchesRequest {
-    type Response = CountMatchesResponse;
+impl HistoryRpc for FilteredLogCountRequest {
+    type Response = FilteredLogCountResponse;
 
     fn encode(&self) -> v1::HistoryQuestion {
         self.range.encode(Wanted::Count(true))
@@ -159,32 +159,32 @@ impl HistoryRpc for CountMatchesRequest {
         let through = self.range.end_of(&part)?;
         let searched = through.since(self.range.from - 1);
         let count = part.count;
-        (count <= searched).then_some(CountMatchesResponse { count, through })
+        (count <= searched).then_some(FilteredLogCountResponse { count, through })
     }
 }
 
 /// Asks for the last operation before a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FindTimeRequest {
+pub struct LogIndexForTimeRequest {
     /// The time to find.
     pub time: UnixMicros,
     /// The last index to search.
     pub to: OperationIndex,
 }
 
-/// The response to a [`FindTimeRequest`].
+/// The response to a [`LogIndexForTimeRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FindTimeResponse {
+pub struct LogIndexForTimeResponse {
     /// The last operation before the time, or 0 if there is none.
     pub last_before: OperationIndex,
 }
 
-impl HistoryRpc for FindTimeRequest {
-    type Response = FindTimeResponse;
+impl HistoryRpc for LogIndexForTimeRequest {
+    type Response = LogIndexForTimeResponse;
 
     fn encode(&self) -> v1::HistoryQuestion {
         // The receiver requires a selection and a first index, although it uses neither.
-        let range = SelectedRange {
+        let range = SubjectFilteredLogRange {
             selection: SubjectSelection::Filter(Arc::default()),
             from: OperationIndex(1),
             to: self.to,
@@ -201,6 +201,6 @@ impl HistoryRpc for FindTimeRequest {
 
     fn decode_response(&self, part: v1::HistoryPart) -> Option<Self::Response> {
         let last_before = OperationIndex(part.through_index);
-        (last_before <= self.to).then_some(FindTimeResponse { last_before })
+        (last_before <= self.to).then_some(LogIndexForTimeResponse { last_before })
     }
 }

@@ -8,8 +8,8 @@ const FROM: OperationIndex = OperationIndex(2);
 const THROUGH: OperationIndex = OperationIndex(5);
 const TO: OperationIndex = OperationIndex(9);
 
-fn range() -> SelectedRange {
-    SelectedRange {
+fn range() -> SubjectFilteredLogRange {
+    SubjectFilteredLogRange {
         selection: SubjectSelection::Subject("a".into()),
         from: FROM,
         to: TO,
@@ -33,7 +33,7 @@ fn check_response<R: HistoryRpc>(request: &R, response: R::Response, wire: &[u8]
 
 #[test]
 fn messages_keep_their_released_bytes() {
-    let read = ReadMatchesRequest {
+    let read = FilteredLogReadRequest {
         range: range(),
         bytes_max: 7,
     };
@@ -42,25 +42,25 @@ fn messages_keep_their_released_bytes() {
         AnyHistoryRequest::ReadMatches,
         b"\x08\x02\x10\x09\x22\x01a\x28\x07",
     );
-    let response = ReadMatchesResponse {
+    let response = FilteredLogReadResponse {
         operations: Vec::new(),
         through: THROUGH,
     };
     check_response(&read, response, b"\x08\x05");
 
-    let count = CountMatchesRequest { range: range() };
+    let count = FilteredLogCountRequest { range: range() };
     check_request(
         &count,
         AnyHistoryRequest::CountMatches,
         b"\x08\x02\x10\x09\x22\x01a\x30\x01",
     );
-    let response = CountMatchesResponse {
+    let response = FilteredLogCountResponse {
         count: 4,
         through: THROUGH,
     };
     check_response(&count, response, b"\x08\x05\x18\x04");
 
-    let find = FindTimeRequest {
+    let find = LogIndexForTimeRequest {
         time: UnixMicros(7),
         to: TO,
     };
@@ -69,7 +69,11 @@ fn messages_keep_their_released_bytes() {
         AnyHistoryRequest::FindTime,
         b"\x08\x01\x10\x09\x1a\x00\x38\x07",
     );
-    check_response(&find, FindTimeResponse { last_before: THROUGH }, b"\x08\x05");
+    check_response(
+        &find,
+        LogIndexForTimeResponse { last_before: THROUGH },
+        b"\x08\x05",
+    );
 
     let copy = CopyOperationsRequest { from: FROM, to: TO };
     check_request(
@@ -103,7 +107,7 @@ fn messages_keep_their_released_bytes() {
 
 #[test]
 fn response_has_to_fit_its_request() {
-    let read = ReadMatchesRequest {
+    let read = FilteredLogReadRequest {
         range: range(),
         bytes_max: 7,
     };
@@ -121,11 +125,11 @@ fn response_has_to_fit_its_request() {
             subject: subject.into(),
             ..Default::default()
         });
-        let response = ReadMatchesResponse {
+        let response = FilteredLogReadResponse {
             operations: operations.collect(),
             through: OperationIndex(through),
         };
-        let part = ReadMatchesRequest::encode_response(response.clone());
+        let part = FilteredLogReadRequest::encode_response(response.clone());
         assert_eq!(read.decode_response(part), fits.then_some(response));
     }
 
@@ -134,9 +138,9 @@ fn response_has_to_fit_its_request() {
         count: 5,
         ..Default::default()
     };
-    let count = CountMatchesRequest { range: range() };
+    let count = FilteredLogCountRequest { range: range() };
     assert_eq!(count.decode_response(part.clone()), None);
-    let find = FindTimeRequest {
+    let find = LogIndexForTimeRequest {
         time: UnixMicros(7),
         to: FROM,
     };

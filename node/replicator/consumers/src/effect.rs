@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_replicate_log::EpochCheckpoint;
+use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 
 use crate::api::{ConsumerCallId, ConsumerRejection, Response};
 use crate::read::{ConsumerGeneration, ConsumerReadRequest};
@@ -18,7 +18,7 @@ pub enum ConsumerEffect {
     /// Abandon the reads of this generation, whose results are no longer needed.
     CancelReads(ConsumerGeneration),
     /// Send this checkpoint to the node, which appends it to the log.
-    Checkpoint(EpochCheckpoint),
+    Checkpoint(ConsumerStateDeltaCheckpoint),
     /// Log that subjects or prefixes were removed from a filter.
     FilterNarrowed {
         /// The name of the consumer.

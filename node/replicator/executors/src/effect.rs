@@ -6,7 +6,8 @@ use bytes::Bytes;
 use raftlog_history::TooManyPendingError;
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{
-    LogOperation, NotExecutedReason, OperationPosition, OutputBatch, ParkedSetReport, ReplicatorStreamId,
+    LogOperation, NotExecutedReason, OperationPosition, ParkedOperationsReport, ReplicatorStreamId,
+    StateMachineOutputBatch,
 };
 use raftlog_storage::{DataFileName, DiskIoOp, DiskOpId};
 use raftlog_time::UnixMicros;
@@ -23,7 +24,7 @@ pub enum ExecutionEffect {
     /// Execute this operation on the disk, after the earlier ones.
     Disk(DiskOpId, DiskIoOp),
     /// Send the node the parked set. Only the latest matters.
-    Parking(ReplicatorStreamId, ParkedSetReport),
+    Parking(ReplicatorStreamId, ParkedOperationsReport),
     /// Send this request to the executor.
     Request(ExecutorRequest),
     /// Print this line.
@@ -137,7 +138,7 @@ pub enum ExecutorEvent {
     /// The connected state machine reports the number of its newest output.
     Emitted(u64),
     /// The response to [`ExecutorRequest::FetchOutputs`].
-    Outputs(OutputBatch),
+    Outputs(StateMachineOutputBatch),
     /// The executor has disconnected. The operations that it was given and has not reported as executed count
     /// as not executed.
     ExecutorDetached,

@@ -12,8 +12,8 @@ use raftlog_history::{
 };
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
-    LogOperation, OperationPosition, OutputBatch, ParkedSetReport, ReplicatorPosition, ReplicatorProgress,
-    ReplicatorStreamId,
+    LogOperation, OperationPosition, ParkedOperationsReport, ReplicatorPosition, ReplicatorProgress,
+    ReplicatorStreamId, StateMachineOutputBatch,
 };
 use raftlog_storage::{DiskIoOp, DiskOpId};
 use thiserror::Error;
@@ -36,9 +36,9 @@ pub enum ReplicatorCoreEffect {
     /// Send the progress to the node. Only the latest progress matters.
     Progress(ReplicatorStreamId, ReplicatorProgress),
     /// Send the node the parked set. Only the latest matters.
-    Parking(ReplicatorStreamId, ParkedSetReport),
+    Parking(ReplicatorStreamId, ParkedOperationsReport),
     /// Send the node the outputs that it requested.
-    Outputs(ReplicatorStreamId, OutputBatch),
+    Outputs(ReplicatorStreamId, StateMachineOutputBatch),
     /// Send the node the snapshot that it requested. Only the latest snapshot matters.
     Snapshot(ReplicatorStreamId, OutgoingExecutorSnapshot),
     /// Request a read index from the node.

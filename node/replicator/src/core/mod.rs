@@ -65,6 +65,6 @@ pub use status::{ReplicatorCoreStatus, ReplicatorReadiness};
 
 pub use raftlog_application::replicated_state::ParentCluster;
 pub use raftlog_replicate_log::{
-    LeadershipUpdate, LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,
-    ReplicatorStartAction, ReplicatorStreamId, StateSnapshot, ToReplicator,
+    ExecutorSnapshotDescriptor, LeadershipUpdate, LogOperation, NodeHandshake, OperationPosition,
+    ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };

@@ -15,8 +15,8 @@ use raftlog_history::{ErasureAuditStatus, FetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{
-    EpochCheckpoint, LogOperation, NodeHandshake, OperationPosition, ParkedSetReport, ReplicatorProgress,
-    ToReplicator,
+    ConsumerStateDeltaCheckpoint, LogOperation, NodeHandshake, OperationPosition, ParkedOperationsReport,
+    ReplicatorProgress, ToReplicator,
 };
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -97,9 +97,9 @@ pub(super) struct OutboundNodeChannels {
     /// Only the latest status matters.
     pub(super) executor: watch::Sender<Option<ExecutorStatus>>,
     /// Only the latest parked set matters.
-    pub(super) parking: watch::Sender<Option<ParkedSetReport>>,
+    pub(super) parking: watch::Sender<Option<ParkedOperationsReport>>,
     /// Only the latest checkpoint of consumers matters: the next of its epoch follows only once the node has committed it.
-    pub(super) checkpoint: watch::Sender<Option<EpochCheckpoint>>,
+    pub(super) checkpoint: watch::Sender<Option<ConsumerStateDeltaCheckpoint>>,
     /// Chunks of snapshots.
     pub(super) chunks: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// Results of operations. If this queue is full, the stream ends, and the node requests the results again

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use prometheus_client::registry::Registry;
-use raftlog_access::{AccessFiles, AccessGuard};
+use raftlog_access::{AccessControlFilePaths, AccessGuard};
 use raftlog_executors::{ExecutorHost, ExecutorRuntime, ExecutorSetup};
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::reader::OperationReader;
@@ -22,7 +22,7 @@ use raftlog_storage::{
     StorageOpenError,
 };
 use raftlog_telemetry::logging::LoggingHandle;
-use raftlog_telemetry::rate_limited_log::{RateLimitedLog, SuppressedLineMetrics};
+use raftlog_telemetry::rate_limited_log::{RateLimitedLogger, SuppressedLogLineMetrics};
 use raftlog_telemetry::{http, process};
 use raftlog_tls::TlsReloader;
 use tokio::runtime::Handle as Runtime;
@@ -84,7 +84,7 @@ pub(super) async fn run(
     }
 
     let metrics = ReplicatorMetrics::default();
-    let suppressed = SuppressedLineMetrics::default();
+    let suppressed = SuppressedLogLineMetrics::default();
     let mut registry = Registry::default();
     metrics.register(&mut registry);
     metrics.configured(config.executor.kind(), config.execute_on);
@@ -142,8 +142,8 @@ pub(super) async fn run(
         .map_err(|error| anyhow!("cannot start the disk's thread: {error}"))?;
 
     let stories = ReplicatorTraceLogs {
-        replicate_log: RateLimitedLog::new(&suppressed, Runtime::current()),
-        commit: RateLimitedLog::new(&suppressed, Runtime::current()),
+        replicate_log: RateLimitedLogger::new(&suppressed, Runtime::current()),
+        commit: RateLimitedLogger::new(&suppressed, Runtime::current()),
     };
 
     let driver = ReplicatorDriver::new(
@@ -285,7 +285,7 @@ fn core_config(config: &ReplicatorConfig, retain_all: RetainAllSetting) -> core:
 /// Reads certificates and access rules.
 fn open_guard(config: &ReplicatorConfig) -> anyhow::Result<AccessGuard> {
     let security = TlsReloader::new(config.security.files(config.listen.ip()), config.security.modes());
-    let files = AccessFiles {
+    let files = AccessControlFilePaths {
         rules: config.security.access.clone(),
         token_keys: config.data_dir.join(TOKEN_KEYS),
         for_member: false,

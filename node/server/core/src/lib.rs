@@ -40,16 +40,17 @@ use rand_chacha::ChaCha8Rng;
 pub use api::{
     AppendCondition, AppendConditionStats, BootstrapRejection, CheckpointCounts, CommittedConsumerTable,
     CommittedProposal, CompletedSnapshot, ConsumerTableStats, DiskProblems, DivergenceVerdict, ElectionCause,
-    ExecutorQueryRejection, FeedCloseReason, FromReplicator, HistoryCopyRequest, HistoryOffer, HistoryState,
-    IdempotencyKeyStats, InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, LeaderInfo,
-    LeaderTransferError, LeaderTransferResponse, LeadershipUpdate, LogRetentionStatus, MemberChangeStep,
-    MemberProgress, MembershipChange, MembershipChangeRejection, NodeConfig, NodeCoreStatus, NodeInput,
-    NodeLimits, NodeOutput, NodeQueryError, NodeRole, NodeSoftState, NodeStatusSummary,
-    ObservedReplicatorStatus, OperationPosition, ParentCluster, PeerFormationState, Proposal, ProposalBatch,
-    ProposalRejection, ProposalStreamId, QueryRejectionKind, QueryResult, ReadIndexCounts, ReplicatorEvent,
-    ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, RequestId, SessionStats, SnapshotChunk,
-    SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineHealth, StateMachineQuery,
-    StateSnapshot, SubjectLookupId, SubjectLookupResponse, TakeSnapshotError, ToReplicator, UnreachablePeer,
+    ExecutorQueryRejection, ExecutorSnapshotDescriptor, FeedCloseReason, FromReplicator, HistoryCopyRequest,
+    HistoryOffer, HistoryState, IdempotencyKeyStats, InstallSnapshot, InstallSnapshotResponse,
+    InstallSnapshotStatus, LeaderInfo, LeaderTransferError, LeaderTransferResponse, LeadershipUpdate,
+    LogRetentionStatus, MemberChangeStep, MemberProgress, MembershipChange, MembershipChangeRejection,
+    NodeConfig, NodeCoreStatus, NodeInput, NodeLimits, NodeOutput, NodeQueryError, NodeRole, NodeSoftState,
+    NodeStatusSummary, ObservedReplicatorStatus, OperationPosition, ParentCluster, PeerFormationState,
+    Proposal, ProposalBatch, ProposalRejection, ProposalStreamId, QueryRejectionKind, QueryResult,
+    ReadIndexCounts, ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction,
+    RequestId, SessionStats, SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy,
+    StateMachineHealth, StateMachineQuery, SubjectLookupId, SubjectLookupResponse, TakeSnapshotError,
+    ToReplicator, UnreachablePeer,
 };
 pub use cluster_member::HANDOVER_WAIT_MAX;
 pub use divergence::DivergenceDetector;

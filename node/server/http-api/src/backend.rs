@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use raftlog_access::{CallerIdentity, PrefixAccessLimits, ReadVisibility};
-use raftlog_net::budget::{self, MemoryBudgetShare};
+use raftlog_access::{AuthorizedReadScope, CallerIdentity, PrefixAccessLimits};
+use raftlog_net::budget::{self, MemoryBudgetReservation};
 use raftlog_net::streams::{StreamSlot, StreamSlotKind};
 use raftlog_proto::v1::{self, consumer_answer, consumer_call};
 use tonic::Status;
@@ -34,7 +34,7 @@ pub trait HttpApiBackend: Send + Sync {
         client: HttpCaller<'_>,
         request: consumer_call::Request,
         timeout: Duration,
-    ) -> Result<(consumer_answer::Response, MemoryBudgetShare), Status>;
+    ) -> Result<(consumer_answer::Response, MemoryBudgetReservation), Status>;
 
     /// Erases operations, as `Erase` does.
     async fn erase(
@@ -89,7 +89,7 @@ pub trait ReplicatorReadBackend: Send + Sync {
     async fn read(
         &self,
         slot: &Arc<StreamSlot>,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status>;
 
@@ -97,7 +97,7 @@ pub trait ReplicatorReadBackend: Send + Sync {
     async fn watch(
         &self,
         slot: &Arc<StreamSlot>,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status>;
 
@@ -105,7 +105,7 @@ pub trait ReplicatorReadBackend: Send + Sync {
     async fn list_subjects(
         &self,
         slot: &Arc<StreamSlot>,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         request: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status>;
 }

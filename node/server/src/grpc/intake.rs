@@ -11,7 +11,7 @@ use futures::stream;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use prost::Message;
-use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
+use raftlog_net::budget::{MemoryBudget, MemoryBudgetReservation};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
@@ -55,7 +55,7 @@ pub(crate) enum ShortMessageCheck {
 }
 
 /// Memory for a message, until this is dropped.
-pub(crate) struct MessageMemoryCredit(MemoryBudgetShare);
+pub(crate) struct MessageMemoryCredit(MemoryBudgetReservation);
 
 impl MessageMemoryCredit {
     /// Waits for something that depends on the client. Fails if that takes long, and others need the memory.

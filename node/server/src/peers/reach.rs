@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use raftlog_net::dns::DialedChannel;
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
 use raftlog_raft::ids::ClusterId;
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
@@ -121,8 +121,8 @@ fn check_announcement(
     let address = &announced.peer_address;
     // A copy that runs an earlier version does not stop by itself.
     let itself = own.configuration.member(own.member_id);
-    if let Some(home) = itself.and_then(|itself| HomeClusterName::of_address(&itself.peer_address))
-        && let Some(other) = HomeClusterName::of_address(address).filter(|other| *other != home)
+    if let Some(home) = itself.and_then(|itself| NamespacedRaftClusterName::of_address(&itself.peer_address))
+        && let Some(other) = NamespacedRaftClusterName::of_address(address).filter(|other| *other != home)
     {
         bail!("RaftCluster {other} is a copy of {home}: follow docs/operating/copies.md");
     }

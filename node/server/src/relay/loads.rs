@@ -10,8 +10,8 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prost::Message as _;
-use raftlog_access::{ReadAuthorizer, ReadVisibility};
-use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetShare};
+use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
+use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetReservation};
 use raftlog_net::streams::StreamSlot;
 use raftlog_net::streams::loads::{EncodedReadOutcome, EncodedReadOutcomes, LOADS_MAX, is_load};
 use raftlog_proto::READ_MANY_REQUEST_BYTES_MAX;
@@ -68,8 +68,8 @@ impl LoadRelayState {
             .ok()
     }
 
-    fn queue(&self, visibility: ReadVisibility) -> MutexGuard<'_, Vec<QueuedLoad>> {
-        let queue = if visibility == ReadVisibility::Full {
+    fn queue(&self, visibility: AuthorizedReadScope) -> MutexGuard<'_, Vec<QueuedLoad>> {
+        let queue = if visibility == AuthorizedReadScope::Full {
             &self.with_hashes
         } else {
             &self.without_hashes
@@ -78,7 +78,7 @@ impl LoadRelayState {
     }
 
     /// Takes the loads for one call, without those whose clients have gone.
-    fn take_queued(&self, visibility: ReadVisibility) -> Vec<QueuedLoad> {
+    fn take_queued(&self, visibility: AuthorizedReadScope) -> Vec<QueuedLoad> {
         let mut queue = self.queue(visibility);
         let count = queue.len().min(LOADS_MAX);
         queue
@@ -108,7 +108,7 @@ impl LogReadRelay {
     /// The whole response to a `Read`, unless that needs a call of its own.
     pub(super) async fn try_load(
         &self,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         slot: &Arc<StreamSlot>,
         request: &ReadRequest,
     ) -> Result<Option<Body>, Status> {
@@ -129,7 +129,7 @@ impl LogReadRelay {
     }
 
     /// Queues a load. The first load of each call starts the task that makes it.
-    fn enqueue(&self, visibility: ReadVisibility, load: QueuedLoad) {
+    fn enqueue(&self, visibility: AuthorizedReadScope, load: QueuedLoad) {
         let mut queue = self.loads.queue(visibility);
         if queue.len().is_multiple_of(LOADS_MAX) {
             tokio::spawn(self.clone().serve_queued(visibility));
@@ -137,7 +137,7 @@ impl LogReadRelay {
         queue.push(load);
     }
 
-    async fn serve_queued(self, visibility: ReadVisibility) {
+    async fn serve_queued(self, visibility: AuthorizedReadScope) {
         // The requests that have arrived on any connection join the queue meanwhile.
         tokio::task::yield_now().await;
         let permit = self.loads.call_permit().await;
@@ -168,9 +168,9 @@ impl LogReadRelay {
     async fn call_read_many(
         &self,
         permit: Option<&SemaphorePermit<'_>>,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         reads: Vec<ReadRequest>,
-        share: &mut MemoryBudgetShare,
+        share: &mut MemoryBudgetReservation,
     ) -> Result<Vec<EncodedReadOutcome>, Status> {
         if reads.is_empty() || permit.is_none() {
             return Ok(vec![EncodedReadOutcome::needs_stream(); reads.len()]);

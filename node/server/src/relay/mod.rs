@@ -1,6 +1,6 @@
 //! Serves `OperationLog` on the node's port for clients, by relaying its calls to the node's own replicator.
 //!
-//! The replicator trusts its node, so callers of [`LogReadRelay`] must have checked the request, which gives them its [`ReadVisibility`]. The
+//! The replicator trusts its node, so callers of [`LogReadRelay`] must have checked the request, which gives them its [`AuthorizedReadScope`]. The
 //! replicator's slots and budgets apply to relayed calls as to its own. The node has slots too, because the replicator frees its slot when
 //! it has sent everything, and does not see the connections of the node's clients. `pump` bounds the memory of each call, `upstream` has
 //! the connections, `loads` carries short reads of subjects, and `service` is the gRPC side.
@@ -18,10 +18,12 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message;
-use raftlog_access::{AccessGuard, ReadVisibility};
+use raftlog_access::{AccessGuard, AuthorizedReadScope};
 use raftlog_net::budget::{ClientFairnessKey, MemoryBudget};
 use raftlog_net::streams::grpc::prefix;
-use raftlog_net::streams::{PacedBodyWriter, StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind};
+use raftlog_net::streams::{
+    BackpressuredHttpBodyWriter, StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind,
+};
 use raftlog_proto::v1::{GetLogStatusRequest, GetLogStatusResponse, ReadRequest};
 use raftlog_proto::{error, reason};
 use raftlog_replicate_log::relayed::{CLIENT, LIMITED, LIMITED_READ_ONE, MEMBER, READ_INDEX, UNCHECKED};
@@ -129,7 +131,7 @@ impl LogReadRelay {
 
     async fn log_status(
         &self,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         request: GetLogStatusRequest,
         timeout: Option<&HeaderValue>,
     ) -> Result<GetLogStatusResponse, Status> {
@@ -149,7 +151,7 @@ impl LogReadRelay {
     /// The body of the response to `Read`.
     pub(crate) async fn read_body(
         &self,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         slot: &Arc<StreamSlot>,
         request: &ReadRequest,
         timeout: Option<&HeaderValue>,
@@ -186,7 +188,7 @@ impl LogReadRelay {
     pub(crate) async fn stream(
         &self,
         method: &str,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         slot: &Arc<StreamSlot>,
         request: &impl Message,
         timeout: Option<&HeaderValue>,
@@ -198,7 +200,7 @@ impl LogReadRelay {
     async fn stream_with(
         &self,
         method: &str,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         slot: &Arc<StreamSlot>,
         request: &impl Message,
         metadata: HeaderMap,
@@ -212,7 +214,7 @@ impl LogReadRelay {
         let response = self
             .call(method, visibility, slot.client(), lane, request, metadata)
             .await?;
-        let (writer, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
+        let (writer, body) = BackpressuredHttpBodyWriter::open(Some(Arc::clone(slot)));
         let drain = self.lifecycle.drain.clone();
         slot.spawn(
             RelayResponsePump::new(writer, &self.budget, wide).run(response, async move {
@@ -226,16 +228,16 @@ impl LogReadRelay {
     async fn call(
         &self,
         method: &str,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         client: ClientFairnessKey,
         lane: RelayFlowControlLane,
         request: &impl Message,
         mut metadata: HeaderMap,
     ) -> Result<UpstreamResponseBody, Status> {
         let method = match visibility {
-            ReadVisibility::Full => method,
-            ReadVisibility::Limited => &format!("{LIMITED}{method}"),
-            ReadVisibility::LimitedToOne => LIMITED_READ_ONE,
+            AuthorizedReadScope::Full => method,
+            AuthorizedReadScope::Limited => &format!("{LIMITED}{method}"),
+            AuthorizedReadScope::LimitedToOne => LIMITED_READ_ONE,
         };
         metadata.insert(MEMBER, self.core.published().member_id.get().into());
         metadata.insert(CLIENT, client.0.into());

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
-use raftlog_net::streams::PacedBodyWriter;
+use raftlog_net::budget::{MemoryBudget, MemoryBudgetReservation};
+use raftlog_net::streams::BackpressuredHttpBodyWriter;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
@@ -15,10 +15,10 @@ use super::upstream::UpstreamResponseBody;
 
 /// A relayed call.
 pub(super) struct RelayResponsePump {
-    outlet: PacedBodyWriter,
+    outlet: BackpressuredHttpBodyWriter,
     /// Bytes that are not passed on yet.
     received: Vec<u8>,
-    share: MemoryBudgetShare,
+    share: MemoryBudgetReservation,
     budget: Arc<MemoryBudget>,
     /// Present if the call has a wide window.
     _wide: Option<OwnedSemaphorePermit>,
@@ -26,7 +26,7 @@ pub(super) struct RelayResponsePump {
 
 impl RelayResponsePump {
     pub(super) fn new(
-        outlet: PacedBodyWriter,
+        outlet: BackpressuredHttpBodyWriter,
         budget: &Arc<MemoryBudget>,
         wide: Option<OwnedSemaphorePermit>,
     ) -> Self {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::client::SendRequest;
 use prost::Message;
-use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::grpc::PREFIX_BYTES;
 use raftlog_net::streams::loads::RESPONSE_BYTES_MAX;
 use raftlog_proto::v1::replicator_server::SERVICE_NAME as REPLICATOR;
@@ -250,7 +250,7 @@ impl UpstreamResponseBody {
     /// Receives the only message of a unary call. `share` measures its bytes.
     pub(super) async fn into_message<M: Message + Default>(
         mut self,
-        share: &mut MemoryBudgetShare,
+        share: &mut MemoryBudgetReservation,
     ) -> Result<M, Status> {
         let mut bytes = Vec::new();
         while let Some(data) = self.data().await? {

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use raftlog_process::systemd::LogDestination;
 use raftlog_raft::ids::{MemberId, NodeNumber, Term};
 use raftlog_raft::membership::MembershipConfig;
-use raftlog_telemetry::rate_limited_log::{RateLimitedLine, RateLimitedLog, SuppressedLineMetrics};
+use raftlog_telemetry::rate_limited_log::{RateLimitedLogLine, RateLimitedLogger, SuppressedLogLineMetrics};
 use tokio::runtime::Handle;
 
 /// The `tracing` target of lines about messages between nodes. It does not change with the module, because filters in `RUST_LOG` name it:
@@ -48,17 +48,17 @@ impl fmt::Display for MemberName {
 /// The lines that are printed for each request. Each kind has its own rate limit.
 #[derive(Debug, Clone)]
 pub(crate) struct RateLimitedRequestLogs {
-    pub(crate) submit: RateLimitedLog<SubmitLogLine>,
-    pub(crate) forward: RateLimitedLog<ForwardLogLine>,
-    pub(crate) replicate: RateLimitedLog<ReplicatorFeedLogLine>,
+    pub(crate) submit: RateLimitedLogger<SubmitLogLine>,
+    pub(crate) forward: RateLimitedLogger<ForwardLogLine>,
+    pub(crate) replicate: RateLimitedLogger<ReplicatorFeedLogLine>,
 }
 
 impl RateLimitedRequestLogs {
-    pub(crate) fn new(suppressed: &SuppressedLineMetrics, runtime: &Handle) -> Self {
+    pub(crate) fn new(suppressed: &SuppressedLogLineMetrics, runtime: &Handle) -> Self {
         Self {
-            submit: RateLimitedLog::new(suppressed, runtime.clone()),
-            forward: RateLimitedLog::new(suppressed, runtime.clone()),
-            replicate: RateLimitedLog::new(suppressed, runtime.clone()),
+            submit: RateLimitedLogger::new(suppressed, runtime.clone()),
+            forward: RateLimitedLogger::new(suppressed, runtime.clone()),
+            replicate: RateLimitedLogger::new(suppressed, runtime.clone()),
         }
     }
 
@@ -77,7 +77,7 @@ pub(crate) struct SubmitLogLine {
     pub(crate) method: &'static str,
 }
 
-impl RateLimitedLine for SubmitLogLine {}
+impl RateLimitedLogLine for SubmitLogLine {}
 
 impl fmt::Display for SubmitLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,7 +96,7 @@ pub(crate) struct ForwardLogLine {
     pub(crate) leader: NodeNumber,
 }
 
-impl RateLimitedLine for ForwardLogLine {
+impl RateLimitedLogLine for ForwardLogLine {
     fn peer(&self) -> Option<NodeNumber> {
         Some(self.leader)
     }
@@ -119,7 +119,7 @@ pub(crate) struct ReplicatorFeedLogLine {
     pub(crate) replicator: std::sync::Arc<str>,
 }
 
-impl RateLimitedLine for ReplicatorFeedLogLine {}
+impl RateLimitedLogLine for ReplicatorFeedLogLine {}
 
 impl fmt::Display for ReplicatorFeedLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,7 +1,7 @@
 //! Keeps a copy of a RaftConsumer away from the original's consumer and cluster. A copy is a RaftConsumer that a tool, such as a backup
 //! tool, has brought into another namespace together with its objects. Pure.
 
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use serde_json::{Value, json};
 
 use super::observe::ObservedRaftConsumer;
@@ -15,7 +15,10 @@ use crate::resources::{DesiredKubeObject, KubeObjectKind};
 const NAME: &str = "/spec/template/spec/containers/0/args/1";
 
 /// The original, if this RaftConsumer is a copy that names a cluster in another namespace. That may be the original's cluster.
-pub(super) fn original(consumer: &RaftConsumer, observed: &ObservedRaftConsumer) -> Option<HomeClusterName> {
+pub(super) fn original(
+    consumer: &RaftConsumer,
+    observed: &ObservedRaftConsumer,
+) -> Option<NamespacedRaftClusterName> {
     let (namespace, _) = cluster_of(consumer);
     if namespace == home::of(consumer).namespace || observed.has_leftover(consumer) {
         return None;
@@ -26,13 +29,13 @@ pub(super) fn original(consumer: &RaftConsumer, observed: &ObservedRaftConsumer)
         .find(|home| *home != home::of(consumer))
 }
 
-fn made_for(object: &Value) -> Option<HomeClusterName> {
+fn made_for(object: &Value) -> Option<NamespacedRaftClusterName> {
     if let Some(annotation) = object["metadata"]["annotations"][HOME].as_str() {
-        return HomeClusterName::parse(annotation);
+        return NamespacedRaftClusterName::parse(annotation);
     }
     // Version 0.3.0 wrote no annotation, but the name of the consumer has the namespace and the name of its RaftConsumer.
     let (namespace, name) = object.pointer(NAME)?.as_str()?.split_once('.')?;
-    Some(HomeClusterName::new(namespace, name))
+    Some(NamespacedRaftClusterName::new(namespace, name))
 }
 
 /// Makes an object of the RaftConsumer safe to copy, and stops its workers if it is a copy.

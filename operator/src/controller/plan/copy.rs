@@ -4,7 +4,7 @@
 //! The PVCs remember whose data they hold, until `deploy/recover` has made a new cluster of them.
 
 use raftlog_health::RaftStatusView;
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use serde_json::Value;
 
 use super::step::ReconcileStep;
@@ -41,7 +41,7 @@ pub(super) fn halt_plan(
         _ => true,
     });
     plan.objects.iter_mut().for_each(home::stop);
-    let HomeClusterName { namespace, name } = &here;
+    let NamespacedRaftClusterName { namespace, name } = &here;
     let exception = initializing.map_or_else(String::new, |pod| {
         format!(
             " Its pods run until the init containers of {} have ended.",
@@ -67,7 +67,7 @@ pub(super) fn halt_plan(
     })
 }
 
-/// Annotates each PVC with this RaftCluster as its [`HomeClusterName`], if its node confirms that. A copy of the PVC can then be recognized before any
+/// Annotates each PVC with this RaftCluster as its [`NamespacedRaftClusterName`], if its node confirms that. A copy of the PVC can then be recognized before any
 /// pod runs.
 pub(super) fn annotate_claims(
     desired: &DesiredRaftCluster<'_>,
@@ -86,10 +86,13 @@ pub(super) fn is_copied(template: &Value, desired: &DesiredRaftCluster<'_>) -> b
 }
 
 /// The RaftCluster that this is a copy of. A foreign volume stops no cluster that also has volumes of its own.
-fn original(here: &HomeClusterName, observed: &ObservedRaftCluster) -> Option<HomeClusterName> {
+fn original(
+    here: &NamespacedRaftClusterName,
+    observed: &ObservedRaftCluster,
+) -> Option<NamespacedRaftClusterName> {
     // Without volumes, copied objects form a new cluster.
     claims(observed).next()?;
-    let of_data: Vec<HomeClusterName> = claims(observed)
+    let of_data: Vec<NamespacedRaftClusterName> = claims(observed)
         .filter_map(|(pod, claim)| {
             pod.and_then(|pod| reported(pod, here))
                 .or_else(|| claim.home.clone())
@@ -108,7 +111,7 @@ fn original(here: &HomeClusterName, observed: &ObservedRaftCluster) -> Option<Ho
 }
 
 /// The home of a pod's data, according to its node.
-fn reported(pod: &PodView, here: &HomeClusterName) -> Option<HomeClusterName> {
+fn reported(pod: &PodView, here: &NamespacedRaftClusterName) -> Option<NamespacedRaftClusterName> {
     let Some(status) = &pod.node else {
         return pod.copy_of.clone();
     };
@@ -118,7 +121,8 @@ fn reported(pod: &PodView, here: &HomeClusterName) -> Option<HomeClusterName> {
         .find(|member| member.member_id == status.member_id)?;
     // A recovered member is the only member, and has its old address until it leads. So a foreign address counts only if there are other
     // members.
-    HomeClusterName::of_address(&listed.client_address).filter(|home| home == here || members.len() > 1)
+    NamespacedRaftClusterName::of_address(&listed.client_address)
+        .filter(|home| home == here || members.len() > 1)
 }
 
 /// The PVCs that are in use, with their pods.
@@ -130,7 +134,7 @@ fn claims(observed: &ObservedRaftCluster) -> impl Iterator<Item = (Option<&PodVi
     in_use.map(|(node, claim)| (observed.pods.get(node), claim))
 }
 
-fn annotate(claim: &VolumeClaimView, home: &HomeClusterName) -> Option<ReconcileStep> {
+fn annotate(claim: &VolumeClaimView, home: &NamespacedRaftClusterName) -> Option<ReconcileStep> {
     (claim.home.as_ref() != Some(home)).then(|| ReconcileStep::AnnotateHome {
         claim: claim.name.clone(),
         uid: claim.uid.clone(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest};
 
 use crate::controller::view::claim::LargestStorageRequest;
@@ -49,7 +49,7 @@ pub enum ReconcileStep {
         /// The PVC's UID.
         uid: String,
         /// That RaftCluster.
-        home: HomeClusterName,
+        home: NamespacedRaftClusterName,
     },
     /// Annotate a PVC with its largest request.
     AnnotateRequest {

@@ -2,7 +2,9 @@
 
 use std::time::Instant;
 
-use raftlog_health::{ClusterHealth, DeploymentAdvice, FindingImpact, FindingKind, HealthFinding};
+use raftlog_health::{
+    ClusterHealth, DeploymentAdvice, HealthFinding, HealthFindingImpact, HealthFindingKind,
+};
 
 use super::condition::ConditionState;
 use super::conditions::space::DISK_STALLED;
@@ -24,31 +26,31 @@ struct DegradedText {
 
 /// The text for a problem that has no rule of its own. The other problems have rules that also know pods, volumes and rollouts:
 /// `conditions/finding_tests.rs` checks that, and does not compile until a new problem has a case there.
-fn degraded_text(problem: FindingKind) -> Option<DegradedText> {
+fn degraded_text(problem: HealthFindingKind) -> Option<DegradedText> {
     Some(match problem {
-        FindingKind::LogTimeAhead => DegradedText {
+        HealthFindingKind::LogTimeAhead => DegradedText {
             reason: "LogTimeAhead",
             message: "the time of the log is ahead of the members' clocks, so new operations get a time in the future: check the clocks \
                       of the Kubernetes nodes",
         },
-        FindingKind::LogTimeBehind => DegradedText {
+        HealthFindingKind::LogTimeBehind => DegradedText {
             reason: "LogTimeBehind",
             message: "the members' clocks have jumped ahead of the time of the log, which follows them within 20 minutes and cannot go \
                       back: check the clocks of the Kubernetes nodes now, and restart no pod while they are wrong",
         },
-        FindingKind::ClocksDiffer => DegradedText {
+        HealthFindingKind::ClocksDiffer => DegradedText {
             reason: "ClocksDiffer",
             message: "the clock differs from those of the other members: synchronize the clocks of the Kubernetes nodes",
         },
-        FindingKind::DiskStalled | FindingKind::NoLeaderDisksStalled => DegradedText {
+        HealthFindingKind::DiskStalled | HealthFindingKind::NoLeaderDisksStalled => DegradedText {
             reason: DISK_STALLED,
             message: "the disk completes no writes: check the volume",
         },
-        FindingKind::ParkingUnavailable => DegradedText {
+        HealthFindingKind::ParkingUnavailable => DegradedText {
             reason: "ParkingUnavailable",
             message: "no operation can be parked, so a subject that fails holds up the others: check the feature level and the volume",
         },
-        FindingKind::Skipped => DegradedText {
+        HealthFindingKind::Skipped => DegradedText {
             reason: "OperationsSkipped",
             message: "the replicator has skipped operations since its start, and does not try them again: read its log",
         },
@@ -80,7 +82,7 @@ impl UncoveredFinding {
             format!("in {}, ", pods.join(", "))
         };
         Some(Self {
-            is_notice: finding.impact == FindingImpact::Notice,
+            is_notice: finding.impact == HealthFindingImpact::Notice,
             reason,
             message: format!("{place}{message}; for details, run kubectl raft explain {cluster}"),
         })

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use serde::{Deserialize, Serialize};
 
 use super::container::seconds_since;
@@ -54,7 +54,7 @@ pub struct VolumeClaimView {
     /// The cluster whose data it holds, as the operator annotated it: 16 hex digits.
     pub cluster_id: Option<String>,
     /// The RaftCluster that its data belong to, as it is annotated.
-    pub home: Option<HomeClusterName>,
+    pub home: Option<NamespacedRaftClusterName>,
     /// Whether it is retained after its member left.
     pub kept: bool,
     /// Kinds and UIDs of its owners: it is deleted with them.
@@ -104,7 +104,7 @@ impl VolumeClaimView {
             home: claim
                 .annotations()
                 .get(HOME)
-                .and_then(|text| HomeClusterName::parse(text)),
+                .and_then(|text| NamespacedRaftClusterName::parse(text)),
             kept: claim.annotations().contains_key(KEPT),
             owners: claim
                 .owner_references()

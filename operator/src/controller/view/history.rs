@@ -1,6 +1,6 @@
 //! Finds the first operation in the history of each member, and the volumes with operations that no other volume has.
 
-use raftlog_health::{HistoryReplicas, RaftStatusView, history, member::history_from};
+use raftlog_health::{MemberLogHistoryStatuses, RaftStatusView, history, member::history_from};
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::ObservedRaftCluster;
@@ -17,8 +17,8 @@ impl ObservedRaftCluster {
     }
 
     /// The copies of the history among the leader's members.
-    pub fn copies<'a>(&'a self, raft: &RaftStatusView<'a>) -> HistoryReplicas<'a> {
-        HistoryReplicas::new(raft.members(), self.statuses())
+    pub fn copies<'a>(&'a self, raft: &RaftStatusView<'a>) -> MemberLogHistoryStatuses<'a> {
+        MemberLogHistoryStatuses::new(raft.members(), self.statuses())
     }
 
     /// Whether a member's history counts as a copy. Once history has moved, the last status proves nothing: a replicator may have lost it.

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use kube::ResourceExt as _;
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::container::{PodProblem, container_problem, seconds_since};
@@ -40,7 +40,7 @@ pub struct PodView {
     /// The outcome of its restore container.
     pub restore: Option<RestoreContainerOutcome>,
     /// The original, if its node has ended because its data are a copy.
-    pub copy_of: Option<HomeClusterName>,
+    pub copy_of: Option<NamespacedRaftClusterName>,
     /// Whether its init containers have yet to end.
     pub initializing: bool,
     /// Whether Kubernetes considers it ready.
@@ -197,13 +197,13 @@ fn names_cordon(condition: &PodCondition) -> bool {
             .any(|words| message.contains(words))
 }
 
-fn copy_of(pod: &Pod) -> Option<HomeClusterName> {
+fn copy_of(pod: &Pod) -> Option<NamespacedRaftClusterName> {
     let mut statuses = pod.status.as_ref()?.container_statuses.iter().flatten();
     let node = statuses.find(|status| status.name == "node")?;
     let mut states = node.state.iter().chain(&node.last_state);
     let end = states.find_map(|state| state.terminated.as_ref())?;
     let report: serde_json::Value = serde_json::from_str(end.message.as_ref()?).ok()?;
-    HomeClusterName::parse(report.get(HomeClusterName::COPY_OF)?.as_str()?)
+    NamespacedRaftClusterName::parse(report.get(NamespacedRaftClusterName::COPY_OF)?.as_str()?)
 }
 
 fn is_initializing(pod: &Pod) -> bool {

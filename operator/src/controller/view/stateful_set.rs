@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 use serde_json::Value;
 
 use crate::crd::status::ClusterImages;
@@ -34,7 +34,7 @@ pub struct StatefulSetView {
     /// The revision of its template.
     pub revision: Option<String>,
     /// The RaftCluster that its template was made for.
-    pub home: Option<HomeClusterName>,
+    pub home: Option<NamespacedRaftClusterName>,
     /// The images of its template.
     pub images: ClusterImages,
     /// The defaults that its template was made with.

@@ -8,7 +8,7 @@ use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState, S
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
-    ExecutorQueryRejection, FromReplicator, QueryRejectionKind, SnapshotChunk, StateSnapshot,
+    ExecutorQueryRejection, ExecutorSnapshotDescriptor, FromReplicator, QueryRejectionKind, SnapshotChunk,
 };
 use raftlog_replicator::core::{
     OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStreamId,
@@ -257,7 +257,7 @@ impl SimCluster {
         assert_eq!(state.len() as u64, *bytes, "the copy has the reported size");
         let mut state = state.freeze();
         let second = state.split_off(self.random.random_range(1..state.len()));
-        let of = StateSnapshot {
+        let of = ExecutorSnapshotDescriptor {
             position: snapshot.position,
             size: *bytes,
         };

@@ -13,7 +13,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::VoteResponse;
 use raftlog_replicate_log::{
-    ConsumersControl, ReplicatorStartAction, StateSnapshot, ToReplicator, unpack_feed,
+    ConsumersControl, ExecutorSnapshotDescriptor, ReplicatorStartAction, ToReplicator, unpack_feed,
 };
 use raftlog_storage::DiskIoOp;
 use raftlog_time::MonotonicTime;
@@ -545,7 +545,7 @@ impl SimCluster {
         };
         if let ToReplicator::Start {
             action:
-                ReplicatorStartAction::Restore(StateSnapshot { position, .. })
+                ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, .. })
                 | ReplicatorStartAction::BeginAfter(position),
             ..
         } = &message

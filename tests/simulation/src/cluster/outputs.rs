@@ -3,7 +3,7 @@
 use raftlog_executors::ExecutorEvent;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_replicate_log::OutputBatch;
+use raftlog_replicate_log::StateMachineOutputBatch;
 use raftlog_replicator::core::ReplicatorCoreEvent;
 use rand::RngExt;
 
@@ -28,7 +28,7 @@ impl SimCluster {
         self.count(CoveragePoint::OutputsFetched);
         let pod = self.pod(number);
         if let Some(replicator) = &mut pod.replicator {
-            let outputs = OutputBatch::new(after, pod.machine.state.outputs(after, count));
+            let outputs = StateMachineOutputBatch::new(after, pod.machine.state.outputs(after, count));
             replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Outputs(outputs)));
         }
     }

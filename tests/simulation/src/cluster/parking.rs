@@ -11,7 +11,7 @@ use raftlog_executors::scheduler::{
 };
 use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicate_log::{FromReplicator, LogOperation, SnapshotChunk, StateSnapshot};
+use raftlog_replicate_log::{ExecutorSnapshotDescriptor, FromReplicator, LogOperation, SnapshotChunk};
 use raftlog_replicator::core::{
     OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStreamId,
 };
@@ -355,7 +355,7 @@ impl SimCluster {
             ExecutorSnapshotState::Copied { .. } => unreachable!("the executor has no state"),
         };
         let mut offset = 0;
-        let mut description = Some(StateSnapshot {
+        let mut description = Some(ExecutorSnapshotDescriptor {
             position: snapshot.position,
             size: state.len() as u64,
         });

@@ -12,7 +12,8 @@ use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::{
-    FromReplicator, LogOperation, NodeHandshake, PROTOCOL_VERSION, SnapshotChunk, StateSnapshot, ToReplicator,
+    ExecutorSnapshotDescriptor, FromReplicator, LogOperation, NodeHandshake, PROTOCOL_VERSION, SnapshotChunk,
+    ToReplicator,
 };
 use raftlog_replicator::core::{
     OutgoingExecutorSnapshot, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
@@ -323,7 +324,7 @@ impl SimRecoveredMember {
     /// Only an erasure waits for a snapshot, and its executor has no state.
     fn send_snapshot(&mut self, stream: ReplicatorStreamId, snapshot: OutgoingExecutorSnapshot) {
         if let ExecutorSnapshotState::Whole(data) = snapshot.state {
-            let description = StateSnapshot {
+            let description = ExecutorSnapshotDescriptor {
                 position: snapshot.position,
                 size: data.len() as u64,
             };

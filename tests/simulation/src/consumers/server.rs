@@ -14,7 +14,7 @@ use raftlog_consumers::{
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
+use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::RngExt as _;
 
@@ -398,7 +398,7 @@ impl CheckedConsumerCore {
         now: MonotonicTime,
         name: &str,
         position: OperationIndex,
-        sent: Option<&EpochCheckpoint>,
+        sent: Option<&ConsumerStateDeltaCheckpoint>,
     ) -> InvariantResult {
         let Some(&stored) = self.epoch.positions.get(name) else {
             return Ok(());
@@ -475,7 +475,7 @@ impl CheckedConsumerCore {
         now: MonotonicTime,
         commit: OperationIndex,
         world: &mut ConsumerSimWorld,
-    ) -> Result<Option<EpochCheckpoint>, InvariantViolation> {
+    ) -> Result<Option<ConsumerStateDeltaCheckpoint>, InvariantViolation> {
         // The core has taken acknowledgements and removed entries before it has let leases expire, and has done the rest afterwards.
         let (early, late): (Vec<_>, Vec<_>) = self.core.poll(now, commit).into_iter().partition(|effect| {
             matches!(
@@ -530,7 +530,7 @@ impl CheckedConsumerCore {
         now: MonotonicTime,
         effects: Vec<ConsumerEffect>,
         world: &mut ConsumerSimWorld,
-    ) -> Result<Option<EpochCheckpoint>, InvariantViolation> {
+    ) -> Result<Option<ConsumerStateDeltaCheckpoint>, InvariantViolation> {
         let mut sent = None;
         for effect in effects {
             match effect {
@@ -670,7 +670,11 @@ impl CheckedConsumerCore {
         }
     }
 
-    fn checkpoint(&mut self, checkpoint: &EpochCheckpoint, world: &mut ConsumerSimWorld) -> InvariantResult {
+    fn checkpoint(
+        &mut self,
+        checkpoint: &ConsumerStateDeltaCheckpoint,
+        world: &mut ConsumerSimWorld,
+    ) -> InvariantResult {
         let number = world.send(self.epoch.table.clone(), Arc::clone(&checkpoint.changes));
         self.epoch.table.apply(&checkpoint.changes);
         let consumers = decode(&self.epoch.table)?;

@@ -14,7 +14,7 @@ use raftlog_consumers::{
 };
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
+use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -133,7 +133,7 @@ struct ConsumerSimRun {
     commit: OperationIndex,
     process: u64,
     epoch: u64,
-    uncommitted: Option<EpochCheckpoint>,
+    uncommitted: Option<ConsumerStateDeltaCheckpoint>,
 }
 
 impl ConsumerSimRun {

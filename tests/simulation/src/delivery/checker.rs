@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_delivery::{AttemptOutcomes, DeliveryFailureKind};
+use raftlog_delivery::{DeliveryAttemptOutcomes, DeliveryFailureKind};
 use raftlog_executors::scheduler::{
     AttemptId, ExecutorAdminCommand, OnFailure, ParkedState, SchedulerNotice, SchedulerParkingChange,
     SchedulerReport,
@@ -61,7 +61,7 @@ impl OutageEvidenceModel {
         self.running.insert(id, (self.attempts, self.succeeded));
     }
 
-    fn on_response(&mut self, id: AttemptId, indexes: &[OperationIndex], response: &AttemptOutcomes) {
+    fn on_response(&mut self, id: AttemptId, indexes: &[OperationIndex], response: &DeliveryAttemptOutcomes) {
         let (number, succeeded_before) = self.running.remove(&id).expect("the attempt runs");
         for (position, &index) in indexes.iter().enumerate() {
             self.fail_alone.remove(&index);
@@ -219,7 +219,12 @@ impl<'a> DeliveryChecker<'a> {
         )
     }
 
-    pub(super) fn on_response(&mut self, now: MonotonicTime, id: AttemptId, response: &AttemptOutcomes) {
+    pub(super) fn on_response(
+        &mut self,
+        now: MonotonicTime,
+        id: AttemptId,
+        response: &DeliveryAttemptOutcomes,
+    ) {
         let indexes = self.incarnation.running.remove(&id).expect("the attempt runs");
         self.incarnation.evidence.on_response(id, &indexes, response);
         for (position, index) in indexes.iter().enumerate() {

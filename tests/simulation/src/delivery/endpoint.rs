@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_delivery::{
-    AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
+    DeliveryAttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
 };
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
@@ -26,7 +26,7 @@ impl SimDeliveryEndpoint<'_> {
         &self,
         operations: &[LogOperation],
         random: &mut ChaCha8Rng,
-    ) -> (AttemptOutcomes, Duration) {
+    ) -> (DeliveryAttemptOutcomes, Duration) {
         let mut outcomes = Vec::new();
         let mut latency = Duration::from_millis(random.random_range(1..40));
         for operation in operations {
@@ -38,11 +38,11 @@ impl SimDeliveryEndpoint<'_> {
             }
         }
         if self.scenario.responds_per_operation {
-            return (AttemptOutcomes::Each(outcomes), latency);
+            return (DeliveryAttemptOutcomes::Each(outcomes), latency);
         }
         let failure = outcomes.into_iter().find(Result::is_err);
         (
-            AttemptOutcomes::Whole(failure.unwrap_or(Ok(DeliverySuccess::default()))),
+            DeliveryAttemptOutcomes::Whole(failure.unwrap_or(Ok(DeliverySuccess::default()))),
             latency,
         )
     }

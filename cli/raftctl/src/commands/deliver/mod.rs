@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use raftlog_client::Error;
 use raftlog_delivery::{
-    ATTEMPT_TIMEOUT, CommandLine, DeliveryEndpoint, ExecPerOperationEndpoint, WebhookEndpoint,
+    ATTEMPT_TIMEOUT, CommandLine, DeliveryEndpoint, HttpDeliveryEndpoint, PerOperationSubprocessEndpoint,
 };
 use raftlog_health::DeliverProblemKind;
 use raftlog_net::listener::ConnectionLimiter;
@@ -37,7 +37,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &DeliverArgs) -> Res
         CommandLine::new(arguments.command.clone()),
     ) {
         (Some(url), None) => {
-            let http = WebhookEndpoint::new(url.clone(), &arguments.http).map_err(CliError::usage)?;
+            let http = HttpDeliveryEndpoint::new(url.clone(), &arguments.http).map_err(CliError::usage)?;
             let http = http.with_down_statuses(arguments.http_down_status.clone());
             serve(common, arguments, &http, async || http.check_files().await).await
         }
@@ -52,7 +52,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &DeliverArgs) -> Res
                 serve(
                     common,
                     arguments,
-                    &ExecPerOperationEndpoint::new(command),
+                    &PerOperationSubprocessEndpoint::new(command),
                     async || Ok(()),
                 )
                 .await

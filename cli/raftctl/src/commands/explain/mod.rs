@@ -6,7 +6,9 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use raftlog_client::{Endpoint, OperationLog, Options};
-use raftlog_health::{ClusterHealth, ConsumersView, HealthFinding, NodeObservation, findings, member, notes};
+use raftlog_health::{
+    ClusterHealth, HealthFinding, NodeObservation, ObservedConsumerList, findings, member, notes,
+};
 use raftlog_proto::v1::GetLogStatusResponse;
 use serde::Serialize;
 use tokio::task::JoinSet;
@@ -53,7 +55,7 @@ struct ExplainClusterReport {
     /// Lines that say what holds the feature level back, and where the history begins.
     notes: Vec<String>,
     #[serde(serialize_with = "consumers::serialize")]
-    consumers: ConsumersView,
+    consumers: ObservedConsumerList,
 }
 
 /// Follows the state of an operation, which readers could take for its delivery.

@@ -1,6 +1,6 @@
 //! The reasons for which a subject waits at a consumer. A problem of the consumer counts only if it affects this subject.
 
-use raftlog_health::{FindingKind, ObservedConsumer, words};
+use raftlog_health::{HealthFindingKind, ObservedConsumer, words};
 use raftlog_proto::v1::{ConsumerFilter, ConsumerOrder, Queue, SubjectProgress, SubjectState};
 use raftlog_time::UnixMicros;
 use serde::Serialize;
@@ -54,7 +54,7 @@ pub(super) fn find(
         queue,
         subject,
     };
-    let paused = case.finding(FindingKind::ConsumerPaused, SubjectWaitCauseKind::Paused);
+    let paused = case.finding(HealthFindingKind::ConsumerPaused, SubjectWaitCauseKind::Paused);
     let candidates = match queue.state() {
         SubjectState::Done | SubjectState::Unspecified => Vec::new(),
         SubjectState::Scheduled => vec![Some(case.scheduled()), paused],
@@ -85,7 +85,7 @@ struct SubjectDiagnosis<'a> {
 
 impl SubjectDiagnosis<'_> {
     /// The consumer's finding about this problem, if it has one.
-    fn finding(&self, problem: FindingKind, kind: SubjectWaitCauseKind) -> Option<SubjectWaitCause> {
+    fn finding(&self, problem: HealthFindingKind, kind: SubjectWaitCauseKind) -> Option<SubjectWaitCause> {
         let mut findings = self.observed.findings().into_iter();
         let finding = findings.find(|finding| finding.problem == problem)?;
         Some(SubjectWaitCause {
@@ -137,7 +137,10 @@ impl SubjectDiagnosis<'_> {
     fn stalled(&self) -> Option<SubjectWaitCause> {
         let name = self.name;
         let is_behind = self.queue.state() == SubjectState::Behind;
-        let gap = self.finding(FindingKind::ConsumerOutOfRange, SubjectWaitCauseKind::Stalled);
+        let gap = self.finding(
+            HealthFindingKind::ConsumerOutOfRange,
+            SubjectWaitCauseKind::Stalled,
+        );
         if self.queue.out_of_range {
             // The consumer itself stalls only when it reaches the gap.
             return Some(gap.unwrap_or_else(|| SubjectWaitCause {
@@ -149,8 +152,14 @@ impl SubjectDiagnosis<'_> {
             }));
         }
         let stops_all = self.has_one_queue() || self.observed.status().next_kept_index > 0;
-        let full = self.finding(FindingKind::ConsumerTooManyQueues, SubjectWaitCauseKind::Stalled);
-        let damage = self.finding(FindingKind::ConsumerChunkDamaged, SubjectWaitCauseKind::Stalled);
+        let full = self.finding(
+            HealthFindingKind::ConsumerTooManyQueues,
+            SubjectWaitCauseKind::Stalled,
+        );
+        let damage = self.finding(
+            HealthFindingKind::ConsumerChunkDamaged,
+            SubjectWaitCauseKind::Stalled,
+        );
         gap.filter(|_| stops_all)
             .or(full)
             .or(damage)
@@ -197,10 +206,13 @@ impl SubjectDiagnosis<'_> {
         let causes = self.observed.consumer.causes.as_ref()?;
         let is_own = |queue: &Queue| self.has_one_queue() || queue.subject == self.subject;
         let candidates = [
-            (causes.longest_leased.as_ref(), FindingKind::ConsumerLongLease),
+            (
+                causes.longest_leased.as_ref(),
+                HealthFindingKind::ConsumerLongLease,
+            ),
             (
                 causes.oldest_failing.as_ref(),
-                FindingKind::ConsumerWaitsForWorker,
+                HealthFindingKind::ConsumerWaitsForWorker,
             ),
         ];
         let mut own = candidates
@@ -225,7 +237,10 @@ impl SubjectDiagnosis<'_> {
         let is_entry_unserved = unserved > 0 && unserved >= entries;
         let is_queue_unserved =
             self.queue.state() == SubjectState::Ready && status.unserved_queues >= status.ready;
-        let cause = self.finding(FindingKind::ConsumerUnserved, SubjectWaitCauseKind::Unserved);
+        let cause = self.finding(
+            HealthFindingKind::ConsumerUnserved,
+            SubjectWaitCauseKind::Unserved,
+        );
         cause.filter(|_| is_entry_unserved || is_queue_unserved)
     }
 

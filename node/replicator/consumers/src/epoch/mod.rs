@@ -16,7 +16,7 @@ use raftlog_application::table::{
 };
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::EpochCheckpoint;
+use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 use raftlog_time::MonotonicTime;
 
 use crate::api::{ConsumerCallId, ConsumerRejection, Response};
@@ -385,11 +385,13 @@ impl ConsumerEpoch {
         if is_last {
             self.phase = EpochPhase::HandedOver;
         }
-        context.effects.push(ConsumerEffect::Checkpoint(EpochCheckpoint {
-            epoch: self.number,
-            changes: Arc::new(changes),
-            is_last,
-        }));
+        context
+            .effects
+            .push(ConsumerEffect::Checkpoint(ConsumerStateDeltaCheckpoint {
+                epoch: self.number,
+                changes: Arc::new(changes),
+                is_last,
+            }));
     }
 
     /// Responds to a call once all commands so far are committed.

@@ -14,7 +14,7 @@ use raftlog_consumers::{
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerSettings, LeaseAction, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
+use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 pub(crate) type CallResult = Result<Response, ConsumerRejection>;
@@ -56,8 +56,8 @@ pub(crate) struct ConsumerFixture {
     table: ReplicatedTable,
     /// Whether the node commits checkpoints.
     pub(crate) commits: bool,
-    uncommitted: Option<EpochCheckpoint>,
-    pub(crate) checkpoints: Vec<EpochCheckpoint>,
+    uncommitted: Option<ConsumerStateDeltaCheckpoint>,
+    pub(crate) checkpoints: Vec<ConsumerStateDeltaCheckpoint>,
     reads: VecDeque<ConsumerReadRequest>,
     last_call: u64,
     pub(crate) responses: BTreeMap<ConsumerCallId, CallResult>,

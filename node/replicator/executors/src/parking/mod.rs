@@ -37,7 +37,7 @@ use raftlog_history::{LogReadView, ReplicatorDurableState};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{
-    CommittedParkedSet, LeadershipUpdate, LogOperation, OperationPosition, ParkedSetReport,
+    CommittedParkedOperations, LeadershipUpdate, LogOperation, OperationPosition, ParkedOperationsReport,
     ReplicatorStreamId,
 };
 use raftlog_storage::{DiskBackend, DiskError, DiskOpOutcome, StorageOpenError};
@@ -112,7 +112,7 @@ struct ParkingEpoch {
 struct NodeParkingUpdates {
     stream: ReplicatorStreamId,
     /// `None` from a node of an earlier version.
-    parking: Option<CommittedParkedSet>,
+    parking: Option<CommittedParkedOperations>,
     leading: LeadershipUpdate,
     /// The value of `leading` that execution was last told.
     forwarded: LeadershipUpdate,
@@ -273,7 +273,7 @@ impl ParkingCore {
     pub fn committed(
         &mut self,
         stream: ReplicatorStreamId,
-        parking: CommittedParkedSet,
+        parking: CommittedParkedOperations,
         commit: OperationIndex,
     ) -> anyhow::Result<()> {
         let last = parking.set.as_ref().map_or(OperationIndex(0), |set| set.last());
@@ -448,7 +448,7 @@ impl ParkingCore {
         {
             self.version += 1;
             *reported = Some(Arc::clone(&set));
-            let report = ParkedSetReport {
+            let report = ParkedOperationsReport {
                 set,
                 epoch: *epoch,
                 version: self.version,

@@ -1,6 +1,6 @@
 //! Inputs and outputs of the scheduler.
 
-use raftlog_delivery::{AttemptOutcomes, DeliveryFailure};
+use raftlog_delivery::{DeliveryAttemptOutcomes, DeliveryFailure};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 
@@ -20,7 +20,7 @@ pub enum SchedulerEvent {
         /// The attempt.
         id: AttemptId,
         /// Its result.
-        outcomes: AttemptOutcomes,
+        outcomes: DeliveryAttemptOutcomes,
         /// From 0 to 1, for the jitter of waits.
         random: f64,
     },

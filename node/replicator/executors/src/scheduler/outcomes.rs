@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_delivery::{
-    AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
+    DeliveryAttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
 };
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
@@ -30,7 +30,7 @@ impl DeliveryScheduler {
         &mut self,
         now: MonotonicTime,
         id: AttemptId,
-        response: AttemptOutcomes,
+        response: DeliveryAttemptOutcomes,
         random: f64,
     ) {
         let mut delivery = self.deliveries.remove(id);
@@ -41,12 +41,12 @@ impl DeliveryScheduler {
         );
         let count = delivery.claims.len();
         let outcomes = match response {
-            AttemptOutcomes::Whole(Err(failed)) if count > 1 => {
+            DeliveryAttemptOutcomes::Whole(Err(failed)) if count > 1 => {
                 return self.batch_failed(now, delivery, failed, random);
             }
-            AttemptOutcomes::Whole(Ok(_)) if count > 1 => vec![Ok(DeliverySuccess::default()); count],
-            AttemptOutcomes::Whole(outcome) => vec![outcome],
-            AttemptOutcomes::Each(outcomes) => outcomes,
+            DeliveryAttemptOutcomes::Whole(Ok(_)) if count > 1 => vec![Ok(DeliverySuccess::default()); count],
+            DeliveryAttemptOutcomes::Whole(outcome) => vec![outcome],
+            DeliveryAttemptOutcomes::Each(outcomes) => outcomes,
         };
         assert!(!outcomes.is_empty(), "an attempt has an outcome");
         let mut halves = std::mem::take(&mut delivery.halves);
@@ -197,7 +197,7 @@ impl DeliveryScheduler {
         plant!(
             WholeBatchGivenUp,
             if let DeliveryRetryDecision::FailPermanently(_) = next {
-                let outcomes = AttemptOutcomes::Each(vec![Err(failing.last.failed)]);
+                let outcomes = DeliveryAttemptOutcomes::Each(vec![Err(failing.last.failed)]);
                 let id = self.deliveries.insert(delivery);
                 return self.attempt_finished(now, id, outcomes, random);
             }

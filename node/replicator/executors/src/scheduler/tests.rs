@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
-use raftlog_delivery::{AttemptOutcomes, DeliveryFailure, DeliverySuccess};
+use raftlog_delivery::{DeliveryAttemptOutcomes, DeliveryFailure, DeliverySuccess};
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::LogOperation;
 
@@ -31,10 +31,10 @@ fn config(on_failure: OnFailure) -> SchedulerConfig {
 }
 
 /// Fails attempts that contain one of these operations.
-fn failing(indexes: &[u64], failed: DeliveryFailure) -> impl Fn(&[u64]) -> AttemptOutcomes {
+fn failing(indexes: &[u64], failed: DeliveryFailure) -> impl Fn(&[u64]) -> DeliveryAttemptOutcomes {
     move |attempt| {
         let fails = attempt.iter().any(|index| indexes.contains(index));
-        AttemptOutcomes::Whole(if fails {
+        DeliveryAttemptOutcomes::Whole(if fails {
             Err(failed.clone())
         } else {
             Ok(DeliverySuccess::default())
@@ -42,7 +42,7 @@ fn failing(indexes: &[u64], failed: DeliveryFailure) -> impl Fn(&[u64]) -> Attem
     }
 }
 
-fn works() -> impl Fn(&[u64]) -> AttemptOutcomes {
+fn works() -> impl Fn(&[u64]) -> DeliveryAttemptOutcomes {
     failing(&[], DeliveryFailure::transient("500"))
 }
 
@@ -131,7 +131,7 @@ impl SchedulerFixture {
     }
 
     /// Responds to up to `count` attempts, and returns them.
-    fn respond(&mut self, count: usize, endpoint: impl Fn(&[u64]) -> AttemptOutcomes) -> String {
+    fn respond(&mut self, count: usize, endpoint: impl Fn(&[u64]) -> DeliveryAttemptOutcomes) -> String {
         let mut attempts = Vec::new();
         while attempts.len() < count {
             if let Some((id, indexes)) = self.running.pop_front() {
@@ -244,7 +244,7 @@ fn lines_after_a_failed_line_of_their_subject_are_repeated_unless_it_is_skipped(
             Ok(DeliverySuccess::default()),
         ];
         assert_eq!(
-            fixture.respond(1, |_| AttemptOutcomes::Each(outcomes.clone())),
+            fixture.respond(1, |_| DeliveryAttemptOutcomes::Each(outcomes.clone())),
             "1+2+3"
         );
         assert_eq!(fixture.respond(9, works()), expected);

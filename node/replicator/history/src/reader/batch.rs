@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use prometheus_client::metrics::counter::Counter;
 use raftlog_application::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
-use raftlog_net::budget::MemoryBudgetShare;
-use raftlog_net::streams::TailBatch;
+use raftlog_net::budget::MemoryBudgetReservation;
+use raftlog_net::streams::EncodedLogTailBatch;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
@@ -48,7 +48,7 @@ pub(super) struct EncodedOperations {
     pub(super) last: ResumeTokenSource,
     last_erasure: u64,
     encoding: BatchEncodingOptions,
-    share: MemoryBudgetShare,
+    share: MemoryBudgetReservation,
 }
 
 /// Where an operation is in [`EncodedOperations::bytes`] and [`EncodedOperations::subjects`].
@@ -101,7 +101,7 @@ pub struct ReadBatchSpan {
     pub(super) encoding: BatchEncodingOptions,
 }
 
-impl TailBatch for EncodedOperations {
+impl EncodedLogTailBatch for EncodedOperations {
     fn last_erasure(&self) -> u64 {
         self.last_erasure
     }
@@ -116,7 +116,11 @@ impl TailBatch for EncodedOperations {
 }
 
 impl ReadBatchBuilder {
-    pub(super) fn new(share: MemoryBudgetShare, encoding: BatchEncodingOptions, finished: Counter) -> Self {
+    pub(super) fn new(
+        share: MemoryBudgetReservation,
+        encoding: BatchEncodingOptions,
+        finished: Counter,
+    ) -> Self {
         let encoded = EncodedOperations {
             bytes: Vec::new(),
             subjects: Vec::new(),

@@ -1,7 +1,7 @@
 //! Pages of the list of subjects, as clients get them. The log is read only for the facts that the index of subjects lacks.
 
 use prost::Message as _;
-use raftlog_net::budget::{ClientFairnessKey, MemoryBudgetShare};
+use raftlog_net::budget::{ClientFairnessKey, MemoryBudgetReservation};
 use raftlog_proto::{SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECT_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 
@@ -47,7 +47,7 @@ impl OperationReader {
         to: OperationIndex,
         hashes: HashVisibility,
         client: ClientFairnessKey,
-    ) -> Result<(Vec<u8>, MemoryBudgetShare), LogReadError> {
+    ) -> Result<(Vec<u8>, MemoryBudgetReservation), LogReadError> {
         let mut share = self.pages.share_for(client);
         let needed = memory_for(request, SUBJECTS_PAGE_BYTES_MAX);
         if !share.try_grow(needed) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
-use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use tokio::time::timeout;
@@ -80,7 +80,7 @@ pub struct LoadedSubjects {
     /// In the order of the loads.
     pub outcomes: Vec<Result<LoadOutcome, LogReadError>>,
     /// Covers the operations of all outcomes.
-    pub share: MemoryBudgetShare,
+    pub share: MemoryBudgetReservation,
 }
 
 /// The state that the loads of a call share.
@@ -89,7 +89,7 @@ struct LoadCallContext<'a> {
     /// `None` if fetched operations must not be cached.
     generation: Option<OperationCacheGeneration>,
     hashes: HashVisibility,
-    share: Mutex<MemoryBudgetShare>,
+    share: Mutex<MemoryBudgetReservation>,
 }
 
 /// The operations that a load has so far, in any order. The share of its call covers their `bytes`.

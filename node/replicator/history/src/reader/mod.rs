@@ -30,8 +30,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
-use raftlog_net::streams::{LogTailCache, TailCachePool};
+use raftlog_net::budget::{MemoryBudget, MemoryBudgetReservation};
+use raftlog_net::streams::{LogTailCache, LogTailCachePool};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use tokio::sync::Semaphore;
@@ -115,7 +115,7 @@ struct LiveTails {
 
 impl LiveTails {
     fn new(cluster: Option<ClusterId>) -> Self {
-        let memory = TailCachePool::new(TAIL_BYTES);
+        let memory = LogTailCachePool::new(TAIL_BYTES);
         let tails = [memory.open(), memory.open()];
         Self { cluster, tails }
     }
@@ -183,7 +183,7 @@ impl OperationReader {
     }
 
     /// Waits until the budget allows the largest batch. Its operations are read only then.
-    async fn share(&self, lane: ReadBudgetLane) -> MemoryBudgetShare {
+    async fn share(&self, lane: ReadBudgetLane) -> MemoryBudgetReservation {
         let mut share = self.lanes[lane as usize].share();
         share.grow(ENCODED_BYTES_MAX).await;
         share

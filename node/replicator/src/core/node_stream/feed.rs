@@ -7,7 +7,7 @@ use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_history::ReplicatorLog;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{LogOperation, ReplicatorStartAction, StateSnapshot};
+use raftlog_replicate_log::{ExecutorSnapshotDescriptor, LogOperation, ReplicatorStartAction};
 
 use super::incoming::{IncomingSnapshot, check_position};
 use crate::core::config::ReplicatorCoreConfig;
@@ -52,7 +52,7 @@ pub(super) fn reconcile(
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
         ReplicatorStartAction::WaitUntil(_) => Ok(FeedStartOutcome::AgreedThrough(commit)),
-        ReplicatorStartAction::Restore(StateSnapshot { position, .. })
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, .. })
             if log.retains_all() && position.index > commit && commit > log.base().index =>
         {
             Err(FeedRejection::Protocol(anyhow!(
@@ -62,7 +62,7 @@ pub(super) fn reconcile(
                 position.index
             )))
         }
-        ReplicatorStartAction::Restore(StateSnapshot { position, size }) => {
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size }) => {
             let snapshot_index_min = needs_state.then_some(log.base().index);
             check_position(position, commit, snapshot_index_min)
                 .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))

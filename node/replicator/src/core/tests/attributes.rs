@@ -6,7 +6,9 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{ReplicatorFixture, fatal, follows, follows_at, log};
 use super::snapshots::fetch;
-use crate::core::{LogOperation, ReplicatorCoreEvent, ReplicatorStartAction, StateSnapshot, ToReplicator};
+use crate::core::{
+    ExecutorSnapshotDescriptor, LogOperation, ReplicatorCoreEvent, ReplicatorStartAction, ToReplicator,
+};
 
 /// Two operations without attributes, and two with the times 10 and 20.
 fn log_across_upgrade() -> Vec<LogOperation> {
@@ -53,7 +55,7 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
     let mut fixture = ReplicatorFixture::new();
     let stream = fixture.opened();
     let start = ToReplicator::Start {
-        action: ReplicatorStartAction::Restore(StateSnapshot { position, size: 2 }),
+        action: ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 2 }),
         commit: position.index,
         attributes_from: OperationIndex(3),
         snapshot_follows: false,

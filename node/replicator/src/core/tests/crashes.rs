@@ -13,8 +13,8 @@ use rand::{Rng as _, RngExt as _};
 
 use super::rig::{NODE, ReplicatorFixture, follows};
 use crate::core::{
-    FetchId, LogOperation, OperationPosition, ReplicatorCoreConfig, ReplicatorCoreEffect,
-    ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, StateSnapshot, ToReplicator,
+    ExecutorSnapshotDescriptor, FetchId, LogOperation, OperationPosition, ReplicatorCoreConfig,
+    ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 const SEED: &str = "REPLICATOR_SEED";
@@ -107,7 +107,7 @@ impl SimFeedingNode {
                 state,
                 sent: 0,
             });
-            ReplicatorStartAction::Restore(StateSnapshot {
+            ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
                 position: self.position(index),
                 size: STATE.len() as u64,
             })

@@ -10,9 +10,9 @@ use raftlog_time::UnixMicros;
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
-    LogOperation, OperationPosition, OutgoingExecutorSnapshot, ParentCluster, ReplicatorCoreConfig,
-    ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, StateSnapshot,
-    ToReplicator,
+    ExecutorSnapshotDescriptor, LogOperation, OperationPosition, OutgoingExecutorSnapshot, ParentCluster,
+    ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
+    ReplicatorStreamId, ToReplicator,
 };
 
 fn state_machine() -> ReplicatorCoreConfig {
@@ -360,7 +360,7 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     // The node has a snapshot up to 40. The replicator's log ends at 50.
     let position = ours[39].position();
     let stream = fixture.started(
-        ReplicatorStartAction::Restore(StateSnapshot { position, size: 12 }),
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 12 }),
         50,
     );
     chunk(&mut fixture, stream, 0, &[1, 4, 7, 7]);
@@ -429,7 +429,7 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
     );
     // With a restore announced, the stream stays open.
     let position = ours[39].position();
-    let action = ReplicatorStartAction::Restore(StateSnapshot { position, size: 12 });
+    let action = ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 12 });
     fixture.handle(ReplicatorCoreEvent::Received {
         stream,
         message: ToReplicator::Start {
@@ -471,7 +471,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     };
     let mut fixture = ReplicatorFixture::with(state_machine(), 1);
     let stream = fixture.started(
-        ReplicatorStartAction::Restore(StateSnapshot { position, size: 5 }),
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 5 }),
         8,
     );
     assert!(
@@ -499,7 +499,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     // After a power failure directly after the executor's response, the executor is ahead.
     let mut fixture = ReplicatorFixture::with(state_machine(), 1);
     let stream = fixture.started(
-        ReplicatorStartAction::Restore(StateSnapshot { position, size: 5 }),
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 5 }),
         8,
     );
     attach(&mut fixture, 0, None);
@@ -507,7 +507,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     fixture.restart_after_power_failure();
     attach(&mut fixture, 8, Some(cluster(1)));
     let stream = fixture.started(
-        ReplicatorStartAction::Restore(StateSnapshot { position, size: 5 }),
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 5 }),
         8,
     );
     fixture.other_effects.clear();
@@ -564,7 +564,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
         let mut fixture = ReplicatorFixture::with(state_machine(), 1);
         attach(&mut fixture, 0, None);
         let stream = fixture.started(
-            ReplicatorStartAction::Restore(StateSnapshot { position, size: 5 }),
+            ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 5 }),
             8,
         );
         attach(&mut fixture, 0, None);
@@ -581,7 +581,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
         fixture.settle();
         assert_eq!(fixture.core.position().last.index, OperationIndex(0), "{name}");
         let stream = fixture.started(
-            ReplicatorStartAction::Restore(StateSnapshot { position, size: 4 }),
+            ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 4 }),
             8,
         );
         attach(&mut fixture, 0, None);
@@ -612,7 +612,7 @@ fn slow_executor_delays_the_chunks_of_a_snapshot() {
     let mut fixture = ReplicatorFixture::with(state_machine(), 1);
     let size = 2 + 40 * (1 << 20);
     let stream = fixture.started(
-        ReplicatorStartAction::Restore(StateSnapshot { position, size }),
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size }),
         8,
     );
     attach(&mut fixture, 0, None);
@@ -778,7 +778,7 @@ fn wanted_outputs_are_fetched_once_they_exist_and_again_after_a_reconnection() {
     };
     let emit = |last| ReplicatorCoreEvent::Executor(ExecutorEvent::Emitted(last));
     let response = |after| {
-        let outputs = raftlog_replicate_log::OutputBatch::new(after, Vec::new());
+        let outputs = raftlog_replicate_log::StateMachineOutputBatch::new(after, Vec::new());
         ReplicatorCoreEvent::Executor(ExecutorEvent::Outputs(outputs))
     };
     let effects = |fixture: &mut ReplicatorFixture, event: ReplicatorCoreEvent| -> String {

@@ -7,8 +7,8 @@ use raftlog_raft::ids::OperationIndex;
 use super::rig::{NODE, ReplicatorFixture, fatal};
 use super::snapshots::{fetch, filled, long_log};
 use crate::core::{
-    NodeStreamRejection, ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent,
-    ReplicatorStartAction, StateSnapshot, ToReplicator,
+    ExecutorSnapshotDescriptor, NodeStreamRejection, ReplicatorCoreConfig, ReplicatorCoreEffect,
+    ReplicatorCoreEvent, ReplicatorStartAction, ToReplicator,
 };
 
 /// Without `retain_all`, hardly anything would be kept.
@@ -92,7 +92,7 @@ fn snapshot_that_would_leave_a_gap_is_refused() {
     for held in [0, 3] {
         let (mut fixture, _) = filled(config(), &ours[..held]);
         fixture.started(
-            ReplicatorStartAction::Restore(StateSnapshot { position, size: 2 }),
+            ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size: 2 }),
             8,
         );
         let is_rejection = |effect: &ReplicatorCoreEffect| {

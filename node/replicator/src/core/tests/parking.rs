@@ -14,13 +14,13 @@ use raftlog_executors::{
 };
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::{CommittedParkedSet, NotExecutedReason};
+use raftlog_replicate_log::{CommittedParkedOperations, NotExecutedReason};
 use raftlog_storage::DataFileName;
 
 use super::rig::{NODE, ReplicatorFixture, follows_at, log};
 use crate::core::{
-    LeadershipUpdate, LogOperation, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
-    ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, StateSnapshot, ToReplicator,
+    ExecutorSnapshotDescriptor, LeadershipUpdate, LogOperation, ReplicatorCore, ReplicatorCoreConfig,
+    ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 fn config(execute_on: ExecuteOn) -> ReplicatorCoreConfig {
@@ -99,9 +99,9 @@ fn mark(
         }
         Arc::new(set)
     });
-    let parking = CommittedParkedSet {
+    let parking = CommittedParkedOperations {
         set,
-        ..CommittedParkedSet::default()
+        ..CommittedParkedOperations::default()
     };
     announce(fixture, stream, leading, parking);
 }
@@ -110,7 +110,7 @@ fn announce(
     fixture: &mut ReplicatorFixture,
     stream: ReplicatorStreamId,
     (leads, mark): (Option<u64>, u64),
-    parking: CommittedParkedSet,
+    parking: CommittedParkedOperations,
 ) {
     let leading = LeadershipUpdate {
         leads: leads.map(Term),
@@ -282,7 +282,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
         let position = snapshot.position;
         let size = length as u64;
         let stream = fixture.started(
-            ReplicatorStartAction::Restore(StateSnapshot { position, size }),
+            ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor { position, size }),
             4,
         );
         for offset in 0..length {
@@ -519,7 +519,7 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
     let Some(ReplicatorCoreEffect::Parking(_, report)) = fixture.take_other_effects().pop() else {
         panic!("the node gets the set");
     };
-    let committed = CommittedParkedSet {
+    let committed = CommittedParkedOperations {
         set: Some(report.set),
         epoch: report.epoch,
         confirmed: report.version,

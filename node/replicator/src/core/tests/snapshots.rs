@@ -7,9 +7,9 @@ use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
-    FetchId, LogOperation, NodeStreamRejection, OperationPosition, OutgoingExecutorSnapshot,
-    ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorNotice, ReplicatorReadiness,
-    ReplicatorStartAction, ReplicatorStreamId, StateSnapshot, ToReplicator,
+    ExecutorSnapshotDescriptor, FetchId, LogOperation, NodeStreamRejection, OperationPosition,
+    OutgoingExecutorSnapshot, ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent,
+    ReplicatorNotice, ReplicatorReadiness, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 /// The state of the executor `log`.
@@ -23,7 +23,7 @@ const POSITION_8: OperationPosition = OperationPosition {
 };
 
 fn restore(position: OperationPosition) -> ReplicatorStartAction {
-    ReplicatorStartAction::Restore(StateSnapshot {
+    ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
         position,
         size: STATE.len() as u64,
     })
@@ -367,13 +367,13 @@ fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
 fn invalid_snapshots_are_refused_and_change_nothing() {
     type TestSnapshotChunks = &'static [(u64, &'static [u8])];
     let size = |size| {
-        ReplicatorStartAction::Restore(StateSnapshot {
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
             position: POSITION_8,
             size,
         })
     };
     let at = |index| {
-        ReplicatorStartAction::Restore(StateSnapshot {
+        ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
             position: OperationPosition { index, ..POSITION_8 },
             size: 2,
         })

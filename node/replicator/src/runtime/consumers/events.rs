@@ -4,7 +4,7 @@
 
 use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Response};
 use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
-use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint, ReplicatorProgress};
+use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl, ReplicatorProgress};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 pub(super) type ConsumerEventSender = mpsc::UnboundedSender<ConsumerTaskEvent>;
@@ -35,7 +35,7 @@ pub(super) enum ConsumerTaskEvent {
 #[derive(Debug)]
 pub(super) struct NodeStreamSenders {
     pub(super) messages: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
-    pub(super) checkpoint: watch::Sender<Option<EpochCheckpoint>>,
+    pub(super) checkpoint: watch::Sender<Option<ConsumerStateDeltaCheckpoint>>,
     pub(super) progress: watch::Sender<ReplicatorProgress>,
 }
 

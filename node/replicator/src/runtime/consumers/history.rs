@@ -19,8 +19,8 @@ use raftlog_proto::v1::{HistoryAnswer, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::history_requests::{
-    CountMatchesRequest, CountMatchesResponse, FindTimeRequest, FindTimeResponse, ReadMatchesRequest,
-    ReadMatchesResponse, SelectedRange,
+    FilteredLogCountRequest, FilteredLogCountResponse, FilteredLogReadRequest, FilteredLogReadResponse,
+    LogIndexForTimeRequest, LogIndexForTimeResponse, SubjectFilteredLogRange,
 };
 use raftlog_time::UnixMicros;
 use tokio::sync::{Semaphore, watch};
@@ -123,7 +123,7 @@ impl ConsumerHistoryReader {
 
     /// Carries out a read of the core.
     pub(super) async fn read(&self, read: ConsumerReadRequest) -> ConsumerReadResult {
-        let range = SelectedRange {
+        let range = SubjectFilteredLogRange {
             selection: read.selection,
             from: read.from,
             to: read.to.unwrap_or(OperationIndex::MAX),
@@ -139,7 +139,7 @@ impl ConsumerHistoryReader {
             | ConsumerReadPurpose::RefillAll
             | ConsumerReadPurpose::Erasures
             | ConsumerReadPurpose::Subject(_) => {
-                let request = ReadMatchesRequest {
+                let request = FilteredLogReadRequest {
                     range,
                     bytes_max: read.bytes_max,
                 };
@@ -168,18 +168,18 @@ impl ConsumerHistoryReader {
         time: UnixMicros,
         commit: OperationIndex,
     ) -> Result<OperationIndex, LogQueryError> {
-        let response = self.query(FindTimeRequest { time, to: commit }).await?;
+        let response = self.query(LogIndexForTimeRequest { time, to: commit }).await?;
         Ok(response.last_before + 1)
     }
 
     /// Succeeds if any member keeps this committed operation.
     pub(super) async fn find(&self, index: OperationIndex) -> Result<(), LogQueryError> {
-        let range = SelectedRange {
+        let range = SubjectFilteredLogRange {
             selection: SubjectSelection::Filter(Arc::default()),
             from: index,
             to: index,
         };
-        let request = ReadMatchesRequest {
+        let request = FilteredLogReadRequest {
             range,
             bytes_max: WEIGHT_MIN,
         };
@@ -223,7 +223,7 @@ impl ConsumerHistoryReader {
 
     async fn count_due(
         &self,
-        range: SelectedRange,
+        range: SubjectFilteredLogRange,
         due_through: UnixMicros,
     ) -> Result<ConsumerReadResult, LogQueryError> {
         let later = UnixMicros(due_through.0.saturating_add(1));
@@ -234,18 +234,18 @@ impl ConsumerHistoryReader {
         };
         let through = first_scheduled.max(range.from) - 1;
         let count = self
-            .count_without_tombstones(SelectedRange { to: through, ..range })
+            .count_without_tombstones(SubjectFilteredLogRange { to: through, ..range })
             .await?;
         Ok(ConsumerReadResult::Due { count, through })
     }
 
-    async fn count_without_tombstones(&self, range: SelectedRange) -> Result<u64, LogQueryError> {
+    async fn count_without_tombstones(&self, range: SubjectFilteredLogRange) -> Result<u64, LogQueryError> {
         let last_erasure = *self.erasures().borrow();
-        let earlier = SelectedRange {
+        let earlier = SubjectFilteredLogRange {
             to: range.to.min(last_erasure),
             ..range.clone()
         };
-        let later = SelectedRange {
+        let later = SubjectFilteredLogRange {
             from: range.from.max(last_erasure + 1),
             ..range
         };
@@ -256,20 +256,22 @@ impl ConsumerHistoryReader {
         Ok(count + self.count_all(later).await?)
     }
 
-    async fn count_all(&self, mut range: SelectedRange) -> Result<u64, LogQueryError> {
+    async fn count_all(&self, mut range: SubjectFilteredLogRange) -> Result<u64, LogQueryError> {
         let mut count = 0;
         while range.from <= range.to {
-            let response = self.query(CountMatchesRequest { range: range.clone() }).await?;
+            let response = self
+                .query(FilteredLogCountRequest { range: range.clone() })
+                .await?;
             count += response.count;
             range.from = response.through + 1;
         }
         Ok(count)
     }
 
-    async fn count_by_reading(&self, mut range: SelectedRange) -> Result<u64, LogQueryError> {
+    async fn count_by_reading(&self, mut range: SubjectFilteredLogRange) -> Result<u64, LogQueryError> {
         let mut count = 0;
         while range.from <= range.to {
-            let request = ReadMatchesRequest {
+            let request = FilteredLogReadRequest {
                 range: range.clone(),
                 bytes_max: RECOUNT_BYTES,
             };
@@ -324,8 +326,8 @@ impl ConsumerHistoryReader {
 
     pub(super) async fn read_matches(
         &self,
-        request: &ReadMatchesRequest,
-    ) -> Result<ReadMatchesResponse, LogQueryError> {
+        request: &FilteredLogReadRequest,
+    ) -> Result<FilteredLogReadResponse, LogQueryError> {
         let range = &request.range;
         // With a limit, the index does not search for more matches than a result can hold.
         let limit = Some((request.bytes_max / WEIGHT_MIN + 1) as u64);
@@ -336,11 +338,11 @@ impl ConsumerHistoryReader {
 
     pub(super) async fn find_time(
         &self,
-        request: &FindTimeRequest,
-    ) -> Result<FindTimeResponse, LogQueryError> {
+        request: &LogIndexForTimeRequest,
+    ) -> Result<LogIndexForTimeResponse, LogQueryError> {
         let _slot = self.reads.acquire().await;
         let first = self.reader.first_since(request.time, request.to).await?;
-        Ok(FindTimeResponse {
+        Ok(LogIndexForTimeResponse {
             last_before: first - 1,
         })
     }
@@ -349,8 +351,8 @@ impl ConsumerHistoryReader {
     /// match is committed. A read with a filter is not woken by other operations.
     async fn wait_for_match(
         &self,
-        request: &ReadMatchesRequest,
-    ) -> Result<ReadMatchesResponse, LogQueryError> {
+        request: &FilteredLogReadRequest,
+    ) -> Result<FilteredLogReadResponse, LogQueryError> {
         let range = &request.range;
         let mut cursor = self.reader.read(range.from, filter_of(&range.selection)?);
         let mut drops = self.reader.log().dropped();
@@ -366,7 +368,7 @@ impl ConsumerHistoryReader {
             // Retention is dropping operations, and only this cursor knows that none of them matches. The core has to learn that now, or
             // its next scan would begin among operations that are gone.
             if has_dropped && cursor.next() > range.from {
-                return Ok(ReadMatchesResponse {
+                return Ok(FilteredLogReadResponse {
                     through: cursor.next() - 1,
                     operations: Vec::new(),
                 });
@@ -386,8 +388,8 @@ impl ConsumerHistoryReader {
     async fn collect(
         &self,
         cursor: &mut ReadCursor,
-        request: &ReadMatchesRequest,
-    ) -> Result<ReadMatchesResponse, LogQueryError> {
+        request: &FilteredLogReadRequest,
+    ) -> Result<FilteredLogReadResponse, LogQueryError> {
         let range = &request.range;
         let _slot = self.reads.acquire().await;
         let mut selected = SelectionCollector {
@@ -399,7 +401,7 @@ impl ConsumerHistoryReader {
         if cursor.next() <= range.from {
             return Err(collected.err().map_or(LogQueryError::Failed, LogQueryError::from));
         }
-        Ok(ReadMatchesResponse {
+        Ok(FilteredLogReadResponse {
             through: cursor.next() - 1,
             operations: selected.operations,
         })
@@ -409,8 +411,8 @@ impl ConsumerHistoryReader {
     /// includes those, the index counts the operations that are not selected, and they are subtracted.
     pub(super) async fn count_matches(
         &self,
-        range: &SelectedRange,
-    ) -> Result<CountMatchesResponse, LogQueryError> {
+        range: &SubjectFilteredLogRange,
+    ) -> Result<FilteredLogCountResponse, LogQueryError> {
         let _slot = self.counts.acquire().await;
         let filter = filter_of(&range.selection)?;
         let counts_unselected = filter.is_none();
@@ -428,7 +430,7 @@ impl ConsumerHistoryReader {
             .count_subjects(filter.as_ref(), range.from, range.to)
             .await?;
         let all = through.since(range.from) + 1;
-        Ok(CountMatchesResponse {
+        Ok(FilteredLogCountResponse {
             through,
             count: if counts_unselected { all - matches } else { matches },
         })

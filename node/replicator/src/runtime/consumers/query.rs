@@ -2,7 +2,7 @@
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::history_requests::{
-    CountMatchesRequest, FindTimeRequest, HistoryRpc, ReadMatchesRequest,
+    FilteredLogCountRequest, FilteredLogReadRequest, HistoryRpc, LogIndexForTimeRequest,
 };
 
 use super::history::{ConsumerHistoryReader, LogQueryError, filter_of};
@@ -28,7 +28,7 @@ pub(in crate::runtime) trait ConsumerLogQuery: HistoryRpc {
     async fn run_locally(&self, history: &ConsumerHistoryReader) -> Result<Self::Response, LogQueryError>;
 }
 
-impl ConsumerLogQuery for ReadMatchesRequest {
+impl ConsumerLogQuery for FilteredLogReadRequest {
     fn first(&self) -> OperationIndex {
         self.range.from
     }
@@ -50,7 +50,7 @@ impl ConsumerLogQuery for ReadMatchesRequest {
     }
 }
 
-impl ConsumerLogQuery for CountMatchesRequest {
+impl ConsumerLogQuery for FilteredLogCountRequest {
     fn first(&self) -> OperationIndex {
         self.range.from
     }
@@ -72,7 +72,7 @@ impl ConsumerLogQuery for CountMatchesRequest {
     }
 }
 
-impl ConsumerLogQuery for FindTimeRequest {
+impl ConsumerLogQuery for LogIndexForTimeRequest {
     fn first(&self) -> OperationIndex {
         OperationIndex(1)
     }

@@ -23,7 +23,7 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator};
 use raftlog_storage::retain_all::RetainAllWarning;
 use raftlog_storage::{DiskCompletion, DiskIoOp, DiskOpId, quarantine};
-use raftlog_telemetry::rate_limited_log::RateLimitedLog;
+use raftlog_telemetry::rate_limited_log::RateLimitedLogger;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -52,8 +52,8 @@ const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// Rate-limited log lines.
 pub(super) struct ReplicatorTraceLogs {
-    pub(super) replicate_log: RateLimitedLog<ReplicateLogLine>,
-    pub(super) commit: RateLimitedLog<CommitLine>,
+    pub(super) replicate_log: RateLimitedLogger<ReplicateLogLine>,
+    pub(super) commit: RateLimitedLogger<CommitLine>,
 }
 
 /// The channels between the driver and the disk thread. The thread ends when they are dropped.

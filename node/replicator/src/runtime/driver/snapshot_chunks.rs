@@ -7,7 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 use raftlog_executors::{ExecutorSnapshotState, SnapshotSpoolFile};
 use raftlog_proto::v1::ReplicateLogResponse;
-use raftlog_replicate_log::{FromReplicator, OperationPosition, SnapshotChunk, StateSnapshot};
+use raftlog_replicate_log::{ExecutorSnapshotDescriptor, FromReplicator, OperationPosition, SnapshotChunk};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tracing::warn;
@@ -65,7 +65,7 @@ async fn send_all(
         .saturating_add(offset);
     let first = SnapshotChunk {
         id,
-        snapshot: Some(StateSnapshot { position, size }),
+        snapshot: Some(ExecutorSnapshotDescriptor { position, size }),
         offset: 0,
         data: head,
     };

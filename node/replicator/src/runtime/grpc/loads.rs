@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use raftlog_history::reader::{HashVisibility, LoadOutcome, OperationReader, ReadBudgetLane, SubjectLoad};
-use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_net::budget::MemoryBudgetReservation;
 use raftlog_net::streams::loads::EncodedReadOutcome;
 use raftlog_proto::v1::ReadResponse;
 
@@ -12,7 +12,7 @@ pub(super) async fn load(
     loads: &[SubjectLoad],
     hashes: HashVisibility,
     lane: ReadBudgetLane,
-) -> (Vec<EncodedReadOutcome>, MemoryBudgetShare) {
+) -> (Vec<EncodedReadOutcome>, MemoryBudgetReservation) {
     let loaded = reader.load(loads, hashes, lane).await;
     let published = *reader.log().commit().borrow();
     let outcomes = loaded

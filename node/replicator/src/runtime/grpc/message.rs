@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftlog_history::committed::LogReadError;
 use raftlog_history::reader::{ReadBatch, ReadBatchSpan, ReadCursor};
 use raftlog_net::budget::MemoryBudget;
-use raftlog_net::streams::PacedBodyWriter;
+use raftlog_net::streams::BackpressuredHttpBodyWriter;
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
 use tokio::time::Instant;
 
@@ -46,7 +46,7 @@ impl OutgoingReadMessage {
     /// Passes the rest to the connection. After a cancellation, another call continues.
     pub(super) async fn send(
         &mut self,
-        writer: &mut PacedBodyWriter,
+        writer: &mut BackpressuredHttpBodyWriter,
         cursor: &ReadCursor,
         copies: &Arc<MemoryBudget>,
     ) -> Result<(), LogReadError> {

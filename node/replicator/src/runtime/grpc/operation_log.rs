@@ -18,7 +18,7 @@
 //! expect a later index. A watch that is so slow that the log is compacted beyond it ends in the same way:
 //! no operation is kept for it. With a filter, operations from before feature level 3 do not count, as they have no subject.
 //!
-//! Each call begins with its [`ReadVisibility`]: a client that is limited to prefixes gets nothing outside them, and no hashes.
+//! Each call begins with its [`AuthorizedReadScope`]: a client that is limited to prefixes gets nothing outside them, and no hashes.
 //!
 //! A watch without `until_current` ends with `UNAVAILABLE` when it waits at a replicator that has lost contact with
 //! the cluster ([`super::contact`]).
@@ -26,7 +26,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_access::{ReadAuthorizer, ReadVisibility};
+use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
 use raftlog_application::attributes::check_subject;
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::committed::LogReadError;
@@ -38,7 +38,7 @@ use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::listener::CallerConnection;
 use raftlog_net::streams::grpc::{PlaceholderStream, prefix, respond};
 use raftlog_net::streams::loads::is_load;
-use raftlog_net::streams::{PacedBodyWriter, StreamSlot, StreamSlotKind};
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot, StreamSlotKind};
 use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::OperationLog;
@@ -117,11 +117,11 @@ impl OperationLogService {
     fn validate(
         &self,
         request: &ReadRequest,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
     ) -> Result<Option<SubjectFilter>, Status> {
         let filter = match visibility {
-            ReadVisibility::LimitedToOne => None,
-            ReadVisibility::Full | ReadVisibility::Limited => {
+            AuthorizedReadScope::LimitedToOne => None,
+            AuthorizedReadScope::Full | AuthorizedReadScope::Limited => {
                 filter(&request.subjects, &request.subject_prefixes)?
             }
         };
@@ -140,7 +140,7 @@ impl OperationLogService {
     async fn try_load(
         &self,
         load: SubjectLoad,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         slot: &Arc<StreamSlot>,
     ) -> Result<Option<Body>, Status> {
         let reader = &self.spawner.reader;
@@ -167,7 +167,7 @@ impl OperationLogService {
         &self,
         from: OperationIndex,
         filter: Option<SubjectFilter>,
-        visibility: ReadVisibility,
+        visibility: AuthorizedReadScope,
         slot: &StreamSlot,
     ) -> ReadCursor {
         let cursor = self.spawner.reader.read(from, filter);
@@ -227,7 +227,7 @@ impl OperationLog for OperationLogService {
         let slot = watchers.slot(StreamSlotKind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
             ("", _) => None,
-            (token, 0) if visibility == ReadVisibility::Full => Some(ParsedResumeToken::parse(token)?),
+            (token, 0) if visibility == AuthorizedReadScope::Full => Some(ParsedResumeToken::parse(token)?),
             (token, 0) => Some(ParsedResumeToken::parse(token)?.without_hash()),
             _ => return Err(wire::invalid("give from_index or resume_token, not both")),
         };
@@ -270,7 +270,7 @@ impl OperationLog for OperationLogService {
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         let attached = relayed_number(&request, READ_INDEX);
         // A node tries `ReadMany` itself before it relays a read.
-        let is_relayed = request.extensions().get::<ReadVisibility>().is_some();
+        let is_relayed = request.extensions().get::<AuthorizedReadScope>().is_some();
         let request = request.into_inner();
         let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
         let filter = self.validate(&request, visibility)?;
@@ -287,7 +287,7 @@ impl OperationLog for OperationLogService {
         let last = (request.last > 0).then_some(request.last);
         let since = since(request.since_micros);
         let (mut from, to) = range(from, OperationIndex(request.to_index), commit)?;
-        if visibility == ReadVisibility::LimitedToOne && from <= to {
+        if visibility == AuthorizedReadScope::LimitedToOne && from <= to {
             let checked = self
                 .check_single_operation(from, to, &request.subject_prefixes)
                 .await;
@@ -366,7 +366,7 @@ impl OperationLog for OperationLogService {
         let (page, share) = reader
             .list_subjects(&request, to, hashes(visibility), client)
             .await?;
-        let (mut writer, body) = PacedBodyWriter::open(Some(Arc::clone(&slot)));
+        let (mut writer, body) = BackpressuredHttpBodyWriter::open(Some(Arc::clone(&slot)));
         slot.spawn(async move {
             writer.write(&prefix(page.len())).await;
             tokio::select! {
@@ -384,13 +384,13 @@ impl OperationLog for OperationLogService {
     ) -> Result<Response<GetLogStatusResponse>, Status> {
         let (_, visibility) = check(&mut request, |client, _| Ok(client.visibility()))?;
         let mut status = self.handle.status();
-        if request.get_ref().scrub && visibility == ReadVisibility::Full {
+        if request.get_ref().scrub && visibility == AuthorizedReadScope::Full {
             status.scrubs = self.handle.request_scrub().await.map_err(|_| wire::stopping())?;
         }
         let disconnected = self.handle.disconnected();
         let dropped = *self.handle.dropped().borrow();
         let mut status = wire::log_status(&status, dropped, disconnected);
-        if visibility != ReadVisibility::Full {
+        if visibility != AuthorizedReadScope::Full {
             status.commit_hash = 0;
             status.commit_attributes_hash = 0;
             status.dropped_hash = 0;
@@ -403,8 +403,8 @@ impl OperationLog for OperationLogService {
 /// Checks that the client may make this request, unless the node has done that and relays the call.
 fn check<M>(
     request: &mut Request<M>,
-    check: impl FnOnce(&ReadAuthorizer, &mut M) -> Result<ReadVisibility, Status>,
-) -> Result<(ReadAuthorizer, ReadVisibility), Status> {
+    check: impl FnOnce(&ReadAuthorizer, &mut M) -> Result<AuthorizedReadScope, Status>,
+) -> Result<(ReadAuthorizer, AuthorizedReadScope), Status> {
     let client = ReadAuthorizer::of(request.extensions());
     let visibility = match request.extensions().get() {
         Some(&relayed) => relayed,
@@ -415,7 +415,7 @@ fn check<M>(
 
 /// A number in the metadata of a call that the paired node relays. The metadata of other callers are ignored.
 fn relayed_number<M>(request: &Request<M>, key: &'static str) -> Option<u64> {
-    request.extensions().get::<ReadVisibility>()?;
+    request.extensions().get::<AuthorizedReadScope>()?;
     request.metadata().get(key)?.to_str().ok()?.parse().ok()
 }
 
@@ -439,10 +439,10 @@ fn subject_load(
     })
 }
 
-fn hashes(visibility: ReadVisibility) -> HashVisibility {
+fn hashes(visibility: AuthorizedReadScope) -> HashVisibility {
     match visibility {
-        ReadVisibility::Full => HashVisibility::Shown,
-        ReadVisibility::Limited | ReadVisibility::LimitedToOne => HashVisibility::Hidden,
+        AuthorizedReadScope::Full => HashVisibility::Shown,
+        AuthorizedReadScope::Limited | AuthorizedReadScope::LimitedToOne => HashVisibility::Hidden,
     }
 }
 

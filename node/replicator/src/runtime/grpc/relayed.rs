@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
-use raftlog_access::{AccessGuard, Permission, ReadVisibility};
+use raftlog_access::{AccessGuard, AuthorizedReadScope, Permission};
 use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
@@ -103,11 +103,11 @@ where
 }
 
 /// The method of `OperationLog` that a name stands for, and what the node has found out about the client.
-fn relayed(name: &str) -> Option<(&'static str, ReadVisibility)> {
+fn relayed(name: &str) -> Option<(&'static str, AuthorizedReadScope)> {
     let (name, visibility) = match name.strip_prefix(LIMITED) {
-        _ if name == LIMITED_READ_ONE => ("Read", ReadVisibility::LimitedToOne),
-        Some(name) => (name, ReadVisibility::Limited),
-        None => (name, ReadVisibility::Full),
+        _ if name == LIMITED_READ_ONE => ("Read", AuthorizedReadScope::LimitedToOne),
+        Some(name) => (name, AuthorizedReadScope::Limited),
+        None => (name, AuthorizedReadScope::Full),
     };
     Some((METHODS.into_iter().find(|known| *known == name)?, visibility))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use raftlog_executors::ResultHashCache;
 use raftlog_net::streams::grpc::{prefix, respond};
-use raftlog_net::streams::{PacedBodyWriter, StreamSlotKind};
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlotKind};
 use raftlog_proto::v1::result_log_server::ResultLog;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -43,7 +43,7 @@ impl ResultLog for ResultLogService {
             executed_index: status.executed.index.0,
         };
         let message = response.encode_to_vec();
-        let (mut writer, body) = PacedBodyWriter::open(Some(Arc::clone(&slot)));
+        let (mut writer, body) = BackpressuredHttpBodyWriter::open(Some(Arc::clone(&slot)));
         // If the client has gone, writing does not wait.
         slot.spawn(async move {
             writer.write(&prefix(message.len())).await;

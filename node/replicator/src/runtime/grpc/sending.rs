@@ -11,7 +11,7 @@ use prost::Message as _;
 use raftlog_history::committed::LogReadError;
 use raftlog_history::reader::{CursorStep, OperationReader, ParsedResumeToken, ReadBatch, ReadCursor};
 use raftlog_net::streams::grpc::{PlaceholderStream, respond};
-use raftlog_net::streams::{PacedBodyWriter, StreamSlot};
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
 use raftlog_raft::ids::OperationIndex;
 use tokio::time::{Instant, sleep_until};
@@ -61,7 +61,7 @@ struct ReadStreamTask {
     spawner: Arc<ReadStreamSpawner>,
     options: ReadStreamOptions,
     cursor: ReadCursor,
-    outlet: PacedBodyWriter,
+    outlet: BackpressuredHttpBodyWriter,
     /// The last message that was begun.
     message: Option<OutgoingReadMessage>,
     /// The last erasure before the cursor's latest step.
@@ -79,7 +79,7 @@ impl ReadStreamSpawner {
         cursor: ReadCursor,
         options: ReadStreamOptions,
     ) -> Response<PlaceholderStream<M>> {
-        let (outlet, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
+        let (outlet, body) = BackpressuredHttpBodyWriter::open(Some(Arc::clone(slot)));
         let sending = ReadStreamTask {
             spawner: Arc::clone(self),
             options,

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_telemetry::rate_limited_log::RateLimitedLine;
+use raftlog_telemetry::rate_limited_log::RateLimitedLogLine;
 
 /// The node sent operations.
 pub(in crate::runtime) struct ReplicateLogLine {
@@ -11,7 +11,7 @@ pub(in crate::runtime) struct ReplicateLogLine {
     pub(in crate::runtime) from: NodeNumber,
 }
 
-impl RateLimitedLine for ReplicateLogLine {}
+impl RateLimitedLogLine for ReplicateLogLine {}
 
 impl fmt::Display for ReplicateLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -30,7 +30,7 @@ pub(in crate::runtime) struct CommitLine {
     pub(in crate::runtime) total: OperationIndex,
 }
 
-impl RateLimitedLine for CommitLine {
+impl RateLimitedLogLine for CommitLine {
     fn index(&self) -> Option<u64> {
         Some(self.commit.0)
     }

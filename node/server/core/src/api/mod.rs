@@ -30,8 +30,8 @@ pub use raftlog_raft::effect::ElectionCause;
 pub use raftlog_raft::ids::RequestId;
 pub use raftlog_raft::membership::LeaderInfo;
 pub use raftlog_replicate_log::{
-    ExecutorQueryRejection, FromReplicator, LeadershipUpdate, OperationPosition, QueryRejectionKind,
-    ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, SnapshotChunk, StateSnapshot,
+    ExecutorQueryRejection, ExecutorSnapshotDescriptor, FromReplicator, LeadershipUpdate, OperationPosition,
+    QueryRejectionKind, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, SnapshotChunk,
 };
 
 pub use config::{NodeConfig, NodeLimits, SnapshotPolicy};

@@ -16,7 +16,7 @@ use raftlog_application::RaftReplica;
 use raftlog_application::table::{CHANGES_BYTES_MAX, ReplicatedTableDelta};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
-use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
+use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::MonotonicTime;
 
 use crate::api::{CheckpointCounts, NodeOutput, ToReplicator};
@@ -161,8 +161,12 @@ impl ConsumerEpochManager {
     }
 
     /// Takes a checkpoint. The error is the replicator's violation of the protocol.
-    pub(super) fn received(&mut self, checkpoint: EpochCheckpoint, raft: &RaftReplica) -> anyhow::Result<()> {
-        let EpochCheckpoint {
+    pub(super) fn received(
+        &mut self,
+        checkpoint: ConsumerStateDeltaCheckpoint,
+        raft: &RaftReplica,
+    ) -> anyhow::Result<()> {
+        let ConsumerStateDeltaCheckpoint {
             epoch: number,
             changes,
             is_last,

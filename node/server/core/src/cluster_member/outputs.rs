@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_application::RaftReplica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::OutputBatch;
+use raftlog_replicate_log::StateMachineOutputBatch;
 use raftlog_time::MonotonicTime;
 
 use crate::api::{NodeOutput, StateMachineHealth, ToReplicator};
@@ -26,7 +26,7 @@ pub(super) struct MachineOutputFetcher {
     /// it, its queue may have outputs that the log has from another version, under other numbers.
     inherited: Option<(Term, OperationIndex)>,
     /// The last response, until it is appended or outdated.
-    response: Option<OutputBatch>,
+    response: Option<StateMachineOutputBatch>,
     /// When the last request is repeated, because its response had no output.
     retry: Option<MonotonicTime>,
     /// The number of the last output that a log line has reported as missing.
@@ -43,7 +43,7 @@ impl MachineOutputFetcher {
         self.requested = None;
     }
 
-    pub(super) fn received(&mut self, outputs: OutputBatch) {
+    pub(super) fn received(&mut self, outputs: StateMachineOutputBatch) {
         self.response = Some(outputs);
     }
 
@@ -79,14 +79,14 @@ impl MachineOutputFetcher {
             .inherited
             .get_or_insert((raft.term(), raft.log().replicated_state().operation_index));
         match self.response.take().filter(|response| response.after == after) {
-            Some(OutputBatch {
+            Some(StateMachineOutputBatch {
                 operations: Some(operations),
                 ..
             }) => {
                 if raft.append_outputs(now, after, &operations) {
                     return true;
                 }
-                self.response = Some(OutputBatch {
+                self.response = Some(StateMachineOutputBatch {
                     after,
                     operations: Some(operations),
                 });

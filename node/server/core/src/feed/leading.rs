@@ -7,7 +7,7 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::ParkedSetReport;
+use raftlog_replicate_log::ParkedOperationsReport;
 
 use super::parking::ParkedSetSync;
 use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect, ReplicatorFeedState};
@@ -62,7 +62,7 @@ impl ReplicatorFeed {
     /// Takes a report of the replicator. The error is its violation of the protocol.
     pub(crate) fn parking_reported(
         &mut self,
-        report: ParkedSetReport,
+        report: ParkedOperationsReport,
         view: ReplicatorFeedContext<'_>,
     ) -> anyhow::Result<()> {
         let last = report.set.last();
@@ -75,7 +75,7 @@ impl ReplicatorFeed {
     }
 
     /// The replicator's report of parked operations, if the log does not record it yet.
-    pub(crate) fn unrecorded_parking(&self, log: &ReplicaLog) -> Option<&ParkedSetReport> {
+    pub(crate) fn unrecorded_parking(&self, log: &ReplicaLog) -> Option<&ParkedOperationsReport> {
         self.parking.unrecorded(log)
     }
 

@@ -11,14 +11,14 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::log::RaftLogState as _;
-use raftlog_replicate_log::{CommittedParkedSet, ParkedSetReport};
+use raftlog_replicate_log::{CommittedParkedOperations, ParkedOperationsReport};
 
 /// The exchange on one stream.
 #[derive(Debug, Default)]
 pub(super) struct ParkedSetSync {
     epoch: u64,
     /// The latest report of this epoch.
-    report: Option<ParkedSetReport>,
+    report: Option<ParkedOperationsReport>,
     /// The version of the last report of this epoch that the log has.
     recorded: u64,
     /// The version of the last report of this epoch that is committed.
@@ -27,7 +27,7 @@ pub(super) struct ParkedSetSync {
     sent: ParkedSetVersion,
 }
 
-/// Identifies a [`CommittedParkedSet`].
+/// Identifies a [`CommittedParkedOperations`].
 #[derive(Debug, Clone, Copy, Default)]
 struct ParkedSetVersion {
     /// The revision of the committed parked set; `None` below feature level 3.
@@ -57,7 +57,7 @@ impl ParkedSetSync {
         self.epoch += 1;
     }
 
-    pub(super) fn reported(&mut self, report: ParkedSetReport) {
+    pub(super) fn reported(&mut self, report: ParkedOperationsReport) {
         if report.epoch == self.epoch {
             self.report = Some(report);
         }
@@ -69,7 +69,7 @@ impl ParkedSetSync {
     }
 
     /// The report that the log does not have yet, if it can have it.
-    pub(super) fn unrecorded(&self, log: &ReplicaLog) -> Option<&ParkedSetReport> {
+    pub(super) fn unrecorded(&self, log: &ReplicaLog) -> Option<&ParkedOperationsReport> {
         let report = self.report.as_ref();
         report.filter(|report| report.version > self.recorded && log.replicated_state().has_attributes())
     }
@@ -91,7 +91,11 @@ impl ParkedSetSync {
             || sent.truncated_at.is_some_and(|at| at < known)
     }
 
-    pub(super) fn next_message(&mut self, log: &ReplicaLog, known: OperationIndex) -> CommittedParkedSet {
+    pub(super) fn next_message(
+        &mut self,
+        log: &ReplicaLog,
+        known: OperationIndex,
+    ) -> CommittedParkedOperations {
         let revision = revision(log);
         let mut set = revision.map(|_| log.state().committed_parked());
         let beyond = set.as_mut().filter(|set| set.last() > known);
@@ -107,7 +111,7 @@ impl ParkedSetSync {
             confirmed,
             truncated_at,
         };
-        CommittedParkedSet {
+        CommittedParkedOperations {
             set,
             epoch,
             confirmed,

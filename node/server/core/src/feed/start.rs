@@ -10,7 +10,9 @@ use super::feeding::FeedSendWindow;
 use super::read_back::FeedReadBuffer;
 use super::restoring::SnapshotRestoreSender;
 use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect, ReplicatorFeedState};
-use crate::api::{OperationPosition, ReplicatorPosition, ReplicatorStartAction, StateSnapshot, ToReplicator};
+use crate::api::{
+    ExecutorSnapshotDescriptor, OperationPosition, ReplicatorPosition, ReplicatorStartAction, ToReplicator,
+};
 
 /// Why it is not decided where the replicator continues.
 enum FeedStartBlocker {
@@ -228,7 +230,7 @@ fn find_start(
 
 fn restore(view: ReplicatorFeedContext<'_>) -> Result<ReplicatorStartAction, FeedStartBlocker> {
     let (_, contents) = view.snapshot.ok_or(FeedStartBlocker::NoSnapshot)?;
-    Ok(ReplicatorStartAction::Restore(StateSnapshot {
+    Ok(ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
         position: contents.position,
         size: contents.state_bytes,
     }))

@@ -6,8 +6,8 @@ use std::time::Duration;
 use raftlog_application::table::{ReplicatedTableDelta, TableGroup, TableGroupChange};
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
-use raftlog_replicate_log::EpochCheckpoint;
 use raftlog_time::UnixMicros;
 
 use super::node::{TestNode, config, empty_disk};
@@ -38,7 +38,7 @@ pub(super) fn replace_group(name: &str, values: u8) -> Arc<ReplicatedTableDelta>
 }
 
 pub(super) fn checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) -> FromReplicator {
-    FromReplicator::Checkpoint(EpochCheckpoint {
+    FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
         epoch,
         changes,
         is_last: false,
@@ -46,7 +46,7 @@ pub(super) fn checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) -> From
 }
 
 pub(super) fn last_checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) -> FromReplicator {
-    FromReplicator::Checkpoint(EpochCheckpoint {
+    FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
         epoch,
         changes,
         is_last: true,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_application::parked::{ParkedOperationState, ParkedSet};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::ParkedSetReport;
+use raftlog_replicate_log::ParkedOperationsReport;
 
 use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, proposal};
 use crate::{FromReplicator, NodeInput, ProposalBatch, ReplicatorEvent, ReplicatorProgress, ToReplicator};
@@ -140,7 +140,11 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
         node.run(Duration::from_secs(1));
         assert_eq!(entries(node), before, "a mark waits for its set");
         let set = set.into();
-        node.replicator_message(FromReplicator::Parking(ParkedSetReport { set, epoch, version }));
+        node.replicator_message(FromReplicator::Parking(ParkedOperationsReport {
+            set,
+            epoch,
+            version,
+        }));
         node.run(Duration::from_secs(1));
         (entries(node) - before, mark(node), parking_messages(node).pop())
     };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutorStatus, StateMachineOutput};
 use raftlog_raft::feature::FeatureLevelRange;
-use raftlog_replicate_log::OutputBatch;
+use raftlog_replicate_log::StateMachineOutputBatch;
 
 use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through, proposal};
 use super::pair::{LeaderLearnerFixture, raft};
@@ -35,7 +35,7 @@ fn respond(node: &mut TestNode, after: u64, count: usize) {
         data: "output".into(),
         ..StateMachineOutput::default()
     };
-    node.replicator_message(FromReplicator::Outputs(OutputBatch::new(
+    node.replicator_message(FromReplicator::Outputs(StateMachineOutputBatch::new(
         after,
         vec![output; count],
     )));

@@ -12,9 +12,10 @@ use raftlog_storage::{DataFileName, StorageOpenError};
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
-    CommittedProposal, FeedCloseReason, FromReplicator, NodeConfig, NodeCoreStatus, NodeInput,
-    OperationPosition, Proposal, ProposalBatch, ProposalRejection, ReplicatorEvent, ReplicatorPosition,
-    ReplicatorStartAction, RequestId, SnapshotChunk, SnapshotPolicy, StateSnapshot, ToReplicator,
+    CommittedProposal, ExecutorSnapshotDescriptor, FeedCloseReason, FromReplicator, NodeConfig,
+    NodeCoreStatus, NodeInput, OperationPosition, Proposal, ProposalBatch, ProposalRejection,
+    ReplicatorEvent, ReplicatorPosition, ReplicatorStartAction, RequestId, SnapshotChunk, SnapshotPolicy,
+    ToReplicator,
 };
 
 /// A replicator that follows the protocol. Tests can make it misbehave.
@@ -39,7 +40,7 @@ pub(super) struct MockReplicator {
     /// The ID of the pending request for a snapshot.
     pub(super) snapshot_request: Option<u64>,
     /// The state that is being restored.
-    restoring: Option<(StateSnapshot, Vec<u8>)>,
+    restoring: Option<(ExecutorSnapshotDescriptor, Vec<u8>)>,
     /// Number of states that were restored.
     pub(super) restored: u32,
     /// The last operation that the node will not need again.
@@ -185,7 +186,7 @@ impl MockReplicator {
     /// The state, as the chunks of the response to this request.
     pub(super) fn snapshot(&self, id: u64) -> Vec<FromReplicator> {
         let state = self.state(self.executed.index.0);
-        let snapshot = StateSnapshot {
+        let snapshot = ExecutorSnapshotDescriptor {
             position: self.executed,
             size: state.len() as u64,
         };

@@ -1,7 +1,7 @@
 //! The operations of one message from the replicator, encoded for clients.
 
-use raftlog_net::budget::MemoryBudgetShare;
-use raftlog_net::streams::TailBatch;
+use raftlog_net::budget::MemoryBudgetReservation;
+use raftlog_net::streams::EncodedLogTailBatch;
 use raftlog_proto::v1::WatchResponse;
 
 use super::id;
@@ -45,16 +45,16 @@ pub(super) struct HttpEncodedBatch {
     pub(super) commit_index: u64,
     /// For a call with `since_micros`, the index at which the replicator has begun. Otherwise it is 0.
     pub(super) since_index: u64,
-    /// See [`TailBatch::last_erasure`].
+    /// See [`EncodedLogTailBatch::last_erasure`].
     pub(super) last_erasure: u64,
     /// The replicator may lack an erasure from before the call.
     pub(super) awaits_leader: bool,
     /// The resume token of a message of a watch. A message of a read has the token from `UpstreamReader::with_token`, or an empty one.
     pub(super) token: String,
-    pub(super) share: MemoryBudgetShare,
+    pub(super) share: MemoryBudgetReservation,
 }
 
-impl TailBatch for HttpEncodedBatch {
+impl EncodedLogTailBatch for HttpEncodedBatch {
     fn last_erasure(&self) -> u64 {
         self.last_erasure
     }
@@ -73,7 +73,7 @@ impl HttpEncodedBatch {
     pub(super) fn encode(
         message: WatchResponse,
         format: ReadResponseFormat,
-        mut share: MemoryBudgetShare,
+        mut share: MemoryBudgetReservation,
     ) -> Self {
         let mut text = Vec::new();
         let mut starts = Vec::with_capacity(message.operations.len());

@@ -5,7 +5,7 @@ use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use http_body_util::BodyExt as _;
 use raftlog_net::budget::ClientFairnessKey;
-use raftlog_net::streams::{PIECE_BYTES, PacedBodyWriter};
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, PIECE_BYTES};
 
 use super::upstream::ENCODING_GROWTH_FACTOR;
 use super::writer::write_budgeted;
@@ -27,7 +27,7 @@ pub(crate) async fn buffered_response(
     let text = body.collect().await.expect("the body is in memory").to_bytes();
     share.shrink_to(text.len());
     head.headers.insert(CONTENT_LENGTH, text.len().into());
-    let (mut writer, piecewise) = PacedBodyWriter::open(None);
+    let (mut writer, piecewise) = BackpressuredHttpBodyWriter::open(None);
     // If the client has gone, writing does not wait.
     tokio::spawn(async move {
         if write_budgeted(&mut writer, &text, &share).await.is_ok() {

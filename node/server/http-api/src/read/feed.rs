@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use raftlog_net::streams::{LogTailCache, PacedBodyWriter, TailCachePool};
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, LogTailCache, LogTailCachePool};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -26,7 +26,7 @@ const TAILS_BYTES: usize = SHORT_BUDGET_BYTES / 2;
 /// The groups that have members.
 pub(crate) struct WatchGroupRegistry {
     by_view: Mutex<HashMap<Arc<FilteredLogView>, Weak<WatchGroup>>>,
-    tails: Arc<TailCachePool<HttpEncodedBatch>>,
+    tails: Arc<LogTailCachePool<HttpEncodedBatch>>,
 }
 
 /// The responses with one view. Each holds one reference.
@@ -69,7 +69,7 @@ impl WatchGroupRegistry {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             by_view: Mutex::default(),
-            tails: TailCachePool::new(TAILS_BYTES),
+            tails: LogTailCachePool::new(TAILS_BYTES),
         })
     }
 
@@ -154,7 +154,7 @@ impl WatchFeedSubscription {
         &mut self,
         after: u64,
         calls: &UpstreamReadCalls,
-        writer: &mut PacedBodyWriter,
+        writer: &mut BackpressuredHttpBodyWriter,
     ) -> Result<Arc<HttpEncodedBatch>, Status> {
         let mut has_waited = false;
         loop {

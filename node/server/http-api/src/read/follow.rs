@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use prometheus_client::metrics::gauge::Gauge;
-use raftlog_net::streams::PacedBodyWriter;
+use raftlog_net::streams::BackpressuredHttpBodyWriter;
 use raftlog_proto::v1;
 use tonic::Status;
 
@@ -99,7 +99,10 @@ async fn before_last(selection: &HttpReadSelection, calls: &UpstreamReadCalls) -
 }
 
 impl HttpWatchTask {
-    pub(super) async fn run(mut self, writer: &mut PacedBodyWriter) -> Result<(), ResponseStopReason> {
+    pub(super) async fn run(
+        mut self,
+        writer: &mut BackpressuredHttpBodyWriter,
+    ) -> Result<(), ResponseStopReason> {
         loop {
             let batch = self.next(writer).await;
             // Some clients forget their last ID at an event without an ID. So a stream that begins with an error repeats the ID first.
@@ -141,7 +144,10 @@ impl HttpWatchTask {
         }
     }
 
-    async fn next(&mut self, writer: &mut PacedBodyWriter) -> Result<Arc<HttpEncodedBatch>, Status> {
+    async fn next(
+        &mut self,
+        writer: &mut BackpressuredHttpBodyWriter,
+    ) -> Result<Arc<HttpEncodedBatch>, Status> {
         if let Some(subscription) = &mut self.subscription {
             return subscription.next(self.after, &self.calls, writer).await;
         }

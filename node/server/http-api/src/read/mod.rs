@@ -27,8 +27,8 @@ use axum::http::header::CONTENT_LENGTH;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use raftlog_access::{ReadAuthorizer, ReadVisibility};
-use raftlog_net::streams::{PacedBodyWriter, StreamSlotKind};
+use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlotKind};
 use raftlog_proto::{reason, v1};
 use tonic::Status;
 
@@ -193,7 +193,7 @@ fn calls(
     kind: StreamSlotKind,
     request: &Parts,
     reader: ReadAuthorizer,
-    check: impl FnOnce(&ReadAuthorizer) -> Result<ReadVisibility, Status>,
+    check: impl FnOnce(&ReadAuthorizer) -> Result<AuthorizedReadScope, Status>,
 ) -> Result<UpstreamReadCalls, HttpProblem> {
     Ok(UpstreamReadCalls {
         visibility: check(&reader)?,
@@ -211,7 +211,7 @@ async fn send(
     mut next: Option<HttpEncodedBatch>,
     mut upstream: UpstreamReader,
     due: u64,
-    writer: &mut PacedBodyWriter,
+    writer: &mut BackpressuredHttpBodyWriter,
 ) -> Result<(), ResponseStopReason> {
     let mut searched_through = 0;
     while let Some(batch) = next {

@@ -1,7 +1,7 @@
 //! `page=true`: the first operations of a read as one JSON document, for clients that parse a response as a whole. The document is written
 //! as the operations arrive, so it takes no more memory than lines do.
 
-use raftlog_net::streams::PacedBodyWriter;
+use raftlog_net::streams::BackpressuredHttpBodyWriter;
 
 use super::batch::HttpEncodedBatch;
 use super::selection::HttpReadSelection;
@@ -41,7 +41,7 @@ impl ReadPageWriter {
         mut self,
         mut received: Option<HttpEncodedBatch>,
         mut upstream: UpstreamReader,
-        writer: &mut PacedBodyWriter,
+        writer: &mut BackpressuredHttpBodyWriter,
     ) -> Result<(), ResponseStopReason> {
         writer.write(&self.envelope().start).await;
         while let Some(batch) = received {

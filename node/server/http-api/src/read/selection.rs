@@ -2,7 +2,7 @@
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
-use raftlog_access::{ReadAuthorizer, ReadVisibility};
+use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
 use raftlog_proto::{FILTERS_MAX, v1};
 use tonic::Status;
 
@@ -44,7 +44,7 @@ pub(super) struct FilteredLogView {
     prefixes: Vec<String>,
     pub(super) format: ReadResponseFormat,
     /// The IDs of events depend on the visibility, so a limited client never shares a feed with an unlimited one.
-    visibility: ReadVisibility,
+    visibility: AuthorizedReadScope,
 }
 
 impl HttpReadSelection {
@@ -58,7 +58,7 @@ impl HttpReadSelection {
             subjects: parameters::READ_SUBJECTS.get(&query),
             prefixes: parameters::READ_PREFIXES.get(&query),
             format,
-            visibility: ReadVisibility::Limited,
+            visibility: AuthorizedReadScope::Limited,
         };
         if view.subjects.iter().chain(&view.prefixes).any(String::is_empty) {
             return Err(HttpProblem::invalid(
@@ -94,7 +94,7 @@ impl HttpReadSelection {
 
     /// Checks that the client may read these operations, and records its visibility in the view. If a client that is limited to prefixes
     /// reads one index without a filter, its prefixes become the filter of the view.
-    pub(super) fn check(&mut self, reader: &ReadAuthorizer) -> Result<ReadVisibility, Status> {
+    pub(super) fn check(&mut self, reader: &ReadAuthorizer) -> Result<AuthorizedReadScope, Status> {
         self.view.visibility = if self.follows {
             reader.check(&self.view.subjects, &self.view.prefixes)?
         } else {

@@ -10,10 +10,12 @@ use http_body_util::BodyExt as _;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prost::Message;
-use raftlog_access::{ReadAuthorizer, ReadVisibility};
+use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::streams::grpc::prefix;
-use raftlog_net::streams::{PacedBody, PacedBodyWriter, StreamLimiter, StreamSlot, StreamSlotKind};
+use raftlog_net::streams::{
+    BackpressuredHttpBody, BackpressuredHttpBodyWriter, StreamLimiter, StreamSlot, StreamSlotKind,
+};
 use raftlog_proto::v1;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -52,7 +54,7 @@ fn token(index: u64) -> String {
     format!("1.{:016x}{index:016x}{index:016x}", 0xc1)
 }
 
-async fn send(writer: &mut PacedBodyWriter, message: &impl Message) {
+async fn send(writer: &mut BackpressuredHttpBodyWriter, message: &impl Message) {
     writer.write(&prefix(message.encoded_len())).await;
     writer.write(&message.encode_to_vec()).await;
     writer.ready().await;
@@ -72,7 +74,7 @@ impl ReplicatorReadBackend for MockReadBackend {
     async fn read(
         &self,
         _: &Arc<StreamSlot>,
-        _: ReadVisibility,
+        _: AuthorizedReadScope,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status> {
         self.reads.fetch_add(1, Ordering::Relaxed);
@@ -82,7 +84,7 @@ impl ReplicatorReadBackend for MockReadBackend {
             searched_through: Some(request.from_index),
             since_index: 0,
         };
-        let (mut writer, body) = PacedBodyWriter::open(None);
+        let (mut writer, body) = BackpressuredHttpBodyWriter::open(None);
         tokio::spawn(async move { send(&mut writer, &first).await });
         Ok(Body::new(body))
     }
@@ -90,7 +92,7 @@ impl ReplicatorReadBackend for MockReadBackend {
     async fn list_subjects(
         &self,
         _: &Arc<StreamSlot>,
-        _: ReadVisibility,
+        _: AuthorizedReadScope,
         _: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status> {
         Err(Status::unimplemented("it has only operations"))
@@ -99,14 +101,14 @@ impl ReplicatorReadBackend for MockReadBackend {
     async fn watch(
         &self,
         _: &Arc<StreamSlot>,
-        _: ReadVisibility,
+        _: AuthorizedReadScope,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status> {
         self.watches.fetch_add(1, Ordering::Relaxed);
         let from = request.from_index;
         let data_bytes = self.data_bytes;
         let mut commits = self.commit.subscribe();
-        let (mut writer, body) = PacedBodyWriter::open(None);
+        let (mut writer, body) = BackpressuredHttpBodyWriter::open(None);
         let closed = writer.closed();
         let mut fails = self.fails.subscribe();
         let sending = async move {
@@ -164,13 +166,13 @@ impl MockReadBackend {
                 slot: Arc::clone(&slot),
                 budgets: self.budgets.clone(),
                 reader: ReadAuthorizer::default(),
-                visibility: ReadVisibility::Full,
+                visibility: AuthorizedReadScope::Full,
             };
             let selection = HttpReadSelection::of(&request).unwrap();
             let following = Gauge::default();
             let follower = follow::start(selection, calls, &self.groups, &following).await;
             let follower = follower.unwrap().unwrap();
-            let (mut writer, body) = PacedBodyWriter::open(None);
+            let (mut writer, body) = BackpressuredHttpBodyWriter::open(None);
             slot.spawn(async move {
                 drop(follower.run(&mut writer).await);
                 writer.ready().await;
@@ -190,7 +192,7 @@ impl MockReadBackend {
 }
 
 /// A response, and its text that is not taken yet.
-struct TestEventStream(PacedBody, String);
+struct TestEventStream(BackpressuredHttpBody, String);
 
 impl TestEventStream {
     /// Takes the next event with an operation, and checks its ID.

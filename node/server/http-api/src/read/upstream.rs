@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use prost::Message as _;
-use raftlog_access::{ReadAuthorizer, ReadVisibility};
-use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetShare};
+use raftlog_access::{AuthorizedReadScope, ReadAuthorizer};
+use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetReservation};
 use raftlog_net::streams::StreamSlot;
 use raftlog_net::streams::grpc::PREFIX_BYTES;
 use raftlog_proto::{
@@ -39,7 +39,7 @@ pub(super) struct UpstreamReadCalls {
     pub(super) budgets: ResponseMemoryBudgets,
     pub(super) reader: ReadAuthorizer,
     /// The result of authorizing the read.
-    pub(super) visibility: ReadVisibility,
+    pub(super) visibility: AuthorizedReadScope,
 }
 
 pub(super) struct UpstreamReader {
@@ -86,8 +86,8 @@ impl UpstreamReadCalls {
     pub(super) async fn list_subjects(
         &self,
         request: &v1::ListSubjectsRequest,
-    ) -> Result<(v1::ListSubjectsResponse, MemoryBudgetShare), Status> {
-        let mut reserved: Option<MemoryBudgetShare> = None;
+    ) -> Result<(v1::ListSubjectsResponse, MemoryBudgetReservation), Status> {
+        let mut reserved: Option<MemoryBudgetReservation> = None;
         for attempt in 1..=PAGE_ATTEMPTS_MAX {
             let (upstream, length) = while_reserved(&mut reserved, self.open_page(request)).await?;
             let needed = memory_for(length);
@@ -243,7 +243,10 @@ fn memory_for(length: usize) -> usize {
 }
 
 /// Waits for the replicator. If that takes long, and others wait for the reserved memory, they get it.
-async fn while_reserved<T>(reserved: &mut Option<MemoryBudgetShare>, call: impl Future<Output = T>) -> T {
+async fn while_reserved<T>(
+    reserved: &mut Option<MemoryBudgetReservation>,
+    call: impl Future<Output = T>,
+) -> T {
     let mut call = pin!(call);
     if let Some(share) = reserved {
         tokio::select! {
@@ -288,7 +291,7 @@ mod tests {
     use prometheus_client::metrics::counter::Counter;
     use prometheus_client::metrics::gauge::Gauge;
     use raftlog_net::streams::grpc::prefix;
-    use raftlog_net::streams::{PacedBodyWriter, StreamLimiter, StreamSlotKind};
+    use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamLimiter, StreamSlotKind};
     use tokio::time::{sleep, timeout};
 
     use super::*;
@@ -318,7 +321,7 @@ mod tests {
         async fn read(
             &self,
             _: &Arc<StreamSlot>,
-            _: ReadVisibility,
+            _: AuthorizedReadScope,
             _: &v1::ReadRequest,
         ) -> Result<Body, Status> {
             Err(Status::unimplemented("it has only pages"))
@@ -327,7 +330,7 @@ mod tests {
         async fn watch(
             &self,
             _: &Arc<StreamSlot>,
-            _: ReadVisibility,
+            _: AuthorizedReadScope,
             _: &v1::WatchRequest,
         ) -> Result<Body, Status> {
             Err(Status::unimplemented("it has only pages"))
@@ -336,7 +339,7 @@ mod tests {
         async fn list_subjects(
             &self,
             _: &Arc<StreamSlot>,
-            _: ReadVisibility,
+            _: AuthorizedReadScope,
             _: &v1::ListSubjectsRequest,
         ) -> Result<Body, Status> {
             let earlier_calls = self.calls.fetch_add(1, Ordering::Relaxed);
@@ -348,7 +351,7 @@ mod tests {
                 ..Default::default()
             };
             let bytes = [&prefix(page.encoded_len())[..], &page.encode_to_vec()].concat();
-            let (mut writer, body) = PacedBodyWriter::open(None);
+            let (mut writer, body) = BackpressuredHttpBodyWriter::open(None);
             tokio::spawn(async move {
                 if timeout(EVICT_AFTER, writer.write(&bytes)).await.is_ok() {
                     writer.complete_with(&Status::ok(""));
@@ -359,7 +362,7 @@ mod tests {
     }
 
     /// The calls of one client, and a share of another that has all memory for long responses.
-    async fn calls_without_memory(delay: Duration) -> (UpstreamReadCalls, MemoryBudgetShare) {
+    async fn calls_without_memory(delay: Duration) -> (UpstreamReadCalls, MemoryBudgetReservation) {
         let replicator = Arc::new(MockEvictingReplicator {
             calls: AtomicUsize::new(0),
             delay,
@@ -371,7 +374,7 @@ mod tests {
             replicator,
             budgets: ResponseMemoryBudgets::new(&HttpApiMetrics::default()),
             reader: ReadAuthorizer::default(),
-            visibility: ReadVisibility::Full,
+            visibility: AuthorizedReadScope::Full,
         };
         let mut everything = calls.budgets.long.share_for(ClientFairnessKey(2));
         everything.grow(usize::MAX).await;

@@ -8,8 +8,8 @@ use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use raftlog_access::AccessPermit;
-use raftlog_net::budget::MemoryBudgetShare;
-use raftlog_net::streams::{PacedBodyWriter, StreamSlot};
+use raftlog_net::budget::MemoryBudgetReservation;
+use raftlog_net::streams::{BackpressuredHttpBodyWriter, StreamSlot};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -44,9 +44,9 @@ pub(super) fn respond(
     format: ReadResponseFormat,
     slot: &Arc<StreamSlot>,
     pass: AccessPermit,
-    write: impl FnOnce(&mut PacedBodyWriter) -> BodyWriteFuture<'_> + Send + 'static,
+    write: impl FnOnce(&mut BackpressuredHttpBodyWriter) -> BodyWriteFuture<'_> + Send + 'static,
 ) -> Response {
-    let (mut writer, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
+    let (mut writer, body) = BackpressuredHttpBodyWriter::open(Some(Arc::clone(slot)));
     slot.spawn(async move {
         let mut is_revoked = false;
         let ended = tokio::select! {
@@ -86,9 +86,9 @@ pub(super) fn respond(
 
 /// Writes text that has a share of a budget, unless the client is too slow while others wait for that budget.
 pub(super) async fn write_budgeted(
-    writer: &mut PacedBodyWriter,
+    writer: &mut BackpressuredHttpBodyWriter,
     text: &[u8],
-    share: &MemoryBudgetShare,
+    share: &MemoryBudgetReservation,
 ) -> Result<(), ResponseStopReason> {
     tokio::select! {
         biased;

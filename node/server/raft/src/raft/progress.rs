@@ -48,7 +48,7 @@ pub struct FollowerProgress {
     catch_up: FollowerCatchUp,
 }
 
-/// How the leader sends to a follower. etcd's raft calls these modes `StateReplicate`, `StateProbe` and `StateSnapshot`.
+/// How the leader sends to a follower. etcd's raft calls these modes `StateReplicate`, `StateProbe` and `ExecutorSnapshotDescriptor`.
 #[derive(Debug, Clone, Copy)]
 enum ReplicationMode {
     /// The logs are taken to match before the next index, so the leader sends batches without waiting for responses.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_core::CompletedSnapshot;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::history_requests::{ReadMatchesRequest, SelectedRange};
+use raftlog_replicate_log::history_requests::{FilteredLogReadRequest, SubjectFilteredLogRange};
 use tokio::time::{Instant, timeout_at};
 
 use crate::replicator::member_history::HistoryRequestRouter;
@@ -49,13 +49,13 @@ async fn has_no_match(
     last: OperationIndex,
     history: &HistoryRequestRouter,
 ) -> bool {
-    let range = SelectedRange {
+    let range = SubjectFilteredLogRange {
         selection: consumer.settings.selection(),
         from: consumer.position + 1,
         to: last,
     };
     // The response ends with the first match.
-    let mut request = ReadMatchesRequest { range, bytes_max: 1 };
+    let mut request = FilteredLogReadRequest { range, bytes_max: 1 };
     while request.range.from <= last {
         match history.call_any_member(&request).await {
             Some(response) if response.operations.is_empty() => {

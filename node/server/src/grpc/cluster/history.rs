@@ -1,12 +1,12 @@
 //! Guards the two calls that can lose history: the removal of a member, and `AcceptHistoryLoss`. Both ask all members for their status
-//! first, and [`HistoryReplicas`] decides.
+//! first, and [`MemberLogHistoryStatuses`] decides.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use raftlog_access::Permission;
 use raftlog_core::{HistoryState, LeaderInfo, MembershipChange, NodeInput};
-use raftlog_health::{HistoryLossRejection, HistoryReplicas, history, member, words};
+use raftlog_health::{HistoryLossRejection, MemberLogHistoryStatuses, history, member, words};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::MemberId;
@@ -36,8 +36,8 @@ struct CollectedMemberStatuses {
 }
 
 impl CollectedMemberStatuses {
-    fn copies(&self) -> HistoryReplicas<'_> {
-        HistoryReplicas::new(
+    fn copies(&self) -> MemberLogHistoryStatuses<'_> {
+        MemberLogHistoryStatuses::new(
             member::configuration(&self.own),
             self.others.iter().chain([&self.own]),
         )
@@ -173,7 +173,7 @@ fn may_have_moved_history(leader: &raftlog_core::NodeCoreStatus) -> bool {
     is_kept && leader.feature_level >= Some(FeatureLevel::CHUNKS)
 }
 
-fn last_copy_error(copies: &HistoryReplicas<'_>) -> Status {
+fn last_copy_error(copies: &MemberLogHistoryStatuses<'_>) -> Status {
     rejection::invalid_change(match copies.whole().as_slice() {
         [] => "no member is known to have the whole history, so the change may remove its last copy: see 'raftctl explain'".to_owned(),
         whole => format!(

@@ -25,7 +25,7 @@ use prometheus_client::registry::Registry;
 use prost::Message as _;
 use raftlog_access::CallerIdentity;
 use raftlog_core::LeaderInfo;
-use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
+use raftlog_net::budget::{MemoryBudget, MemoryBudgetReservation};
 use raftlog_net::streams::{self, PIECE_BYTES, StreamLimiter};
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
@@ -131,7 +131,7 @@ impl ConsumerRouter {
         &self,
         request: Request,
         origin: &RequestOrigin,
-    ) -> Result<(EncodedConsumerResponse, MemoryBudgetShare), Status> {
+    ) -> Result<(EncodedConsumerResponse, MemoryBudgetReservation), Status> {
         let method = methods::name(&request);
         let kind = ConsumerRoutingKind::of(&request);
         let command = audit::ConsumerAuditRecord::of(&request);
@@ -166,7 +166,7 @@ impl ConsumerRouter {
         &self,
         request: Request,
         origin: &RequestOrigin,
-    ) -> Result<(EncodedConsumerResponse, MemoryBudgetShare), Status> {
+    ) -> Result<(EncodedConsumerResponse, MemoryBudgetReservation), Status> {
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             return Err(rejection::invalid(format!(

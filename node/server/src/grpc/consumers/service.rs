@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use raftlog_net::budget::MemoryBudgetShare;
-use raftlog_net::streams::PacedBodyWriter;
+use raftlog_net::budget::MemoryBudgetReservation;
+use raftlog_net::streams::BackpressuredHttpBodyWriter;
 use raftlog_net::streams::grpc::prefix;
 use tokio::time::Instant;
 use tonic::Status;
@@ -86,8 +86,8 @@ fn check_encoding(request: &Request<Body>) -> Result<(), Status> {
 }
 
 /// Returns a response that keeps its share of the memory until it is written. It is aborted if its client is too slow.
-fn paced(data: Vec<u8>, share: MemoryBudgetShare) -> Response<Body> {
-    let (mut writer, body) = PacedBodyWriter::open(None);
+fn paced(data: Vec<u8>, share: MemoryBudgetReservation) -> Response<Body> {
+    let (mut writer, body) = BackpressuredHttpBodyWriter::open(None);
     tokio::spawn(async move {
         // If the client has gone, writing does not wait.
         tokio::select! {

@@ -1,11 +1,11 @@
 //! Tests the handling of a RaftCluster that is a copy of another.
 
-use raftlog_net::home::HomeClusterName;
+use raftlog_net::home::NamespacedRaftClusterName;
 
 use super::*;
 
-fn original() -> HomeClusterName {
-    HomeClusterName::new("production", "demo")
+fn original() -> NamespacedRaftClusterName {
+    NamespacedRaftClusterName::new("production", "demo")
 }
 
 /// No node responds yet, and nothing shows a copy.
@@ -94,7 +94,7 @@ fn a_cluster_with_a_volume_of_its_own_gets_all_its_pods() {
     let mut world = copied();
     world.observed.pods.clear();
     world.add_stateful_set(0);
-    world.claim(3).home = Some(HomeClusterName::new("shop", "demo"));
+    world.claim(3).home = Some(NamespacedRaftClusterName::new("shop", "demo"));
     assert!(!is_copy(&world));
     assert_eq!(world.replicas(), 3);
 }

@@ -1,7 +1,7 @@
 //! Condition `FeatureLevelPending`: a member supports a higher feature level than the cluster has, and why the leader does not raise it.
 
 use kube::ResourceExt as _;
-use raftlog_health::{FeatureLevelLagReason, UpgradeRollback};
+use raftlog_health::{FeatureLevelLagReason, VersionRollbackFeasibility};
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
 
 use super::ClusterStatusContext;
@@ -43,7 +43,11 @@ impl ClusterStatusContext<'_> {
 
     /// The reason and the message for a level that is not raised. The leader's own message is not used, because it is written for users
     /// without an operator and changes every second.
-    fn cause(&self, wait: &FeatureLevelWait, rollback: &UpgradeRollback) -> (&'static str, String) {
+    fn cause(
+        &self,
+        wait: &FeatureLevelWait,
+        rollback: &VersionRollbackFeasibility,
+    ) -> (&'static str, String) {
         let pod = names::pod(&self.desired.cluster.name_any(), wait.node);
         let old = |container| self.old_container(wait.node, container);
         match wait.kind() {

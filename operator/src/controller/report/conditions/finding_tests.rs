@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftlog_health::{
-    ClusterHealth, FindingKind, LivenessEvidence, NodeObservation, StatusFetchError, UnreachableReason,
+    ClusterHealth, HealthFindingKind, LivenessEvidence, NodeObservation, StatusFetchError, UnreachableReason,
 };
 use raftlog_proto::v1::{
     ExecutionPace, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, HistoryState, NodeStatus,
@@ -22,10 +22,10 @@ const HOUR_MICROS: i64 = 3_600_000_000;
 /// Checks each case. It does not compile unless every kind of finding has a case, or is exempt.
 macro_rules! check_every_finding {
     (exempt: $($exempt:ident),+; $($kind:ident => $condition:literal, $cause:expr;)+) => {
-        let _is_exhaustive = |kind: FindingKind| match kind {
-            $(FindingKind::$exempt)|+ $(| FindingKind::$kind)+ => {}
+        let _is_exhaustive = |kind: HealthFindingKind| match kind {
+            $(HealthFindingKind::$exempt)|+ $(| HealthFindingKind::$kind)+ => {}
         };
-        let failures = [$(failure(FindingKind::$kind, $condition, $cause)),+];
+        let failures = [$(failure(HealthFindingKind::$kind, $condition, $cause)),+];
         let failures: Vec<String> = failures.into_iter().flatten().collect();
         assert!(failures.is_empty(), "{failures:#?}");
     };
@@ -152,7 +152,7 @@ fn every_finding_about_a_cluster_shows_in_a_condition() {
 }
 
 /// Describes the outcome, unless `cause` leads to both the finding and the condition.
-fn failure(kind: FindingKind, condition: &str, cause: fn(&mut FindingScenario)) -> Option<String> {
+fn failure(kind: HealthFindingKind, condition: &str, cause: fn(&mut FindingScenario)) -> Option<String> {
     let condition = condition.to_owned();
     let mut scenario = FindingScenario::healthy();
     assert_eq!(scenario.findings(), []);
@@ -199,7 +199,7 @@ impl FindingScenario {
         }
     }
 
-    fn findings(&self) -> Vec<FindingKind> {
+    fn findings(&self) -> Vec<HealthFindingKind> {
         let responding = self.world.observed.responding();
         let mut nodes = self.silent.clone();
         nodes.extend(

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftlog_delivery::{
-    AttemptOutcomes, DeliveryCall, DeliveryCaller, DeliveryEndpoint, DeliveryFailure, DeliveryHeaders,
-    DeliveryMetadata,
+    DeliveryAttemptOutcomes, DeliveryCall, DeliveryCaller, DeliveryEndpoint, DeliveryFailure,
+    DeliveryHeaders, DeliveryMetadata,
 };
 use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
 use raftlog_replicate_log::LogOperation;
@@ -31,9 +31,9 @@ impl ExecutionAttempt {
         &self,
         endpoint: &mut impl DeliveryEndpoint,
         metrics: &DeliveryExecutorMetrics,
-    ) -> AttemptOutcomes {
+    ) -> DeliveryAttemptOutcomes {
         let Some(cluster) = self.cluster else {
-            return AttemptOutcomes::Whole(Err(DeliveryFailure::unsent(
+            return DeliveryAttemptOutcomes::Whole(Err(DeliveryFailure::unsent(
                 "the replicator has not met its node yet",
             )));
         };

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_application::attributes::OperationAttributes;
-use raftlog_delivery::{AttemptOutcomes, BATCH_BYTES_MAX, DeliveryEndpoint};
+use raftlog_delivery::{BATCH_BYTES_MAX, DeliveryAttemptOutcomes, DeliveryEndpoint};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, QueryRejectionKind};
 use raftlog_time::MonotonicTime;
@@ -129,7 +129,7 @@ struct DeliveryExecutorEpoch {
 /// The result of a task.
 enum DeliveryTaskResult<E> {
     /// An attempt that was aborted has no response.
-    Attempt(AttemptId, E, Option<AttemptOutcomes>),
+    Attempt(AttemptId, E, Option<DeliveryAttemptOutcomes>),
     LookAhead(Vec<LogOperation>),
 }
 

@@ -40,8 +40,8 @@ impl DeliveryEndpoint for MockRejectingEndpoint {
         Self
     }
 
-    async fn attempt(&mut self, _: &DeliveryCall<'_>) -> AttemptOutcomes {
-        AttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")))
+    async fn attempt(&mut self, _: &DeliveryCall<'_>) -> DeliveryAttemptOutcomes {
+        DeliveryAttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")))
     }
 
     async fn end(&mut self) {}
@@ -88,7 +88,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     let Some(SchedulerEffect::Attempt { id, .. }) = scheduler.effects(MonotonicTime(0)).pop() else {
         panic!("the operation is attempted");
     };
-    let outcomes = AttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")));
+    let outcomes = DeliveryAttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")));
     let random = 1.0;
     executor.handle(SchedulerEvent::AttemptFinished { id, outcomes, random });
     // It gets room and is released at once.

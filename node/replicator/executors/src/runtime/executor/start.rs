@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use prometheus_client::registry::Registry;
-use raftlog_delivery::{ExecLinesEndpoint, ExecPerOperationEndpoint, WebhookEndpoint};
+use raftlog_delivery::{HttpDeliveryEndpoint, PerOperationSubprocessEndpoint, StreamingSubprocessEndpoint};
 use raftlog_proto::QUERIES_MAX;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::OperationIndex;
@@ -108,7 +108,7 @@ impl ExecutorRuntime {
                 http,
                 delivery: calling,
             } => ExecutorTaskHandle::Delivery(delivery::start(
-                WebhookEndpoint::new((**url).clone(), http)?,
+                HttpDeliveryEndpoint::new((**url).clone(), http)?,
                 link,
                 setup(*calling),
             )),
@@ -118,13 +118,15 @@ impl ExecutorRuntime {
                 delivery: calling,
             } => ExecutorTaskHandle::Delivery(match mode {
                 ExecMode::Operation => delivery::start(
-                    ExecPerOperationEndpoint::new(command.clone()),
+                    PerOperationSubprocessEndpoint::new(command.clone()),
                     link,
                     setup(*calling),
                 ),
-                ExecMode::Lines => {
-                    delivery::start(ExecLinesEndpoint::new(command.clone()), link, setup(*calling))
-                }
+                ExecMode::Lines => delivery::start(
+                    StreamingSubprocessEndpoint::new(command.clone()),
+                    link,
+                    setup(*calling),
+                ),
             }),
             ExecutorConfig::StateMachine { url } => {
                 let (task, machine) = StateMachineExecutor::new(

@@ -13,7 +13,9 @@ use raftlog_proto::v1::{
     apply_response,
 };
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
-use raftlog_replicate_log::{ExecutorQueryRejection, LogOperation, OutputBatch, QueryRejectionKind};
+use raftlog_replicate_log::{
+    ExecutorQueryRejection, LogOperation, QueryRejectionKind, StateMachineOutputBatch,
+};
 use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -59,8 +61,8 @@ struct ApplyStream {
     queued: OperationIndex,
     applied: OperationIndex,
     copying: SnapshotCopyJob,
-    /// The call of `OutputBatch`, which ends with the stream.
-    fetching: JoinSet<Result<OutputBatch, String>>,
+    /// The call of `StateMachineOutputBatch`, which ends with the stream.
+    fetching: JoinSet<Result<StateMachineOutputBatch, String>>,
     /// Why the state machine must not get the operation after `queued`. The stream ends once the earlier operations are applied.
     withheld: Option<StateMachineFailure>,
     /// A result that differs from an earlier result of the same operation is worth a log line.
@@ -72,7 +74,7 @@ enum ApplyStreamEvent {
     Response(Result<Option<ApplyResponse>, Status>),
     Work(StateMachineWork),
     Copied(SnapshotCopyEvent),
-    Fetched(Result<OutputBatch, String>),
+    Fetched(Result<StateMachineOutputBatch, String>),
     Request(Option<StateMachineTaskRequest>),
     Query(PendingExecutorQuery),
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_proto::v1::StateMachineOutputsRequest;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{LogOperation, OutputBatch};
+use raftlog_replicate_log::{LogOperation, StateMachineOutputBatch};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
@@ -40,10 +40,10 @@ pub(super) fn too_old(version: u32, index: OperationIndex) -> StateMachineFailur
 pub(super) async fn fetch(
     mut client: StateMachineClient<Channel>,
     after: u64,
-) -> Result<OutputBatch, String> {
+) -> Result<StateMachineOutputBatch, String> {
     let asking = client.outputs(StateMachineOutputsRequest { after });
     match timeout(FETCH_MAX, asking).await {
-        Ok(Ok(response)) => Ok(OutputBatch::new(after, response.into_inner().outputs)),
+        Ok(Ok(response)) => Ok(StateMachineOutputBatch::new(after, response.into_inner().outputs)),
         Ok(Err(status)) => Err(format!(
             "Outputs failed: {}: {}",
             status.code(),

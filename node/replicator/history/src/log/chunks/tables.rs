@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use raftlog_chunk::{ChunkBlock, ChunkCorruption, ChunkHeader, ChunkTablePage, HEADER_BYTES_MAX};
+use raftlog_chunk::{ChunkBlock, ChunkBlockIndexPage, ChunkCorruption, ChunkHeader, HEADER_BYTES_MAX};
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, LogOperation};
 
@@ -19,7 +19,7 @@ const CACHED_MAX: usize = 1_024;
 #[derive(Debug)]
 pub(super) enum ChunkSection {
     Head,
-    Page(ChunkTablePage),
+    Page(ChunkBlockIndexPage),
     /// At least one block. They adjoin.
     Blocks(Vec<ChunkBlock>),
 }

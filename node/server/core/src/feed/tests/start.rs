@@ -10,8 +10,8 @@ use super::{
     started, view,
 };
 use crate::api::{
-    FeedCloseReason, OperationPosition, ReplicatorPosition, ReplicatorStartAction, StateSnapshot,
-    ToReplicator,
+    ExecutorSnapshotDescriptor, FeedCloseReason, OperationPosition, ReplicatorPosition,
+    ReplicatorStartAction, ToReplicator,
 };
 use crate::feed::{ReplicatorFeedContext, ReplicatorFeedEffect};
 use crate::snapshot::{SnapshotContentsInfo, SnapshotOrigin};
@@ -131,7 +131,7 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     };
     let view_with_snapshot = view_with_snapshot(&log, 3);
     let mut feed = connected(lost);
-    let restore = ReplicatorStartAction::Restore(StateSnapshot {
+    let restore = ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
         position: operation_at(&log, OperationIndex(3)),
         size: 4,
     });

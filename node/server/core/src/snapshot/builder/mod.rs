@@ -30,7 +30,8 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::contents::{SnapshotContentsInfo, SnapshotOrigin};
 use crate::api::{
-    CompletedSnapshot, SnapshotChunk, SnapshotFailure, StateSnapshot, TakeSnapshotError, ToReplicator,
+    CompletedSnapshot, ExecutorSnapshotDescriptor, SnapshotChunk, SnapshotFailure, TakeSnapshotError,
+    ToReplicator,
 };
 use crate::log_budget::SnapshotInterval;
 
@@ -384,7 +385,7 @@ impl SnapshotBuilder {
     fn begin(
         &mut self,
         order: u64,
-        state: StateSnapshot,
+        state: ExecutorSnapshotDescriptor,
         health: SnapshotBuilderContext<'_>,
         snapshots: &mut SnapshotStore,
         now: MonotonicTime,

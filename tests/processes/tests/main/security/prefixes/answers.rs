@@ -10,7 +10,7 @@ use processes::address::ServiceAddress;
 use processes::certificates::TestCertificates;
 use processes::cluster::TestCluster;
 use processes::events::{self, request, submission};
-use raftlog_access::{LimitedClientAccess, MethodAccessRow, TABLE};
+use raftlog_access::{GrpcMethodAccessSpec, LimitedClientAccess, TABLE};
 use raftlog_proto::v1::consumers_client::ConsumersClient;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -224,7 +224,7 @@ impl TenantProbeClient {
         self.responses.push(format!("{call}: {response:?}"));
     }
 
-    async fn is_rejected(&mut self, row: &MethodAccessRow) {
+    async fn is_rejected(&mut self, row: &GrpcMethodAccessSpec) {
         for port in [self.node.clone(), self.replicator.clone()] {
             let mut grpc = tonic::client::Grpc::new(port);
             grpc.ready().await.unwrap();
@@ -278,7 +278,7 @@ impl TenantProbeClient {
     }
 
     /// Makes a random gRPC call of this row.
-    async fn call(&mut self, row: &MethodAccessRow) {
+    async fn call(&mut self, row: &GrpcMethodAccessSpec) {
         let mut operations = OperationsClient::new(self.node.clone());
         match row.rpc {
             "Operations/Append" => {
