@@ -1,6 +1,6 @@
 //! The tables of consumers in an archive, and their retention.
 //!
-//! A table is a format version, 1, followed by each consumer as [`ReplicatedTableDelta`] of an empty table. It has no errors of workers, and no
+//! A table is a format version, 1, followed by each consumer as [`ReplicatedKvTableDelta`] of an empty table. It has no errors of workers, and no
 //! leases, waits or updates. It is stored in parts of [`PART_BYTES`], of which the last is shorter. The first part is written last, so it
 //! shows that the table is complete.
 
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_application::codec::LogDecodeError;
-use raftlog_application::table::{CHANGES_BYTES_MAX, GROUPS_MAX, ReplicatedTable, ReplicatedTableDelta};
+use raftlog_application::table::{CHANGES_BYTES_MAX, GROUPS_MAX, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 
 use crate::{
@@ -40,24 +40,24 @@ pub struct ExportedConsumerTable {
     pub consumers: StoredConsumers,
 }
 
-/// Decodes consecutive [`ReplicatedTableDelta`] of an empty table.
+/// Decodes consecutive [`ReplicatedKvTableDelta`] of an empty table.
 pub(crate) fn decode(mut encoded: Bytes) -> Result<StoredConsumers, LogDecodeError> {
-    let mut table = ReplicatedTable::default();
+    let mut table = ReplicatedKvTable::default();
     while !encoded.is_empty() {
-        table.apply(&ReplicatedTableDelta::decode(&mut encoded)?);
+        table.apply(&ReplicatedKvTableDelta::decode(&mut encoded)?);
     }
     stored::decode(&table)
 }
 
-fn changes(consumers: &StoredConsumers) -> impl Iterator<Item = ReplicatedTableDelta> {
+fn changes(consumers: &StoredConsumers) -> impl Iterator<Item = ReplicatedKvTableDelta> {
     consumers
         .iter()
-        .map(|(name, consumer)| ReplicatedTableDelta(vec![consumer.change(name, None)]))
+        .map(|(name, consumer)| ReplicatedKvTableDelta(vec![consumer.change(name, None)]))
 }
 
 /// The replicated table with these consumers.
-pub(crate) fn table(consumers: &StoredConsumers) -> ReplicatedTable {
-    let mut table = ReplicatedTable::default();
+pub(crate) fn table(consumers: &StoredConsumers) -> ReplicatedKvTable {
+    let mut table = ReplicatedKvTable::default();
     for changes in changes(consumers) {
         table.apply(&changes);
     }

@@ -7,7 +7,7 @@
 //! | the difference of its time to the previous time in the block, or to 0 | with attributes |
 //! | flags: (1) the submission continues; (2) a submitter follows; (4) an envelope follows | with attributes |
 //! | the submitter, which is otherwise the previous one in the block, or anonymous | by flag |
-//! | the [`OperationEnvelope`] with subject and headers | by flag |
+//! | the [`EncodedSubjectAndHeaders`] with subject and headers | by flag |
 //! | the data | unless it is a tombstone |
 //! | the running hash and the attributes hash, as little-endian u64 | in a tombstone |
 //!
@@ -19,7 +19,7 @@
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
 use raftlog_application::attributes::{
-    ENVELOPE_BYTES_MAX, OperationAttributes, OperationEnvelope, SUBMITTER_BYTES_MAX, SubmitterIdentity,
+    ENVELOPE_BYTES_MAX, EncodedSubjectAndHeaders, OperationAttributes, SUBMITTER_BYTES_MAX, SubmitterIdentity,
 };
 use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::Term;
@@ -168,8 +168,8 @@ pub fn get_attributes(
         _ => SubmitterIdentity::new(get_bytes(from)?).map_err(|_| ChunkRecordError::Submitter)?,
     };
     let envelope = match flags & HAS_ENVELOPE {
-        0 => OperationEnvelope::default(),
-        _ => OperationEnvelope::decode(get_bytes(from)?).map_err(|_| ChunkRecordError::Envelope)?,
+        0 => EncodedSubjectAndHeaders::default(),
+        _ => EncodedSubjectAndHeaders::decode(get_bytes(from)?).map_err(|_| ChunkRecordError::Envelope)?,
     };
     Ok(OperationAttributes {
         envelope,

@@ -1,4 +1,4 @@
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
 use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
@@ -16,7 +16,8 @@ fn log(data: impl IntoIterator<Item = Vec<u8>>) -> Vec<LogOperation> {
     let next = |data: Vec<u8>| {
         let index = previous.index.0 + 1;
         let mut attributes = OperationAttributes {
-            envelope: OperationEnvelope::new(&format!("orders/{}", index % 7), [("type", "placed")]).unwrap(),
+            envelope: EncodedSubjectAndHeaders::new(&format!("orders/{}", index % 7), [("type", "placed")])
+                .unwrap(),
             time: UnixMicros(1_000_000 + index),
             submitter: SubmitterIdentity::new(if index % 4 < 2 { "" } else { "cn:shop" }.into()).unwrap(),
             continues: index % 5 == 1,

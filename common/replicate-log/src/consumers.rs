@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::table::ReplicatedTableDelta;
+use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_proto::v1::{self, consumers_control::Event};
 use raftlog_time::UnixMicros;
 
@@ -16,7 +16,7 @@ use crate::MalformedReplicationMessage;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConsumersControl {
     /// A part of the committed table for the next epoch, as changes of an empty table.
-    Load(Arc<ReplicatedTableDelta>),
+    Load(Arc<ReplicatedKvTableDelta>),
     /// The epoch with this number begins, with the parts since the previous epoch.
     Begin(u64),
     /// The checkpoint is committed, and the next may be sent.
@@ -38,7 +38,7 @@ pub struct ConsumerStateDeltaCheckpoint {
     /// The node ignores the checkpoints of earlier epochs.
     pub epoch: u64,
     /// Empty only in the last checkpoint.
-    pub changes: Arc<ReplicatedTableDelta>,
+    pub changes: Arc<ReplicatedKvTableDelta>,
     /// It ends the response to [`ConsumersControl::Handover`]. From feature level 5 on, a replicator that stops sends it without a request.
     pub is_last: bool,
 }
@@ -93,14 +93,14 @@ impl ConsumerStateDeltaCheckpoint {
     }
 }
 
-fn encode(changes: &ReplicatedTableDelta) -> Bytes {
+fn encode(changes: &ReplicatedKvTableDelta) -> Bytes {
     let mut encoded = Vec::new();
     changes.encode(&mut encoded);
     encoded.into()
 }
 
-fn decode(mut encoded: Bytes) -> Result<Arc<ReplicatedTableDelta>, MalformedReplicationMessage> {
-    let changes = ReplicatedTableDelta::decode(&mut encoded)
+fn decode(mut encoded: Bytes) -> Result<Arc<ReplicatedKvTableDelta>, MalformedReplicationMessage> {
+    let changes = ReplicatedKvTableDelta::decode(&mut encoded)
         .ok()
         .filter(|_| encoded.is_empty());
     changes.map(Arc::new).ok_or(MalformedReplicationMessage(

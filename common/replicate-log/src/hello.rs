@@ -1,6 +1,6 @@
 //! The first message of a stream.
 
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
@@ -20,7 +20,7 @@ pub struct NodeHandshake {
     /// The node's number, at least 1.
     pub node: NodeNumber,
     /// The cluster that the node's cluster was recovered from, if it was.
-    pub parent: Option<ParentCluster>,
+    pub parent: Option<RecoverySourceCluster>,
     /// [`PROTOCOL_VERSION`] of the node.
     pub protocol_version: u32,
 }
@@ -73,7 +73,7 @@ impl NodeHandshake {
 }
 
 /// The message for a parent.
-pub fn parent_to_wire(parent: ParentCluster) -> v1::Parent {
+pub fn parent_to_wire(parent: RecoverySourceCluster) -> v1::Parent {
     v1::Parent {
         cluster_id: parent.cluster.get(),
         index: parent.operation_index.0,
@@ -82,8 +82,8 @@ pub fn parent_to_wire(parent: ParentCluster) -> v1::Parent {
 }
 
 /// The parent in a message; `None` if it names no cluster.
-pub fn parent_from_wire(parent: v1::Parent) -> Option<ParentCluster> {
-    Some(ParentCluster {
+pub fn parent_from_wire(parent: v1::Parent) -> Option<RecoverySourceCluster> {
+    Some(RecoverySourceCluster {
         cluster: ClusterId::new(parent.cluster_id)?,
         operation_index: OperationIndex(parent.index),
         running_hash: parent.running_hash,
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::ToReplicator;
 
-    fn hello(parent: Option<ParentCluster>) -> NodeHandshake {
+    fn hello(parent: Option<RecoverySourceCluster>) -> NodeHandshake {
         NodeHandshake {
             cluster_id: ClusterId::new(1).unwrap(),
             member_id: MemberId::new(11).unwrap(),
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn hello_survives_a_round_trip() {
-        let parent = ParentCluster {
+        let parent = RecoverySourceCluster {
             cluster: ClusterId::new(2).unwrap(),
             operation_index: OperationIndex(7),
             running_hash: 9,

@@ -2,7 +2,7 @@
 
 use crate::MalformedReplicationMessage;
 use bytes::{Buf, BufMut as _, Bytes, TryGetError};
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
 use raftlog_application::entry::{ChainedHashes, LogEntry, Payload, running_hash};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -188,7 +188,7 @@ impl TryFrom<v1::ReplicatedOperation> for LogOperation {
 
     fn try_from(operation: v1::ReplicatedOperation) -> Result<Self, MalformedReplicationMessage> {
         let attributes = OperationAttributes {
-            envelope: OperationEnvelope::decode(operation.envelope)
+            envelope: EncodedSubjectAndHeaders::decode(operation.envelope)
                 .map_err(|_| MalformedReplicationMessage("an operation has an invalid subject or header"))?,
             time: UnixMicros(operation.time_micros),
             submitter: SubmitterIdentity::new(operation.submitter)

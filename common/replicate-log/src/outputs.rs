@@ -1,7 +1,7 @@
 //! The [outputs](raftlog_application::outputs) of a state machine, on their way to the leader's log.
 
 use bytes::Bytes;
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionOperations};
 use raftlog_application::outputs::{self, INVALID_SUBJECT};
 use raftlog_proto::v1::{self, StateMachineOutput};
@@ -21,7 +21,7 @@ impl StateMachineOutputBatch {
     /// Takes as many of the outputs that follow `after` as fit into one submission, and replaces those that are invalid.
     pub fn new(after: u64, emitted: Vec<StateMachineOutput>) -> Self {
         let mut bytes = 0;
-        let operations: Vec<(OperationEnvelope, Bytes)> = (1..)
+        let operations: Vec<(EncodedSubjectAndHeaders, Bytes)> = (1..)
             .zip(emitted)
             .take(OPERATIONS_MAX)
             .map(|(count, output)| operation(after.saturating_add(count), output))
@@ -64,11 +64,11 @@ impl StateMachineOutputBatch {
 }
 
 /// The operation for the output with that number. It fits into a submission.
-fn operation(number: u64, output: StateMachineOutput) -> (OperationEnvelope, Bytes) {
+fn operation(number: u64, output: StateMachineOutput) -> (EncodedSubjectAndHeaders, Bytes) {
     match outputs::check(&output.subject, &output.headers, &output.data) {
         Ok(envelope) => (envelope, output.data),
         Err(why) => (
-            OperationEnvelope::new(INVALID_SUBJECT, []).expect("the subject is valid"),
+            EncodedSubjectAndHeaders::new(INVALID_SUBJECT, []).expect("the subject is valid"),
             format!("output {number} is invalid: {why}").into(),
         ),
     }

@@ -136,8 +136,8 @@ pub fn unpack_feed(request: &mut ReplicateLogRequest) {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{OperationEnvelope, SUBMITTER_BYTES_MAX, SubmitterIdentity};
-    use raftlog_application::entry::{OPERATIONS_MAX, SessionStamp, SubmissionOperations};
+    use raftlog_application::attributes::{EncodedSubjectAndHeaders, SUBMITTER_BYTES_MAX, SubmitterIdentity};
+    use raftlog_application::entry::{ClientSessionSequence, OPERATIONS_MAX, SubmissionOperations};
     use raftlog_application::replicated_state::ReplicatedState;
     use raftlog_raft::feature::FeatureLevel;
     use raftlog_raft::ids::LogIndex;
@@ -148,8 +148,8 @@ mod tests {
 
     const CLIENT_ID: &str = "a-session";
 
-    fn session(sequence: u64) -> SessionStamp {
-        SessionStamp {
+    fn session(sequence: u64) -> ClientSessionSequence {
+        ClientSessionSequence {
             client_id: CLIENT_ID.into(),
             sequence,
             acknowledged_through: 0,
@@ -159,7 +159,7 @@ mod tests {
     fn submission(count: usize, submitter: &str) -> Submission {
         let operations = vec![
             (
-                OperationEnvelope::new("orders/42", [("a", "b")]).unwrap(),
+                EncodedSubjectAndHeaders::new("orders/42", [("a", "b")]).unwrap(),
                 "data".into()
             );
             count
@@ -255,7 +255,7 @@ mod tests {
         let data = Bytes::from(vec![7; entry::OPERATION_BYTES_MAX / OPERATIONS_MAX]);
         let heaviest = Payload::Submission(Submission {
             operations: SubmissionOperations::new(&vec![
-                (OperationEnvelope::default(), data);
+                (EncodedSubjectAndHeaders::default(), data);
                 OPERATIONS_MAX
             ])
             .unwrap(),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::parked::{ParkedOperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_proto::v1::{self, ExecutionOutcome};
 
 use crate::MalformedReplicationMessage;
@@ -13,7 +13,7 @@ use crate::MalformedReplicationMessage;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CommittedParkedOperations {
     /// Absent below feature level 3, where the set is not replicated.
-    pub set: Option<Arc<ParkedSet>>,
+    pub set: Option<Arc<ParkedOperationSet>>,
     /// Counts how often the node has begun to lead on this stream.
     pub epoch: u64,
     /// The version of the last [`ParkedOperationsReport`] of this epoch that is committed.
@@ -24,7 +24,7 @@ pub struct CommittedParkedOperations {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParkedOperationsReport {
     /// The set.
-    pub set: Arc<ParkedSet>,
+    pub set: Arc<ParkedOperationSet>,
     /// The epoch from whose committed set the replicator has started.
     pub epoch: u64,
     /// Higher in every report. A [`ReplicatorProgress`](crate::ReplicatorProgress) names the report that it depends on.
@@ -117,14 +117,16 @@ impl ParkedOperationsReport {
     }
 }
 
-fn encode(set: &ParkedSet) -> Bytes {
+fn encode(set: &ParkedOperationSet) -> Bytes {
     let mut out = Vec::new();
     set.encode(&mut out);
     out.into()
 }
 
-fn decode(mut bytes: Bytes) -> Result<Arc<ParkedSet>, MalformedReplicationMessage> {
-    let set = ParkedSet::decode(&mut bytes).ok().filter(|_| bytes.is_empty());
+fn decode(mut bytes: Bytes) -> Result<Arc<ParkedOperationSet>, MalformedReplicationMessage> {
+    let set = ParkedOperationSet::decode(&mut bytes)
+        .ok()
+        .filter(|_| bytes.is_empty());
     set.map(Arc::new).ok_or(MalformedReplicationMessage(
         "the set of parked operations is invalid",
     ))

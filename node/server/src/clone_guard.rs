@@ -12,7 +12,9 @@ use raftlog_core::NodeCoreStatus;
 use raftlog_net::home::NamespacedRaftClusterName;
 use raftlog_raft::membership::RaftMember;
 use raftlog_storage::identity::DataDirectoryIdentity;
-use raftlog_storage::{DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileDisk};
+use raftlog_storage::{
+    DataFileName, DiskBackend as _, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileSystemDiskBackend,
+};
 
 use crate::config::NodeServerConfig;
 use crate::peers::connect::PeerDialer;
@@ -29,7 +31,7 @@ const TERMINATION_LOG: &str = "/dev/termination-log";
 pub(crate) async fn reject_cloned_data(
     config: &NodeServerConfig,
     opened: &NodeCoreStatus,
-    disk: &mut FileDisk,
+    disk: &mut FileSystemDiskBackend,
     dialer: &PeerDialer,
 ) -> anyhow::Result<()> {
     let listed = opened.configuration.member(opened.member_id);
@@ -75,7 +77,7 @@ fn reject_outside_home(
     here: &NamespacedRaftClusterName,
     listed: &RaftMember,
     opened: &NodeCoreStatus,
-    disk: &mut FileDisk,
+    disk: &mut FileSystemDiskBackend,
 ) -> anyhow::Result<()> {
     let Some(original) =
         NamespacedRaftClusterName::of_address(&listed.client_address).filter(|home| home != here)
@@ -108,7 +110,7 @@ fn reject_outside_home(
 async fn reject_beside_original(
     config: &NodeServerConfig,
     listed: &RaftMember,
-    disk: &mut FileDisk,
+    disk: &mut FileSystemDiskBackend,
     dialer: &PeerDialer,
 ) -> anyhow::Result<()> {
     // Without the marker file, a later start would take over while the original restarts.
@@ -142,7 +144,7 @@ struct MemberMarkerFile {
 }
 
 impl MemberMarkerFile {
-    fn is_stored(&self, disk: &mut FileDisk) -> anyhow::Result<bool> {
+    fn is_stored(&self, disk: &mut FileSystemDiskBackend) -> anyhow::Result<bool> {
         let read = DiskIoOp::Read {
             file: self.file,
             offset: 0,
@@ -155,7 +157,7 @@ impl MemberMarkerFile {
         }
     }
 
-    fn store(self, disk: &mut FileDisk) -> anyhow::Result<()> {
+    fn store(self, disk: &mut FileSystemDiskBackend) -> anyhow::Result<()> {
         disk.execute(&DiskIoOp::Replace {
             file: self.file,
             data: self.text.into(),

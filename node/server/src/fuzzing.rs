@@ -13,14 +13,14 @@ use raftlog_time::UnixMicros;
 
 use crate::grpc::operation;
 use crate::grpc::submit::append::checks::{self, SubmissionValidator};
-use crate::grpc::submit::stream::SubmitStreamParser;
-use crate::grpc::submit::stream::runs::ResultReorderBuffer;
-use crate::handle::SubmitStreamResults;
+use crate::grpc::submit::stream::AppendStreamParser;
+use crate::grpc::submit::stream::runs::AppendResultReorderBuffer;
+use crate::handle::AppendStreamResults;
 use crate::peers::header;
 use crate::wire;
 use raftlog_core::{
-    CommittedProposal, FromReplicator, MembershipChange, NodeInput, PeerFormationState, Proposal,
-    ProposalBatch, ReplicatorEvent, RequestId, SnapshotId,
+    CommittedProposal, FromReplicator, MembershipChange, NodeInput, PeerBootstrapState, Proposal,
+    ProposalBatch, ReplicatorStreamEvent, RequestId, SnapshotId,
 };
 
 /// The kinds of messages between members.
@@ -178,7 +178,7 @@ pub fn append(first_id: RequestId, bytes: Bytes) -> Option<ProposalBatch> {
 /// A `ReplicateLogResponse`.
 pub fn from_replicator(bytes: Bytes) -> Option<NodeInput> {
     let message = FromReplicator::decode(v1::ReplicateLogResponse::decode(bytes).ok()?).ok()?;
-    Some(NodeInput::Replicator(ReplicatorEvent::Received(message)))
+    Some(NodeInput::Replicator(ReplicatorStreamEvent::Received(message)))
 }
 
 /// A `BootstrapRequest`.
@@ -190,24 +190,24 @@ pub fn bootstrap(bytes: Bytes) -> Option<(ClusterId, MemberId, Vec<RaftMember>)>
 }
 
 /// A `NodeStatus`, as peers report it while the cluster forms.
-pub fn peer_report(bytes: Bytes) -> Option<PeerFormationState> {
+pub fn peer_report(bytes: Bytes) -> Option<PeerBootstrapState> {
     wire::peer_report(v1::NodeStatus::decode(bytes).ok()?).ok()
 }
 
 /// The requests and responses of a `SubmitStream`, without the core between them.
 #[derive(Debug)]
-pub struct FuzzSubmitStream {
-    requests: SubmitStreamParser,
-    reorder: ResultReorderBuffer,
+pub struct AppendStreamFuzzHarness {
+    requests: AppendStreamParser,
+    reorder: AppendResultReorderBuffer,
 }
 
-impl FuzzSubmitStream {
+impl AppendStreamFuzzHarness {
     /// Starts with the first `SubmitStreamRequest`.
     pub fn begin(bytes: Bytes) -> Option<(Self, Vec<(u64, PlainOperation)>)> {
         let mut first = v1::SubmitStreamRequest::decode(bytes).ok()?;
         let mut stream = Self {
-            requests: SubmitStreamParser::begin(first.header.take()).ok()?,
-            reorder: ResultReorderBuffer::default(),
+            requests: AppendStreamParser::begin(first.header.take()).ok()?,
+            reorder: AppendResultReorderBuffer::default(),
         };
         let taken = stream.take(first);
         Some((stream, taken))
@@ -235,7 +235,7 @@ impl FuzzSubmitStream {
             time: UnixMicros(0),
         });
         let results = [result].into();
-        self.reorder.insert(SubmitStreamResults { position, results });
+        self.reorder.insert(AppendStreamResults { position, results });
         let runs = self.reorder.take_ready().runs.into_iter();
         runs.map(|run| (run.first_index, run.count)).collect()
     }

@@ -18,10 +18,11 @@ use crate::driver::leader_commit::SharedCommitIndex;
 use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
 use crate::telemetry::timings::NodeLatencyStats;
 use raftlog_core::{
-    CommittedConsumerTable, CommittedProposal, CompletedSnapshot, FeedCloseReason, LeaderTransferError,
+    CommittedConsumerTable, CommittedProposal, CompletedSnapshot, LeaderTransferError,
     LeaderTransferResponse, MembershipChange, MembershipChangeRejection, NodeCoreStatus, NodeInput,
-    NodeOutput, NodeQueryError, ProposalBatch, ProposalRejection, QueryResult, RequestId, SnapshotChunk,
-    SnapshotId, StateMachineQuery, TakeSnapshotError, ToReplicator,
+    NodeOutput, ProposalBatch, ProposalRejection, ReplicatorStreamCloseReason, RequestId, SnapshotChunk,
+    SnapshotId, StateMachineQuery, StateMachineQueryError, StateMachineQueryResult, TakeSnapshotError,
+    ToReplicator,
 };
 
 /// Maximum number of commands queued for the core.
@@ -38,7 +39,7 @@ pub(crate) type ProposalResults = SmallVec<[Result<CommittedProposal, ProposalRe
 
 /// The results of consecutive operations of a stream.
 #[derive(Debug)]
-pub(crate) struct SubmitStreamResults {
+pub(crate) struct AppendStreamResults {
     /// Position of the first operation in the stream, from 0.
     pub(crate) position: u64,
     pub(crate) results: ProposalResults,
@@ -50,12 +51,12 @@ pub(crate) enum ProposalResultSender {
     Stream {
         position: u64,
         /// Must have space for the results of all commands in progress.
-        reply_to: mpsc::Sender<SubmitStreamResults>,
+        reply_to: mpsc::Sender<AppendStreamResults>,
     },
 }
 
 /// A client's request on its way to the log. Only an [`AppendPermit`](crate::grpc::submit::AppendPermit) makes one.
-pub(crate) struct SubmitCommand {
+pub(crate) struct NodeCoreAppendCommand {
     /// The request has at least one proposal. The core task assigns their IDs.
     pub(crate) request: ProposalBatch,
     /// Kept until the response, also if the caller cancels: the request may wait in the core.
@@ -68,7 +69,7 @@ pub(crate) struct SubmitCommand {
 pub(crate) enum NodeCoreCommand {
     /// Passes an input to the node.
     Input(NodeInput),
-    Submit(SubmitCommand),
+    Submit(NodeCoreAppendCommand),
     /// A request whose response is a single output.
     Request {
         /// Builds the input from the ID that the core task assigns to the request.
@@ -94,7 +95,7 @@ pub(crate) enum NodeCoreCommand {
         responses: RaftResponseSender<v1::InstallSnapshotResponse>,
     },
     /// A stream to the replicator is open, and the hello is sent.
-    ReplicatorOpened(mpsc::Sender<Result<ToReplicator, FeedCloseReason>>),
+    ReplicatorOpened(mpsc::Sender<Result<ToReplicator, ReplicatorStreamCloseReason>>),
     /// A chunk of the replicator's snapshot has arrived. The sender waits for `taken` before it passes on the next chunk.
     ReplicatorSnapshot {
         chunk: SnapshotChunk,
@@ -191,7 +192,7 @@ impl NodeCoreHandle {
     }
 
     /// Queues a request, or rejects it at once if the queue is full.
-    pub(crate) fn try_submit(&self, submit: SubmitCommand) -> Result<(), ProposalRejection> {
+    pub(crate) fn try_submit(&self, submit: NodeCoreAppendCommand) -> Result<(), ProposalRejection> {
         self.commands
             .try_send(NodeCoreCommand::Submit(submit))
             .map_err(|error| match error {
@@ -221,7 +222,7 @@ impl NodeCoreHandle {
     pub(crate) async fn query(
         &self,
         query: StateMachineQuery,
-    ) -> Option<Result<QueryResult, NodeQueryError>> {
+    ) -> Option<Result<StateMachineQueryResult, StateMachineQueryError>> {
         let (response, output) = oneshot::channel();
         let input = Box::new(move |id| NodeInput::Query(StateMachineQuery { id, ..query }));
         match self.commands.try_send(NodeCoreCommand::Request {
@@ -232,7 +233,7 @@ impl NodeCoreHandle {
                 Ok(NodeOutput::QueryResponse { result, .. }) => Some(result),
                 _ => None,
             },
-            Err(mpsc::error::TrySendError::Full(_)) => Some(Err(NodeQueryError::Backpressure)),
+            Err(mpsc::error::TrySendError::Full(_)) => Some(Err(StateMachineQueryError::Backpressure)),
             Err(mpsc::error::TrySendError::Closed(_)) => None,
         }
     }

@@ -21,17 +21,17 @@ use tonic::{Request, Status};
 use crate::grpc::consumers::ConsumerRouter;
 use crate::grpc::erasures::ErasureService;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::submit::append::fail;
 use crate::relay::LogReadRelay;
-use crate::telemetry::probe::NodeProbe;
+use crate::telemetry::probe::NodeMonitoringEndpoints;
 
 pub(crate) struct NodeHttpBackend {
     pub(crate) operations: OperationsService,
     pub(crate) consumers: Arc<ConsumerRouter>,
     pub(crate) erasures: ErasureService,
     pub(crate) relay: LogReadRelay,
-    pub(crate) probe: Arc<NodeProbe>,
+    pub(crate) probe: Arc<NodeMonitoringEndpoints>,
 }
 
 #[tonic::async_trait]
@@ -149,8 +149,9 @@ impl ReplicatorReadBackend for LogReadRelay {
 }
 
 impl NodeHttpBackend {
-    fn origin(&self, client: HttpCaller<'_>, timeout: Duration) -> Result<RequestOrigin, Status> {
-        let mut origin = RequestOrigin::of(&request((), client), self.operations.core.published().member_id)?;
+    fn origin(&self, client: HttpCaller<'_>, timeout: Duration) -> Result<RequestCallerInfo, Status> {
+        let mut origin =
+            RequestCallerInfo::of(&request((), client), self.operations.core.published().member_id)?;
         origin.from = client.address;
         origin.time = Some((Instant::now(), timeout));
         Ok(origin)

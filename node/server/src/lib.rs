@@ -51,7 +51,7 @@ use tokio::sync::oneshot;
 
 use crate::config::NodeServerConfig;
 use crate::flags::{NodeFlags, NodeSubcommand};
-use crate::recover::RecoverError;
+use crate::recover::NodeRecoverCommandError;
 
 /// Prefix of messages on stderr.
 const PROGRAM: &str = "raft-node";
@@ -77,8 +77,8 @@ pub fn main_of_version(
     if let Some(NodeSubcommand::Recover(flags)) = &flags.command {
         return match recover::recover(flags) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(RecoverError::Usage(why)) => exit::usage(PROGRAM, &why),
-            Err(RecoverError::Failed(why)) => exit::failed(PROGRAM, &why),
+            Err(NodeRecoverCommandError::Usage(why)) => exit::usage(PROGRAM, &why),
+            Err(NodeRecoverCommandError::Failed(why)) => exit::failed(PROGRAM, &why),
         };
     }
     let config = match NodeServerConfig::from_flags(flags, &hostname::hostname()) {

@@ -19,8 +19,8 @@ use raftlog_process::volume::VolumeMonitor;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::retain_all::RetainAllSetting;
 use raftlog_storage::{
-    DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileDisk, FilesLostError, LOCK_WAIT_MAX,
-    StorageOpenError, quarantine,
+    DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileSystemDiskBackend, FilesLostError,
+    LOCK_WAIT_MAX, StorageOpenError, quarantine,
 };
 use raftlog_telemetry::http;
 use raftlog_telemetry::logging::LoggingHandle;
@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clone_guard;
 use crate::config::NodeServerConfig;
-use crate::driver::core_task::{CoreIoHandles, NodeCoreTask};
+use crate::driver::core_task::{NodeCoreIoHandles, NodeCoreTask};
 use crate::driver::formation::ClusterFormationClient;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::cluster::download::DOWNLOADS_MAX;
@@ -48,7 +48,7 @@ use crate::grpc::health::GrpcHealthReporters;
 use crate::grpc::limits::RequestMemoryLimits;
 use crate::grpc::member_status::MemberStatusClient;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::query_forward::QueryForwarder;
+use crate::grpc::query_forward::StateMachineQueryForwarder;
 use crate::grpc::raft::{RaftService, VERIFICATIONS_MAX};
 use crate::grpc::serve::{self, NodeGrpcServices};
 use crate::handle::{COMMANDS_MAX, NodeCoreHandle};
@@ -59,19 +59,19 @@ use crate::peers::announce::AddressAnnouncer;
 use crate::peers::connect::PeerDialer;
 use crate::peers::dns_refresh;
 use crate::peers::outbox::PeerOutbox;
-use crate::relay::{LogReadRelay, ReplicatorUpstream};
+use crate::relay::{LogReadRelay, ReplicatorHttp2Client};
 use crate::replicator::comparison::DivergenceCheckTask;
 use crate::replicator::copier::HistoryCopyClient;
 use crate::replicator::hashes::{OperationHashClient, OptionalReplicatorClient};
-use crate::replicator::link::ReplicatorLinkTask;
+use crate::replicator::link::ReplicatorConnectionTask;
 use crate::replicator::member_history::HistoryRequestRouter;
 use crate::replicator::results::ExecutionResultWaiters;
 use crate::replicator::subjects::SubjectLookupClient;
 use crate::replicator::verdict_file::DivergenceVerdictFile;
 use crate::telemetry::lines::RateLimitedRequestLogs;
 use crate::telemetry::metrics::NodeMetrics;
-use crate::telemetry::prefix_warnings::PrefixConditionWarnings;
-use crate::telemetry::probe::NodeProbe;
+use crate::telemetry::prefix_warnings::PrefixConditionWarningLimiter;
+use crate::telemetry::probe::NodeMonitoringEndpoints;
 use crate::telemetry::waiting;
 use raftlog_core::{HANDOVER_WAIT_MAX, LeaderTransferError, NodeConfig, NodeCore, NodeLimits};
 
@@ -198,7 +198,7 @@ fn bind(
 async fn open_unless_cloned(
     config: &Arc<NodeServerConfig>,
     security: &TlsReloader,
-) -> anyhow::Result<(NodeCore, FileDisk)> {
+) -> anyhow::Result<(NodeCore, FileSystemDiskBackend)> {
     let (node, mut disk) = open(Arc::clone(config)).await?;
     let dialer = PeerDialer::new(security.clone());
     clone_guard::reject_cloned_data(config, &node.status(clock::now()), &mut disk, &dialer).await?;
@@ -206,7 +206,7 @@ async fn open_unless_cloned(
 }
 
 /// Opens the data directory and the node on a thread for blocking work: recovery reads the whole log.
-async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(NodeCore, FileDisk)> {
+async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(NodeCore, FileSystemDiskBackend)> {
     let opening = tokio::task::spawn_blocking(move || {
         let node_config = NodeConfig {
             node: config.node,
@@ -238,7 +238,7 @@ fn open_directory(
     directory: &Path,
     config: &NodeConfig,
     retain_all: Option<bool>,
-) -> anyhow::Result<(NodeCore, FileDisk)> {
+) -> anyhow::Result<(NodeCore, FileSystemDiskBackend)> {
     let cannot_move = |error| {
         anyhow!(
             "cannot move the data of the removed member aside in {}: {error}; it may be the only copy of some operations, so delete \
@@ -252,9 +252,9 @@ fn open_directory(
             let error = error.log_text();
             tracing::info!("Node {} waits {seconds} s at most: {error}", config.node);
         };
-        FileDisk::open_within(directory, LOCK_WAIT_MAX, waits)
+        FileSystemDiskBackend::open_within(directory, LOCK_WAIT_MAX, waits)
     };
-    let open_in = |mut disk: FileDisk| {
+    let open_in = |mut disk: FileSystemDiskBackend| {
         let random = ChaCha8Rng::from_rng(&mut rand::rng());
         let was_removed = quarantine::holds_removed(directory)
             .map_err(|error| anyhow!("cannot list {}: {error}", directory.display()))?;
@@ -307,7 +307,7 @@ struct NodeRuntimeContext {
     lifecycle: ShutdownTokens,
     metrics: NodeMetrics,
     request_logs: RateLimitedRequestLogs,
-    upstream: ReplicatorUpstream,
+    upstream: ReplicatorHttp2Client,
     history: Arc<HistoryRequestRouter>,
     divergence_checker: Arc<DivergenceCheckTask>,
 }
@@ -324,7 +324,7 @@ fn start(
     guard: AccessGuard,
     security: TlsReloader,
     node: NodeCore,
-    disk: FileDisk,
+    disk: FileSystemDiskBackend,
     listeners: NodeListeners,
     logging: &LoggingHandle,
 ) -> anyhow::Result<RunningNodeTasks> {
@@ -362,7 +362,7 @@ fn start(
         guard,
         config: Arc::clone(config),
         core,
-        upstream: ReplicatorUpstream::new(addresses.dialer.clone(), &config.replicator),
+        upstream: ReplicatorHttp2Client::new(addresses.dialer.clone(), &config.replicator),
         addresses,
         lifecycle: ShutdownTokens::default(),
         metrics,
@@ -436,7 +436,7 @@ fn start(
 fn start_engine(
     config: &NodeServerConfig,
     node: NodeCore,
-    disk: FileDisk,
+    disk: FileSystemDiskBackend,
     addresses: &Arc<PeerAddressBook>,
     replicator: watch::Receiver<OptionalReplicatorClient>,
     metrics: &NodeMetrics,
@@ -454,7 +454,7 @@ fn start_engine(
         )
     })?;
     let core = NodeCoreHandle::new(commands, watch, volume.clone());
-    let edges = CoreIoHandles {
+    let edges = NodeCoreIoHandles {
         disk: disk.operations,
         peers: PeerOutbox::new(
             core.clone(),
@@ -491,7 +491,7 @@ fn start_engine(
 }
 
 fn start_disk_thread(
-    disk: FileDisk,
+    disk: FileSystemDiskBackend,
     completed: mpsc::Sender<DiskCompletion>,
     report_loss: oneshot::Sender<FilesLostError>,
     metrics: &NodeMetrics,
@@ -560,14 +560,14 @@ fn services(
             addresses.dialer.clone(),
             &metrics,
         )),
-        queries: Arc::new(QueryForwarder::new(
+        queries: Arc::new(StateMachineQueryForwarder::new(
             core.clone(),
             addresses.dialer.clone(),
             timeout,
             metrics.clone(),
         )),
         limits: RequestMemoryLimits::new(&metrics),
-        prefix_warnings: PrefixConditionWarnings::default(),
+        prefix_warnings: PrefixConditionWarningLimiter::default(),
         metrics: metrics.clone(),
         request_logs,
         executed,
@@ -623,7 +623,7 @@ fn replicator_link(
     executed: watch::Sender<OperationIndex>,
     results: ExecutionResultWaiters,
     connected: watch::Sender<OptionalReplicatorClient>,
-) -> ReplicatorLinkTask {
+) -> ReplicatorConnectionTask {
     let NodeRuntimeContext {
         config,
         core,
@@ -632,7 +632,7 @@ fn replicator_link(
         request_logs,
         ..
     } = shared.clone();
-    ReplicatorLinkTask {
+    ReplicatorConnectionTask {
         config,
         core,
         dialer: addresses.dialer.clone(),
@@ -660,7 +660,7 @@ fn announcer(shared: &NodeRuntimeContext) -> AddressAnnouncer {
     }
 }
 
-fn probe(shared: &NodeRuntimeContext, registry: Registry) -> NodeProbe {
+fn probe(shared: &NodeRuntimeContext, registry: Registry) -> NodeMonitoringEndpoints {
     let NodeRuntimeContext {
         guard,
         config,
@@ -669,7 +669,7 @@ fn probe(shared: &NodeRuntimeContext, registry: Registry) -> NodeProbe {
         metrics,
         ..
     } = shared.clone();
-    NodeProbe {
+    NodeMonitoringEndpoints {
         config,
         core,
         lifecycle,

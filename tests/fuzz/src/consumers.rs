@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_application::attributes::check_subject;
-use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta, TableGroupChange};
+use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
     ConsumerReadRequest, ConsumerReadResult, Request, Response, stored,
@@ -55,9 +55,9 @@ struct ConsumerFuzzHarness {
     log: Vec<v1::LoggedOperation>,
     first: OperationIndex,
     /// The table of the next epoch.
-    loaded: ReplicatedTable,
+    loaded: ReplicatedKvTable,
     /// The table of this epoch, with its checkpoints.
-    table: ReplicatedTable,
+    table: ReplicatedKvTable,
     reads: Vec<ConsumerReadRequest>,
     pending_calls: BTreeSet<ConsumerCallId>,
     last_call: ConsumerCallId,
@@ -72,14 +72,14 @@ pub fn consumers(data: &[u8]) {
 }
 
 /// Returns the last table.
-pub(crate) fn run(data: &[u8]) -> ReplicatedTable {
+pub(crate) fn run(data: &[u8]) -> ReplicatedKvTable {
     let mut fixture = ConsumerFuzzHarness {
         core: ConsumerCore::new(LIMITS, 1),
         now: MonotonicTime(1),
         log: Vec::new(),
         first: OperationIndex(1),
-        loaded: ReplicatedTable::default(),
-        table: ReplicatedTable::default(),
+        loaded: ReplicatedKvTable::default(),
+        table: ReplicatedKvTable::default(),
         reads: Vec::new(),
         pending_calls: BTreeSet::new(),
         last_call: ConsumerCallId(0),
@@ -119,12 +119,12 @@ impl ConsumerFuzzHarness {
             kind::VALUE => {
                 let (length, rest) = bytes.split_first()?;
                 let (key, value) = rest.split_at_checked(usize::from(*length))?;
-                let change = TableGroupChange {
+                let change = KvTableGroupChange {
                     name: NAME.into(),
                     clears: false,
                     values: [(Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value)))].into(),
                 };
-                self.control(ConsumersControl::Load(Arc::new(ReplicatedTableDelta(vec![
+                self.control(ConsumersControl::Load(Arc::new(ReplicatedKvTableDelta(vec![
                     change,
                 ]))));
             }
@@ -155,7 +155,7 @@ impl ConsumerFuzzHarness {
         let result = self.core.control(self.now, control.clone());
         match control {
             ConsumersControl::Load(part) if result.is_ok() => _ = self.loaded.apply(&part),
-            ConsumersControl::Load(_) | ConsumersControl::End => self.loaded = ReplicatedTable::default(),
+            ConsumersControl::Load(_) | ConsumersControl::End => self.loaded = ReplicatedKvTable::default(),
             ConsumersControl::Begin(_) => {
                 self.table = std::mem::take(&mut self.loaded);
                 // A restore rewrites a table in this way.
@@ -163,8 +163,8 @@ impl ConsumerFuzzHarness {
                 assert_eq!(consumers.is_ok(), result.is_ok());
                 let mut consumers = consumers.unwrap_or_default();
                 let changes = consumers.iter().map(|(name, stored)| stored.change(name, None));
-                let mut rewritten = ReplicatedTable::default();
-                rewritten.apply(&ReplicatedTableDelta(changes.collect()));
+                let mut rewritten = ReplicatedKvTable::default();
+                rewritten.apply(&ReplicatedKvTableDelta(changes.collect()));
                 assert_eq!(stored::decode(&rewritten).as_ref(), Ok(&consumers));
                 // A recovery does this.
                 let changes = rewritten.changes_to_forget_workers();

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_chunk::ChunkBuilder;
 use raftlog_replicate_log::{LogOperation, OperationPosition, erasure::TOMBSTONE_DATA};
 
@@ -54,7 +54,7 @@ fn check(chunk: Vec<u8>) {
 pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
     let before = OperationPosition::default();
     let mut attributes = OperationAttributes {
-        envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).expect("it is valid"),
+        envelope: EncodedSubjectAndHeaders::new("orders/42", [("type", "paid")]).expect("it is valid"),
         ..OperationAttributes::default()
     };
     attributes.hash = attributes.expected_hash(before.attributes_hash);

@@ -12,8 +12,8 @@ use raftlog_application::entry::{LogEntry, running_hash};
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_core::{
-    InstallSnapshot, NodeConfig, NodeCore, NodeInput, NodeLimits, NodeOutput, PeerFormationState, Proposal,
-    ProposalBatch, ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineQuery,
+    InstallSnapshot, NodeConfig, NodeCore, NodeInput, NodeLimits, NodeOutput, PeerBootstrapState, Proposal,
+    ProposalBatch, ReplicatorStreamEvent, SnapshotId, SnapshotPart, SnapshotPolicy, StateMachineQuery,
     SubjectLookupId, SubjectLookupResponse, ToReplicator,
 };
 use raftlog_proto::v1;
@@ -300,8 +300,10 @@ impl NodeFuzzHarness {
             },
             kind::TIME => NodeInput::WallClock(UnixMicros(number(&bytes))),
             kind::REPLICATOR => fuzzing::from_replicator(bytes)?,
-            kind::REPLICATOR_STREAM if bytes.is_empty() => NodeInput::Replicator(ReplicatorEvent::Opened),
-            kind::REPLICATOR_STREAM => NodeInput::Replicator(ReplicatorEvent::Closed),
+            kind::REPLICATOR_STREAM if bytes.is_empty() => {
+                NodeInput::Replicator(ReplicatorStreamEvent::Opened)
+            }
+            kind::REPLICATOR_STREAM => NodeInput::Replicator(ReplicatorStreamEvent::Closed),
             kind::BOOTSTRAP => {
                 let (cluster_id, to_member, members) = fuzzing::bootstrap(bytes)?;
                 NodeInput::Bootstrap {
@@ -312,7 +314,7 @@ impl NodeFuzzHarness {
                 }
             }
             kind::PEER_REPORT => {
-                let report = fuzzing::peer_report(bytes).unwrap_or(PeerFormationState::Unreachable);
+                let report = fuzzing::peer_report(bytes).unwrap_or(PeerBootstrapState::Unreachable);
                 NodeInput::PeerReport { node: 2, report }
             }
             kind::SESSION_OR_TRANSFER if bytes.is_empty() => {

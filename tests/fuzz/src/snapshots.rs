@@ -13,7 +13,7 @@ use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::fuzzing::{incoming_name, snapshot_file, snapshot_name};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    SnapshotChecksum, SnapshotEvent, SnapshotLengthMode, SnapshotStore, StoredSnapshotManifest,
+    SnapshotChecksum, SnapshotLengthMode, SnapshotStore, SnapshotStoreEvent, StoredSnapshotManifest,
 };
 use raftlog_storage::{DataFileName, DiskBackend};
 
@@ -122,7 +122,7 @@ fn save_next(snapshots: &mut SnapshotStore, disk: &mut MemoryDisk, index: u64) {
         let events = snapshots
             .complete(id, result)
             .expect("no operation on the disk fails");
-        saved |= events.contains(&SnapshotEvent::Saved(LogIndex(index)));
+        saved |= events.contains(&SnapshotStoreEvent::Saved(LogIndex(index)));
     }
     assert!(saved, "the disk had room, and no write failed");
     let (again, corruptions) =

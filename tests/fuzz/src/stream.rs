@@ -5,13 +5,13 @@
 //! kind commits an operation: the first byte selects a waiting operation. Its index is the next index, or the
 //! second byte, if any, which is an earlier index.
 
-use raftlog_server::fuzzing::FuzzSubmitStream;
+use raftlog_server::fuzzing::AppendStreamFuzzHarness;
 
 use crate::{FuzzInputChunk, chunks};
 
 /// A stream, and the expected acknowledgements.
 struct SubmitStreamFuzzHarness {
-    stream: FuzzSubmitStream,
+    stream: AppendStreamFuzzHarness,
     /// Positions of operations that are not committed yet.
     waiting: Vec<u64>,
     accepted: u64,
@@ -41,7 +41,7 @@ pub fn stream(data: &[u8]) {
 
 impl SubmitStreamFuzzHarness {
     fn begin(chunk: &FuzzInputChunk) -> Option<Self> {
-        let (stream, taken) = FuzzSubmitStream::begin(chunk.bytes.clone())?;
+        let (stream, taken) = AppendStreamFuzzHarness::begin(chunk.bytes.clone())?;
         let mut fixture = Self {
             stream,
             waiting: Vec::new(),

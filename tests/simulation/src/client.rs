@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_application::attributes::SubmitterIdentity;
-use raftlog_application::entry::{PlainOperation, SessionStamp};
+use raftlog_application::entry::{ClientSessionSequence, PlainOperation};
 use raftlog_application::session::owner;
 use raftlog_core::{Proposal, RequestId};
 use raftlog_raft::ids::OperationIndex;
@@ -171,7 +171,7 @@ impl SimClientRequest {
                 id,
                 PlainOperation {
                     data: data.clone(),
-                    session: session.as_ref().map(|client_id| SessionStamp {
+                    session: session.as_ref().map(|client_id| ClientSessionSequence {
                         // Every second client has an identity, as with TLS and access rules.
                         client_id: if client % 4 == 1 || client % 4 == 2 {
                             owner::claim(client_id, &client.to_string())

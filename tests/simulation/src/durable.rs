@@ -1,7 +1,7 @@
 //! Reads the operations that the disks of a pod would have after a power failure now.
 
 use raftlog_application::entry::LogEntry;
-use raftlog_core::{HistoryStart, NodeConfig, NodeCore};
+use raftlog_core::{NodeConfig, NodeCore, RetainedHistoryStart};
 use raftlog_history::LogConfig;
 use raftlog_planted::without_bug;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
@@ -113,7 +113,7 @@ impl DurableNode {
         {
             LogOperation::extend_from(&mut log.operations, entry);
         }
-        let history_after = HistoryStart::load(disk)?.map_or(log.after, |moved| moved.position.index);
+        let history_after = RetainedHistoryStart::load(disk)?.map_or(log.after, |moved| moved.position.index);
         Ok(Some(Self {
             log,
             history_after,

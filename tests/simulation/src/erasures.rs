@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
@@ -80,8 +80,9 @@ impl ErasureChecker {
         })?;
         let mut attributes = submissions.attributes_of(index).cloned();
         if let Some(attributes) = &mut attributes {
-            attributes.envelope = OperationEnvelope::new(attributes.envelope.subject(), [("erased", "true")])
-                .expect("the texts are valid");
+            attributes.envelope =
+                EncodedSubjectAndHeaders::new(attributes.envelope.subject(), [("erased", "true")])
+                    .expect("the texts are valid");
         }
         let (term, running_hash) = self.positions[&index];
         let expected = LogOperation {

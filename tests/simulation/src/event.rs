@@ -8,7 +8,7 @@ use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
 use raftlog_consumers::ConsumerReadRequest;
 use raftlog_core::{
     AppendCondition, CommittedProposal, HistoryCopyRequest, InstallSnapshot, InstallSnapshotResponse,
-    NodeInput, PeerFormationState, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId,
+    NodeInput, PeerBootstrapState, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId,
     SubjectLookupResponse,
 };
 use raftlog_history::{CompressionJob, ErasureChunkSearch};
@@ -46,7 +46,7 @@ pub(crate) enum SimEvent {
     /// A peer requests the status of a node. `incarnation` is the number of starts of the peer.
     StatusRequest { by: NodeNumber, incarnation: u64 },
     /// A peer returns its status.
-    StatusResponse(NodeNumber, PeerFormationState),
+    StatusResponse(NodeNumber, PeerBootstrapState),
     /// A peer bootstraps a node.
     Bootstrap(ClusterId, MemberId, Vec<RaftMember>),
     /// A voter reports that the configuration with this version removed a member.

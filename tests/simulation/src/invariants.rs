@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::entry::Submission;
-use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta};
+use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
@@ -52,7 +52,7 @@ pub struct ObservedLogEntry {
     /// The last executed operation, if the entry is a mark of execution progress.
     pub executed_through: Option<OperationIndex>,
     /// The changes of the table, if the entry is a checkpoint of consumers.
-    pub checkpoint: Option<Arc<ReplicatedTableDelta>>,
+    pub checkpoint: Option<Arc<ReplicatedKvTableDelta>>,
 }
 
 /// An observed operation.
@@ -141,7 +141,7 @@ pub struct ObservedReplicatedState {
     /// The last mark of execution progress.
     pub executed_through: OperationIndex,
     /// The consumers, and the number of checkpoints.
-    pub table: (ReplicatedTable, u64),
+    pub table: (ReplicatedKvTable, u64),
     /// Number of outputs.
     pub outputs: u64,
 }
@@ -198,7 +198,7 @@ pub struct InvariantChecker {
     /// Number of committed outputs.
     pub(crate) outputs: u64,
     /// Committed checkpoints of consumers that are not checked yet.
-    pub(crate) checkpoints: Vec<Arc<ReplicatedTableDelta>>,
+    pub(crate) checkpoints: Vec<Arc<ReplicatedKvTableDelta>>,
 }
 
 impl InvariantChecker {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftlog_core::{NodeCore, ReadIndexCounts, ReplicatorEvent};
+use raftlog_core::{NodeCore, ReadIndexCounts, ReplicatorStreamEvent};
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, ToReplicator};
@@ -90,7 +90,7 @@ pub(crate) struct SimReplicatorStream {
     pub(crate) id: Option<ReplicatorStreamId>,
     pub(crate) connecting: bool,
     pub(crate) to_replicator: VecDeque<ToReplicator>,
-    pub(crate) to_node: VecDeque<ReplicatorEvent>,
+    pub(crate) to_node: VecDeque<ReplicatorStreamEvent>,
 }
 
 impl SimPod {

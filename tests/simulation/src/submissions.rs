@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::attributes::{OperationAttributes, SubmitterIdentity};
 use raftlog_application::entry::{Submission, SubmissionOperations};
-use raftlog_application::keys::KeyDigest;
+use raftlog_application::keys::IdempotencyDigest;
 use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
@@ -59,7 +59,7 @@ pub(crate) struct SubmissionChecker {
     keys_max: usize,
     key_uses: Vec<ObservedIdempotencyKey>,
     /// The position of each key's last use in `key_uses`.
-    last_uses: BTreeMap<KeyDigest, usize>,
+    last_uses: BTreeMap<IdempotencyDigest, usize>,
     /// Keys that leaders have appended, including those that were truncated.
     keys_appended: usize,
     /// The highest first index of any replicator that has served a lookup.
@@ -264,7 +264,7 @@ impl SubmissionChecker {
     }
 
     /// A key is appended again only after its life, and no key is evicted within a minute.
-    fn use_key(&mut self, key: KeyDigest, used: ObservedIdempotencyKey) -> InvariantResult {
+    fn use_key(&mut self, key: IdempotencyDigest, used: ObservedIdempotencyKey) -> InvariantResult {
         let at = self.key_uses.len();
         let ObservedIdempotencyKey { first, time } = used;
         self.key_uses.push(used);
@@ -455,8 +455,8 @@ fn has_sequence(submission: &Submission, append: &Proposal) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::OperationEnvelope;
-    use raftlog_application::keys::IdempotencyKeyStamp;
+    use raftlog_application::attributes::EncodedSubjectAndHeaders;
+    use raftlog_application::keys::IdempotencyKeyFingerprint;
 
     use super::*;
 
@@ -467,7 +467,7 @@ mod tests {
         let number = seen.next_number();
         let operation = |at| {
             (
-                OperationEnvelope::new("s", []).unwrap(),
+                EncodedSubjectAndHeaders::new("s", []).unwrap(),
                 format!("{number}-{at}").into(),
             )
         };
@@ -480,9 +480,9 @@ mod tests {
             operations: Some(SubmissionOperations::new(&[operation(0), operation(1)]).unwrap()),
             conditions: condition.into_iter().collect(),
             session: None,
-            key: key.map(|key| IdempotencyKeyStamp {
-                key: KeyDigest([key, 0]),
-                content: KeyDigest([number as u64, 0]),
+            key: key.map(|key| IdempotencyKeyFingerprint {
+                key: IdempotencyDigest([key, 0]),
+                content: IdempotencyDigest([number as u64, 0]),
             }),
             untraced_content: None,
             submitter: SubmitterIdentity::default(),

@@ -70,14 +70,14 @@ impl DiskBackend for BufferedDisk<'_> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_storage::FileDisk;
+    use raftlog_storage::FileSystemDiskBackend;
 
     use super::*;
 
     #[test]
     fn writes_keep_their_order_and_a_failure_lasts() {
         let directory = tempfile::tempdir().unwrap();
-        let mut disk = FileDisk::open(directory.path()).unwrap();
+        let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
         let mut disk = BufferedDisk::new(&mut disk);
         let file = DataFileName::named("file");
         let missing = DataFileName::named("missing");

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use raftlog_application::entry::LogEntry;
-use raftlog_core::HistoryStart;
+use raftlog_core::RetainedHistoryStart;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::{
     DiskBackend, DiskIoOp, DiskOpOutcome, StorageOpenError, Wal, WalAppend, WalOptions,
-    identity::{DataDirectoryIdentity, PreRecoveryIdentity, ServerBinaryKind},
+    identity::{DataDirectoryIdentity, IdentityBeforeForcedRecovery, ServerBinaryKind},
     retain_all,
     snapshots::{
         CHUNK_BYTES, SnapshotChecksum, SnapshotLengthMode, SnapshotStore, SnapshotStoreRejection,
@@ -62,7 +62,7 @@ impl<'a> NodeDirectoryWriter<'a> {
     }
 
     /// Records that the member keeps all operations after `start`, and that its replicator has them.
-    pub(super) fn record_moved_history(&mut self, start: HistoryStart) -> Result<(), ArchiveError> {
+    pub(super) fn record_moved_history(&mut self, start: RetainedHistoryStart) -> Result<(), ArchiveError> {
         let stored = retain_all::remember(self.disk).and_then(|()| self.disk.execute(&start.store()));
         stored
             .map(drop)
@@ -174,7 +174,7 @@ impl<'a> NodeDirectoryWriter<'a> {
         let identity = DataDirectoryIdentity {
             cluster: Some(restored.cluster),
             formed: true,
-            recovered: Some(PreRecoveryIdentity {
+            recovered: Some(IdentityBeforeForcedRecovery {
                 cluster: parent,
                 log_owner: restored.member,
                 after: self.last.index,

@@ -1,11 +1,13 @@
 //! Turns archived operations into the entries of a log: an entry for each submission, as in the archived cluster.
 
 use raftlog_application::attributes::OperationAttributes;
-use raftlog_application::entry::{self, LogEntry, Payload, SessionStamp, Submission, SubmissionOperations};
-use raftlog_application::parked::ParkedSet;
+use raftlog_application::entry::{
+    self, ClientSessionSequence, LogEntry, Payload, Submission, SubmissionOperations,
+};
+use raftlog_application::parked::ParkedOperationSet;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::restored;
-use raftlog_application::table::ReplicatedTable;
+use raftlog_application::table::ReplicatedKvTable;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
@@ -23,7 +25,7 @@ pub(super) struct LogRebuilder {
     has_all_data: bool,
     erasure: RestoreErasureSelection,
     /// The session stamp for the next operation.
-    stamp: Option<SessionStamp>,
+    stamp: Option<ClientSessionSequence>,
     new: Vec<LogEntry>,
     /// See [`LogRebuilder::mark`]; 0 for no operation.
     mark: u64,
@@ -89,7 +91,7 @@ impl LogRebuilder {
     /// Adds the progress entry after these operations. The archive does not tell which of them were parked, dropped or skipped.
     pub(super) fn end_executed(&mut self) -> Result<(), ArchiveError> {
         let executed_through = self.state.operation_index;
-        let mut unknown = ParkedSet::default();
+        let mut unknown = ParkedOperationSet::default();
         unknown.forget_through(executed_through);
         let changes = self.state.parked.changes_to(&unknown);
         let payload = match changes.filter(|_| self.state.has_attributes()) {
@@ -111,7 +113,7 @@ impl LogRebuilder {
     }
 
     /// Raises the feature level to that of consumers unless the log has it, and replaces the consumers by those of `table`.
-    pub(super) fn set_table(&mut self, table: &ReplicatedTable) -> Result<(), ArchiveError> {
+    pub(super) fn set_table(&mut self, table: &ReplicatedKvTable) -> Result<(), ArchiveError> {
         let mut payloads = self.state.payloads_for_table(table).into_iter();
         payloads.try_for_each(|payload| self.push(self.last.term, payload))
     }

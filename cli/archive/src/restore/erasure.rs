@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_replicate_log::erasure::{TOMBSTONE_DATA, tombstone_envelope};
 
 use super::ArchiveRestore;
@@ -50,7 +50,7 @@ impl RestoreErasureSelection {
     }
 
     /// The envelope and the data with which an operation is restored.
-    pub(super) fn content(&self, operation: &ArchivedOperation) -> (OperationEnvelope, Bytes) {
+    pub(super) fn content(&self, operation: &ArchivedOperation) -> (EncodedSubjectAndHeaders, Bytes) {
         if self.matches(operation) {
             return (tombstone_envelope(operation.subject()), TOMBSTONE_DATA.into());
         }

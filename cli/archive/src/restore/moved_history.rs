@@ -7,7 +7,7 @@
 //! an identity shows that a restore was interrupted, and no node starts before its replicator has everything.
 
 use raftlog_application::restored;
-use raftlog_core::HistoryStart;
+use raftlog_core::RetainedHistoryStart;
 use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::RaftMember};
 use raftlog_storage::DiskBackend;
 
@@ -40,7 +40,7 @@ impl ArchiveRestore<'_> {
         assert!(self.can_move_history(), "the cluster keeps its history in chunks");
         self.check_erasures()?;
         let beginning = self.log_start(LARGEST_VOLUME, random).await?;
-        let start = HistoryStart {
+        let start = RetainedHistoryStart {
             entry: beginning.entry.index,
             position: beginning.operation,
         };

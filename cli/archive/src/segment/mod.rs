@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::encoding::encode_varint;
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
 use raftlog_application::entry::running_hash;
 use raftlog_chunk::record::{
     ChunkRecordError, get_attributes, get_bytes, get_number, put_attributes, put_bytes,
@@ -78,7 +78,8 @@ impl ArchivedOperation {
                 .collect();
             let headers = headers.iter().map(|(name, value)| (*name, *value));
             attributes = Some(OperationAttributes {
-                envelope: OperationEnvelope::new(&logged.subject, headers).map_err(|why| invalid(&why))?,
+                envelope: EncodedSubjectAndHeaders::new(&logged.subject, headers)
+                    .map_err(|why| invalid(&why))?,
                 time: UnixMicros(logged.time_micros),
                 submitter: SubmitterIdentity::new(logged.submitter.into()).map_err(|why| invalid(&why))?,
                 continues: logged.submission_continues,
@@ -486,8 +487,8 @@ pub(crate) mod tests {
             let subject = format!("orders/{index}");
             let mut attributes = OperationAttributes {
                 envelope: match index % 3 {
-                    0 => OperationEnvelope::default(),
-                    _ => OperationEnvelope::new(&subject, [("a", "ä"), ("b", "")]).unwrap(),
+                    0 => EncodedSubjectAndHeaders::default(),
+                    _ => EncodedSubjectAndHeaders::new(&subject, [("a", "ä"), ("b", "")]).unwrap(),
                 },
                 time: UnixMicros(1_000_000 + first),
                 submitter: SubmitterIdentity::new(if first % 4 < 2 { "" } else { "cn:shop" }.into()).unwrap(),

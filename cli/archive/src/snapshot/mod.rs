@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::{Stream, TryStreamExt as _};
 use raftlog_application::entry::OPERATIONS_MAX;
-use raftlog_application::replicated_state::{ParentCluster, ReplicatedState, ReplicatedStateDecoder};
+use raftlog_application::replicated_state::{RecoverySourceCluster, ReplicatedState, ReplicatedStateDecoder};
 use raftlog_raft::ids::LogIndex;
 use serde::{Deserialize, Serialize};
 
@@ -73,8 +73,8 @@ pub struct ParentClusterView {
     pub index: u64,
 }
 
-impl From<ParentCluster> for ParentClusterView {
-    fn from(parent: ParentCluster) -> Self {
+impl From<RecoverySourceCluster> for ParentClusterView {
+    fn from(parent: RecoverySourceCluster) -> Self {
         Self {
             cluster: format!("{:016x}", parent.cluster.get()),
             index: parent.operation_index.0,

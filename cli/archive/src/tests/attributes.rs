@@ -61,7 +61,7 @@ fn logged(operations: &[ArchivedOperation]) -> Vec<LoggedOperation> {
 /// Writes the directory and replays it as a node does. Returns the operation after which its log begins, and its final state.
 pub(super) async fn replay(restore: &ArchiveRestore<'_>) -> (u64, ReplicatedState) {
     let directory = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     let written = restore
         .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
         .await

@@ -7,7 +7,7 @@ use std::time::Duration;
 use prost::Message as _;
 use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta, TableGroupChange};
+use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::WorkerName;
 use raftlog_consumers::stored::{
     self, PendingFilterUpdate, StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait,
@@ -48,8 +48,8 @@ fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>
         ("s", settings.encode_to_vec()),
         ("p", position.to_le_bytes().to_vec()),
     ];
-    let mut table = ReplicatedTable::default();
-    table.apply(&ReplicatedTableDelta(vec![TableGroupChange {
+    let mut table = ReplicatedKvTable::default();
+    table.apply(&ReplicatedKvTableDelta(vec![KvTableGroupChange {
         name: "c".into(),
         clears: true,
         values: values.map(|(key, value)| (key.into(), Some(value.into()))).into(),

@@ -181,7 +181,7 @@ async fn corruption_between_snapshot_and_target_is_refused_for_every_executor() 
         let name = names::log(CLUSTER, 11);
         objects.flip(&name, 100);
         let directory = tempfile::tempdir().unwrap();
-        let mut disk = FileDisk::open(directory.path()).unwrap();
+        let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
         let restore = ArchiveRestore::prepare(&store, CLUSTER, RestoreTarget::Last)
             .await
             .unwrap();
@@ -209,7 +209,7 @@ async fn corruption_before_the_snapshot_prevents_only_a_restore_with_history() {
         let name = names::log(CLUSTER, 1);
         let whole = objects.objects().remove(&name).unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let mut disk = FileDisk::open(directory.path()).unwrap();
+        let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
         let written = restore
             .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
             .await;

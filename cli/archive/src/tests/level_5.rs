@@ -1,7 +1,7 @@
 //! Feature level 5: compressed segments, and restores that give the history to the replicator.
 
 use raftlog_application::replicated_state::ReplicatedStateDecoder;
-use raftlog_core::HistoryStart;
+use raftlog_core::RetainedHistoryStart;
 use raftlog_history::LogConfig;
 use raftlog_storage::{
     DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, snapshots::SnapshotStore,
@@ -31,14 +31,16 @@ async fn archived(executor: &'static str) -> (Arc<InMemoryObjectStore>, ArchiveS
     (objects, store)
 }
 
-fn empty_disk() -> (tempfile::TempDir, FileDisk) {
+fn empty_disk() -> (tempfile::TempDir, FileSystemDiskBackend) {
     let directory = tempfile::tempdir().unwrap();
-    let disk = FileDisk::open(directory.path()).unwrap();
+    let disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     (directory, disk)
 }
 
 /// The operations in the log of a node, and its final state.
-fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::LogOperation>, ReplicatedState) {
+fn read_node(
+    disk: &mut FileSystemDiskBackend,
+) -> (Vec<raftlog_replicate_log::LogOperation>, ReplicatedState) {
     let owner = DataDirectoryIdentity::load(disk).unwrap().unwrap().member.get();
     let compacted = Wal::<LogEntry>::compacted_through_of(disk, owner).unwrap();
     let (snapshots, _) = SnapshotStore::open(disk).unwrap();
@@ -103,7 +105,7 @@ async fn compare(restore: &ArchiveRestore<'_>) -> usize {
         expected.len()
     );
     assert_eq!(
-        HistoryStart::load(&mut node).unwrap().unwrap().position,
+        RetainedHistoryStart::load(&mut node).unwrap().unwrap().position,
         durable.base
     );
     assert_eq!(durable.commit_time, state.time);
@@ -176,7 +178,7 @@ async fn no_block_with_an_erased_operation_is_copied() {
 
 /// A disk on a volume of 8 MiB, which fails once it has used up the operations that it shares with another.
 struct FailingRestoreDisk<'a> {
-    disk: &'a mut FileDisk,
+    disk: &'a mut FileSystemDiskBackend,
     left: &'a AtomicU64,
 }
 
@@ -226,7 +228,7 @@ async fn an_interrupted_restore_leaves_no_node_and_can_be_recognized() {
             written.is_ok()
         );
         let has_only_its_lock = directory.path().read_dir().unwrap().count() == 1;
-        assert!(has_only_its_lock || HistoryStart::load(&mut node).unwrap().is_some());
+        assert!(has_only_its_lock || RetainedHistoryStart::load(&mut node).unwrap().is_some());
         if written.is_ok() {
             return assert!(DataDirectoryIdentity::load(&mut replicator).unwrap().is_some());
         }

@@ -31,7 +31,9 @@ use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
-use raftlog_storage::{FileDisk, Wal, WalOptions, WalReplayItem, identity::DataDirectoryIdentity};
+use raftlog_storage::{
+    FileSystemDiskBackend, Wal, WalOptions, WalReplayItem, identity::DataDirectoryIdentity,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -597,7 +599,7 @@ async fn restored(
     target: RestoreTarget,
 ) -> (Option<DataDirectoryIdentity>, Vec<LogEntry>) {
     let directory = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     let restore = ArchiveRestore::prepare(store, CLUSTER, target).await.unwrap();
     let written = restore
         .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})

@@ -288,7 +288,7 @@ async fn a_damaged_or_lost_rule_stops_a_restore() {
     archive_on(2, &cluster, &store).await.unwrap();
     memory.objects().remove(&name);
     let directory = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     let restore = prepare(&store, RestoreTarget::Last).await;
     let written = restore
         .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})

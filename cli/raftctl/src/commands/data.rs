@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raftlog_storage::{FileDisk, identity::DataDirectoryIdentity};
+use raftlog_storage::{FileSystemDiskBackend, identity::DataDirectoryIdentity};
 use tempfile::TempDir;
 
 use crate::terminal::failure::CliError;
@@ -85,7 +85,7 @@ impl LocalDataDirectory {
         if !has_server_data(&directory) {
             return None;
         }
-        let mut disk = FileDisk::open(&directory).ok()?;
+        let mut disk = FileSystemDiskBackend::open(&directory).ok()?;
         Some(DataDirectoryIdentity::load(&mut disk).ok()??.node)
     }
 

@@ -6,7 +6,7 @@ use raftlog_client::{Client, Endpoint, Error, Options};
 use raftlog_health::{
     ClusterHealth, HealthFindingKind, NodeObservation, ObservedConsumer, ObservedConsumerList,
 };
-use raftlog_http_api::{ConsumerJson, QueueJson};
+use raftlog_http_api::{ConsumerJson, ConsumerQueueJson};
 use raftlog_proto::v1::{Consumer, ListQueuesRequest, Queue, QueueState};
 use serde::{Serialize, Serializer};
 use tokio::task::JoinSet;
@@ -142,7 +142,7 @@ struct ConsumerHealthReport<'a> {
     /// `None` while the leader has served it too briefly to tell.
     has_workers: Option<bool>,
     /// The oldest.
-    parked_queues: Vec<QueueJson<'a>>,
+    parked_queues: Vec<ConsumerQueueJson<'a>>,
     /// The kinds of the findings about it.
     problems: Vec<HealthFindingKind>,
 }
@@ -152,7 +152,7 @@ impl<'a> ConsumerHealthReport<'a> {
         Self {
             consumer: ConsumerJson::of(&observed.consumer),
             has_workers: observed.has_workers(),
-            parked_queues: observed.parked.iter().map(QueueJson::of).collect(),
+            parked_queues: observed.parked.iter().map(ConsumerQueueJson::of).collect(),
             problems: observed
                 .findings()
                 .iter()

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use raftlog_application::attributes::{
-    InvalidEnvelope, OperationAttributes, OperationEnvelope, check_subject,
+    EncodedSubjectAndHeaders, InvalidSubjectOrHeaders, OperationAttributes, check_subject,
 };
 use raftlog_proto::{ERASURE_ENTRIES_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
@@ -58,7 +58,7 @@ pub enum InvalidErasure {
     #[error("a subject or prefix is empty: give at least one character, or erase by index")]
     EmptyText,
     #[error("a subject or prefix is invalid: {0}")]
-    Text(#[from] InvalidEnvelope),
+    Text(#[from] InvalidSubjectOrHeaders),
     #[error("subjects that begin with '$' cannot be erased: leave them out")]
     Reserved,
     #[error("the index {index} is not between 1 and {through}, where the erasure ends: check the index")]
@@ -116,8 +116,8 @@ impl ErasureSelection {
     }
 
     /// The envelope and the data of its operation.
-    pub fn encode(&self) -> (OperationEnvelope, Bytes) {
-        let envelope = OperationEnvelope::new(ERASE_SUBJECT, [("content-type", "application/json")]);
+    pub fn encode(&self) -> (EncodedSubjectAndHeaders, Bytes) {
+        let envelope = EncodedSubjectAndHeaders::new(ERASE_SUBJECT, [("content-type", "application/json")]);
         let data = serde_json::to_vec(self).expect("it has only texts and numbers");
         (envelope.expect("the texts are valid"), data.into())
     }
@@ -158,8 +158,8 @@ impl ErasureSelection {
 }
 
 /// The envelope of a tombstone with this valid subject.
-pub fn tombstone_envelope(subject: &str) -> OperationEnvelope {
-    OperationEnvelope::new(subject, [("erased", "true")]).expect("the subject is that of an envelope")
+pub fn tombstone_envelope(subject: &str) -> EncodedSubjectAndHeaders {
+    EncodedSubjectAndHeaders::new(subject, [("erased", "true")]).expect("the subject is that of an envelope")
 }
 
 /// Replaces the data and the headers of an operation by those of a tombstone.

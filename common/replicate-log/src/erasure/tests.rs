@@ -19,7 +19,10 @@ fn bad_selections_are_refused() {
         (request(&[""], &[], &[]), EmptyText),
         (request(&["$erase"], &[], &[]), Reserved),
         (request(&[], &["$"], &[]), Reserved),
-        (request(&["a\r"], &[], &[]), Text(InvalidEnvelope::Subject)),
+        (
+            request(&["a\r"], &[], &[]),
+            Text(InvalidSubjectOrHeaders::Subject),
+        ),
         (request(&[], &[], &[0]), Index { index: 0, through: 9 }),
         (
             request(&[], &[], &[3, 10]),

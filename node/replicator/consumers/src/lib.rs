@@ -40,7 +40,7 @@ mod worker_name;
 use std::time::Duration;
 
 use raftlog_application::codec::LogDecodeError;
-use raftlog_application::table::ReplicatedTable;
+use raftlog_application::table::ReplicatedKvTable;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
@@ -136,7 +136,7 @@ impl ConsumerContext {
 pub struct ConsumerCore {
     context: ConsumerContext,
     /// The parts of the table that the node has sent so far. The next epoch begins from them.
-    loaded: ReplicatedTable,
+    loaded: ReplicatedKvTable,
     epoch: Option<ConsumerEpoch>,
     /// The process is about to end, so no further epoch begins.
     is_stopping: bool,
@@ -155,7 +155,7 @@ impl ConsumerCore {
         };
         Self {
             context,
-            loaded: ReplicatedTable::default(),
+            loaded: ReplicatedKvTable::default(),
             epoch: None,
             is_stopping: false,
         }
@@ -166,7 +166,8 @@ impl ConsumerCore {
         match (control, &mut self.epoch) {
             (ConsumersControl::Load(part), _) => {
                 self.loaded.apply(&part);
-                stored::check_size(&self.loaded).inspect_err(|_| self.loaded = ReplicatedTable::default())?;
+                stored::check_size(&self.loaded)
+                    .inspect_err(|_| self.loaded = ReplicatedKvTable::default())?;
             }
             (ConsumersControl::Begin(number), _) => {
                 let table = self.end_epoch();
@@ -196,7 +197,7 @@ impl ConsumerCore {
     }
 
     /// Ends the current epoch, if any. Returns the table that was loaded for the next.
-    fn end_epoch(&mut self) -> ReplicatedTable {
+    fn end_epoch(&mut self) -> ReplicatedKvTable {
         if let Some(epoch) = self.epoch.take() {
             epoch.end(&mut self.context);
         }

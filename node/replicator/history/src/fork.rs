@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_storage::{DataFileName, DiskBackend, FileDisk, quarantine};
+use raftlog_storage::{DataFileName, DiskBackend, FileSystemDiskBackend, quarantine};
 
 use crate::{ForkExecutionPolicy, HistoryForkPoint, SharedHistoryOutcome, keep_shared, subjects};
 
@@ -94,7 +94,13 @@ pub fn complete(
     // The links become durable with the first segment, for which the directory is fsynced.
     let link = |name: &str| fs::hard_link(aside.join(name), directory.join(name)).is_ok();
     let link_chunk = &mut |file: DataFileName| link(&file.to_string());
-    let kept = keep_shared(&mut FileDisk::open(&aside)?, disk, fork, executions, link_chunk)?;
+    let kept = keep_shared(
+        &mut FileSystemDiskBackend::open(&aside)?,
+        disk,
+        fork,
+        executions,
+        link_chunk,
+    )?;
     if kept != SharedHistoryOutcome::Nothing {
         // The index drops files that do not match the log, and builds missing files again.
         for name in names(&aside)? {

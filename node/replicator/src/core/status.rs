@@ -1,6 +1,6 @@
 //! The status of the replicator, for readiness, `/status` and metrics.
 
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_executors::ParkedCounts;
 use raftlog_history::{ErasureAuditStatus, ScrubSchedule};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
@@ -16,7 +16,7 @@ pub struct ReplicatorCoreStatus {
     pub cluster: Option<ClusterId>,
     /// The cluster that this cluster was recovered from, if any. Unknown until the node has connected to this
     /// process.
-    pub parent: Option<ParentCluster>,
+    pub parent: Option<RecoverySourceCluster>,
     /// The member ID of the last paired node.
     pub member: Option<MemberId>,
     /// The connected node.

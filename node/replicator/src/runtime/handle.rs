@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raftlog_application::attributes::OperationEnvelope;
-use raftlog_application::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
+use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionContentHash};
 use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelection};
 use raftlog_executors::{AwaitedResults, ExecutorCommandError, ExecutorLogSource, ParkedPage};
 use raftlog_history::committed::{CommittedLog, LogOrigin, LogReadError};
@@ -305,7 +305,7 @@ impl ReplicatorCoreHandle {
     pub(super) async fn content_hash(
         &self,
         index: OperationIndex,
-        hashed_part: fn(&OperationEnvelope) -> OperationEnvelope,
+        hashed_part: fn(&EncodedSubjectAndHeaders) -> EncodedSubjectAndHeaders,
     ) -> Result<Option<u64>, ReplicatorShutdownError> {
         let _slot = self
             .lookups
@@ -313,7 +313,7 @@ impl ReplicatorCoreHandle {
             .await
             .map_err(|_| ReplicatorShutdownError)?;
         let last = index.saturating_add(OPERATIONS_MAX as u64 - 1);
-        let mut hash = ContentHash::default();
+        let mut hash = SubmissionContentHash::default();
         let mut next = index;
         // Most submissions have a single operation, so the first fetch returns only one.
         let mut bytes_max = 1;

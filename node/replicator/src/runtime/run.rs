@@ -18,8 +18,8 @@ use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
 use raftlog_storage::retain_all::{RetainAllSetting, RetainAllWarning};
 use raftlog_storage::{
-    DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileDisk, FilesLostError, LOCK_WAIT_MAX,
-    StorageOpenError,
+    DiskCallbacks, DiskCompletion, DiskIoOp, DiskThread, FileSystemDiskBackend, FilesLostError,
+    LOCK_WAIT_MAX, StorageOpenError,
 };
 use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::rate_limited_log::{RateLimitedLogger, SuppressedLogLineMetrics};
@@ -241,7 +241,7 @@ pub(super) async fn run(
 /// Starts the disk thread, which measures the volume whenever the log takes more space. The returned receiver is told if files vanish from
 /// the data directory.
 fn start_disk_thread(
-    disk: FileDisk,
+    disk: FileSystemDiskBackend,
     volume: VolumeMonitor,
 ) -> io::Result<(DiskChannels, oneshot::Receiver<FilesLostError>)> {
     let (completed, completions) = mpsc::channel(DiskThread::QUEUED_OPS_MAX);
@@ -294,7 +294,7 @@ fn open_guard(config: &ReplicatorConfig) -> anyhow::Result<AccessGuard> {
 }
 
 /// Opens the data directory. Another process that uses it may be about to end, so this waits.
-async fn open_directory(config: &ReplicatorConfig) -> anyhow::Result<FileDisk> {
+async fn open_directory(config: &ReplicatorConfig) -> anyhow::Result<FileSystemDiskBackend> {
     let node = config.node;
     let directory = config.data_dir.clone();
     let waits = move |error: &StorageOpenError| {
@@ -302,8 +302,9 @@ async fn open_directory(config: &ReplicatorConfig) -> anyhow::Result<FileDisk> {
         let error = error.log_text();
         info!(%error, "Node {node}: its replicator waits {seconds} s at most: {error}");
     };
-    let opening =
-        tokio::task::spawn_blocking(move || FileDisk::open_within(&directory, LOCK_WAIT_MAX, waits));
+    let opening = tokio::task::spawn_blocking(move || {
+        FileSystemDiskBackend::open_within(&directory, LOCK_WAIT_MAX, waits)
+    });
     let opened = opening
         .await
         .map_err(|error| anyhow!("opening the data directory failed: {error}"))?;
@@ -313,7 +314,7 @@ async fn open_directory(config: &ReplicatorConfig) -> anyhow::Result<FileDisk> {
 }
 
 /// Completes a quarantine that the previous process began, before anything else reads the directory.
-fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileDisk) -> anyhow::Result<()> {
+fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileSystemDiskBackend) -> anyhow::Result<()> {
     let directory = config.data_dir.display();
     let moved = fork::move_aside(&config.data_dir).map_err(|error| {
         anyhow!(

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity, attributes_hash};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity, attributes_hash};
 use raftlog_application::entry::running_hash;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
@@ -51,7 +51,7 @@ impl MockNodeLog {
     }
 
     /// Appends a submission of feature level 3, whose operations have these data.
-    pub(crate) fn submit(&mut self, envelope: &OperationEnvelope, data: &[Bytes]) {
+    pub(crate) fn submit(&mut self, envelope: &EncodedSubjectAndHeaders, data: &[Bytes]) {
         for (left, data) in (0..data.len()).rev().zip(data) {
             let previous = self.0.last().map_or(0, |last| last.attributes_hash);
             let submitter = SubmitterIdentity::new("cn:billing".into()).unwrap();

@@ -1,6 +1,6 @@
 //! The scheduler in the real binary: parallel attempts, early responses, and the window.
 
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use tempfile::TempDir;
 
 use crate::http_executor::start;
@@ -11,7 +11,7 @@ use crate::mock_node::{MockNode, MockNodeLog};
 fn log(subjects: &str, bytes: usize) -> MockNodeLog {
     let mut log = MockNodeLog::default();
     for subject in subjects.chars() {
-        let envelope = OperationEnvelope::new(&subject.to_string(), []).unwrap();
+        let envelope = EncodedSubjectAndHeaders::new(&subject.to_string(), []).unwrap();
         log.submit(&envelope, &[vec![b'x'; bytes].into()]);
     }
     log

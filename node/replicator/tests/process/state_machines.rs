@@ -1,8 +1,8 @@
 //! The executor `state-machine`: operations are applied exactly once, with results, while processes are restarted.
 
 use bytes::Bytes;
-use raftlog_application::attributes::OperationEnvelope;
-use raftlog_application::entry::ContentHash;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
+use raftlog_application::entry::SubmissionContentHash;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
@@ -296,7 +296,8 @@ async fn snapshot(node: &mut MockNode, id: u64) -> (Snapshot, Vec<u8>) {
 #[test_support::test]
 async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whole_submission() {
     let value = "v".repeat(900);
-    let envelope = OperationEnvelope::new("orders/42", [("traceparent", "1"), ("type", &*value)]).unwrap();
+    let envelope =
+        EncodedSubjectAndHeaders::new("orders/42", [("traceparent", "1"), ("type", &*value)]).unwrap();
     let data = vec![Bytes::from_static(b"paid"); 1_024];
     let mut log = MockNodeLog::numbered(1);
     log.submit(&envelope, &data);
@@ -339,7 +340,7 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
         .unwrap()
         .into_inner()
         .hashes;
-    let whole: ContentHash = data.iter().map(|data| (envelope.as_bytes(), &data[..])).collect();
+    let whole: SubmissionContentHash = data.iter().map(|data| (envelope.as_bytes(), &data[..])).collect();
     assert_eq!(
         hashes,
         [(2, whole.get())].into(),
@@ -351,7 +352,7 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
         .insert(raftlog_replicate_log::ACCEPTS_UNTRACED_HASHES, 1.into());
     let hashes = client.hash_operations(request).await.unwrap().into_inner().hashes;
     let rest = envelope.untraced();
-    let untraced: ContentHash = data.iter().map(|data| (rest.as_bytes(), &data[..])).collect();
+    let untraced: SubmissionContentHash = data.iter().map(|data| (rest.as_bytes(), &data[..])).collect();
     assert_eq!(hashes, [(2, untraced.get())].into());
 
     let state = pod.machine.state();

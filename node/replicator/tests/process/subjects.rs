@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
 use raftlog_proto::v1::replicate_log_request::Message;
@@ -22,7 +22,7 @@ use crate::watchers::small_window_client;
 const MIB: usize = 1 << 20;
 
 fn append(log: &mut MockNodeLog, subject: &str, bytes: usize) {
-    let envelope = OperationEnvelope::new(subject, [("type", "placed")]).unwrap();
+    let envelope = EncodedSubjectAndHeaders::new(subject, [("type", "placed")]).unwrap();
     log.submit(&envelope, &[Bytes::from(vec![b'x'; bytes])]);
 }
 

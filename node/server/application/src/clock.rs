@@ -81,7 +81,7 @@ struct ClockJump {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ClusterClocks {
+pub(crate) struct ClusterWallClockTracker {
     own: Option<WallClockOffset>,
     /// The clock of the cluster without the jumps that have not lasted. The leader sets it, and the others copy it.
     trusted: Option<WallClockOffset>,
@@ -103,7 +103,7 @@ struct TermClockSamples {
     jump: Option<ClockJump>,
 }
 
-impl ClusterClocks {
+impl ClusterWallClockTracker {
     /// This member's clocks, as its messages carry them.
     pub(crate) fn report(&self, now: MonotonicTime) -> Option<WallClock> {
         Some(WallClock {

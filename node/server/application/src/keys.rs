@@ -27,18 +27,18 @@ pub const KEY_STEP: Duration = KEY_AGE_MIN.checked_div(STEPS).expect("there are 
 
 /// 128 bits of a cryptographic hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct KeyDigest(pub [u64; 2]);
+pub struct IdempotencyDigest(pub [u64; 2]);
 
 /// The idempotency key of a submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IdempotencyKeyStamp {
+pub struct IdempotencyKeyFingerprint {
     /// Hash of the key and of the client's identity.
-    pub key: KeyDigest,
+    pub key: IdempotencyDigest,
     /// Hash of the data, subjects and headers. Entries from feature level 5 on have the hash without trace contexts.
-    pub content: KeyDigest,
+    pub content: IdempotencyDigest,
 }
 
-impl IdempotencyKeyStamp {
+impl IdempotencyKeyFingerprint {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         for half in [self.key.0, self.content.0].as_flattened() {
             out.put_u64_le(*half);
@@ -47,24 +47,24 @@ impl IdempotencyKeyStamp {
 
     pub(crate) fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
         Ok(Self {
-            key: KeyDigest([get_u64(from)?, get_u64(from)?]),
-            content: KeyDigest([get_u64(from)?, get_u64(from)?]),
+            key: IdempotencyDigest([get_u64(from)?, get_u64(from)?]),
+            content: IdempotencyDigest([get_u64(from)?, get_u64(from)?]),
         })
     }
 }
 
 /// The submission that used a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IdempotencyKeyUse {
+pub struct IdempotencyKeyRecord {
     /// Its key and content.
-    pub stamp: IdempotencyKeyStamp,
+    pub stamp: IdempotencyKeyFingerprint,
     /// The index of its first operation.
     pub first: OperationIndex,
     /// Its time.
     pub time: UnixMicros,
 }
 
-impl IdempotencyKeyUse {
+impl IdempotencyKeyRecord {
     /// Whether the key is younger than `KEY_AGE_MAX` at `time`. A submission makes the table forget the keys that are not alive at its
     /// time.
     pub fn is_alive(&self, time: UnixMicros) -> bool {
@@ -76,9 +76,9 @@ impl IdempotencyKeyUse {
 #[derive(Debug, Clone, Default)]
 pub struct IdempotencyKeyTable {
     /// In the order of the log, so that indexes ascend and times never go back.
-    uses: VecDeque<IdempotencyKeyUse>,
+    uses: VecDeque<IdempotencyKeyRecord>,
     /// The number of each use, which counts from `first_number` and wraps. It has exactly the keys of `uses`.
-    numbers: BTreeMap<KeyDigest, u32>,
+    numbers: BTreeMap<IdempotencyDigest, u32>,
     first_number: u32,
 }
 
@@ -93,15 +93,15 @@ impl Eq for IdempotencyKeyTable {}
 
 /// The undo record of one [`IdempotencyKeyTable::apply`].
 #[derive(Debug)]
-pub(crate) struct KeyTableUndo {
+pub(crate) struct IdempotencyKeyTableUndo {
     /// Oldest first.
-    forgotten: Vec<IdempotencyKeyUse>,
+    forgotten: Vec<IdempotencyKeyRecord>,
     has_inserted: bool,
 }
 
-impl KeyTableUndo {
+impl IdempotencyKeyTableUndo {
     /// The keys that the change has removed, oldest first.
-    pub(crate) fn forgotten(&self) -> &[IdempotencyKeyUse] {
+    pub(crate) fn forgotten(&self) -> &[IdempotencyKeyRecord] {
         &self.forgotten
     }
 }
@@ -127,8 +127,8 @@ impl IdempotencyKeyTable {
         self.uses.front().map(|oldest| oldest.first)
     }
 
-    /// The use of a key. Only a submission forgets keys, so it may no longer be [alive](IdempotencyKeyUse::is_alive).
-    pub fn get(&self, key: KeyDigest) -> Option<&IdempotencyKeyUse> {
+    /// The use of a key. Only a submission forgets keys, so it may no longer be [alive](IdempotencyKeyRecord::is_alive).
+    pub fn get(&self, key: IdempotencyDigest) -> Option<&IdempotencyKeyRecord> {
         let at = self.numbers.get(&key)?.wrapping_sub(self.first_number);
         self.uses.get(at as usize)
     }
@@ -163,9 +163,9 @@ impl IdempotencyKeyTable {
     pub(crate) fn apply(
         &mut self,
         time: UnixMicros,
-        used: Option<IdempotencyKeyUse>,
+        used: Option<IdempotencyKeyRecord>,
         limit: usize,
-    ) -> Option<Box<KeyTableUndo>> {
+    ) -> Option<Box<IdempotencyKeyTableUndo>> {
         let mut forgotten = Vec::new();
         while self.uses.front().is_some_and(|oldest| !oldest.is_alive(time)) {
             forgotten.extend(self.pop_oldest());
@@ -180,7 +180,7 @@ impl IdempotencyKeyTable {
         }
         let has_inserted = used.is_some();
         (has_inserted || !forgotten.is_empty()).then(|| {
-            Box::new(KeyTableUndo {
+            Box::new(IdempotencyKeyTableUndo {
                 forgotten,
                 has_inserted,
             })
@@ -188,7 +188,7 @@ impl IdempotencyKeyTable {
     }
 
     /// Undoes the latest change that has not been undone.
-    pub(crate) fn revert(&mut self, undo: &KeyTableUndo) {
+    pub(crate) fn revert(&mut self, undo: &IdempotencyKeyTableUndo) {
         if let Some(used) = self.uses.pop_back_if(|_| undo.has_inserted) {
             self.numbers.remove(&used.stamp.key);
         }
@@ -199,14 +199,14 @@ impl IdempotencyKeyTable {
         }
     }
 
-    fn push(&mut self, used: IdempotencyKeyUse) {
+    fn push(&mut self, used: IdempotencyKeyRecord) {
         let at = u32::try_from(self.len()).expect("keys are bounded");
         self.numbers
             .insert(used.stamp.key, self.first_number.wrapping_add(at));
         self.uses.push_back(used);
     }
 
-    fn pop_oldest(&mut self) -> Option<IdempotencyKeyUse> {
+    fn pop_oldest(&mut self) -> Option<IdempotencyKeyRecord> {
         let oldest = self.uses.pop_front()?;
         self.numbers.remove(&oldest.stamp.key);
         self.first_number = self.first_number.wrapping_add(1);
@@ -235,8 +235,8 @@ impl IdempotencyKeyTable {
         from: &mut Bytes,
         (last_index, last_time): (OperationIndex, UnixMicros),
     ) -> Result<(), LogDecodeError> {
-        let used = IdempotencyKeyUse {
-            stamp: IdempotencyKeyStamp::decode(from)?,
+        let used = IdempotencyKeyRecord {
+            stamp: IdempotencyKeyFingerprint::decode(from)?,
             first: OperationIndex(get_u64(from)?),
             time: UnixMicros(get_u64(from)?),
         };
@@ -264,11 +264,11 @@ mod tests {
     const LIMIT: usize = 3;
     const MINUTE: u64 = 60_000_000;
 
-    fn used(key: u64, first: u64, minute: u64) -> IdempotencyKeyUse {
-        IdempotencyKeyUse {
-            stamp: IdempotencyKeyStamp {
-                key: KeyDigest([key, 0]),
-                content: KeyDigest([0, 0]),
+    fn used(key: u64, first: u64, minute: u64) -> IdempotencyKeyRecord {
+        IdempotencyKeyRecord {
+            stamp: IdempotencyKeyFingerprint {
+                key: IdempotencyDigest([key, 0]),
+                content: IdempotencyDigest([0, 0]),
             },
             first: OperationIndex(first),
             time: UnixMicros(minute * MINUTE),
@@ -284,8 +284,11 @@ mod tests {
         let has_space = [2 * MINUTE - 1, 2 * MINUTE].map(|time| keys.has_space(UnixMicros(time), LIMIT));
         assert_eq!(has_space, [false, true]);
         let end = (24 * 60 + 1) * MINUTE;
-        let is_known =
-            [end - 1, end].map(|time| keys.get(KeyDigest([1, 0])).unwrap().is_alive(UnixMicros(time)));
+        let is_known = [end - 1, end].map(|time| {
+            keys.get(IdempotencyDigest([1, 0]))
+                .unwrap()
+                .is_alive(UnixMicros(time))
+        });
         assert_eq!(is_known, [true, false]);
         keys.apply(UnixMicros(end), None, LIMIT);
         assert!(keys.is_empty());
@@ -305,7 +308,7 @@ mod tests {
             while taken < offered && keys.has_space(time, PACED_LIMIT) {
                 taken += 1;
                 count += 1;
-                let used = IdempotencyKeyUse {
+                let used = IdempotencyKeyRecord {
                     time,
                     ..used(count, count, 0)
                 };

@@ -59,4 +59,4 @@ mod tests;
 mod workers;
 
 pub use clock::{JUMP_WAIT_MAX, STEP_MAX};
-pub use replica::{ConsensusCallbacks, RaftReplica, SUBJECTS_MAX, TICK_SUBJECT, TimerWakeOutcome};
+pub use replica::{ConsensusCallbacks, RaftReplica, SUBJECTS_MAX, StateMachineWakeOutcome, TICK_SUBJECT};

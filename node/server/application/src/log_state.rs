@@ -7,18 +7,18 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_raft::log::{LogBase, RaftLogState};
+use raftlog_raft::log::{LastCompactedEntryInfo, RaftLogState};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::entry::{LogEntry, Payload, SessionStamp};
-use crate::keys::{IdempotencyKeyUse, KeyDigest};
-use crate::parked::ParkedSet;
+use crate::entry::{ClientSessionSequence, LogEntry, Payload};
+use crate::keys::{IdempotencyDigest, IdempotencyKeyRecord};
+use crate::parked::ParkedOperationSet;
 use crate::replicated_state::{EntryValidationError, ReplicatedState, ReplicatedStateUndo};
 use crate::retained_keys::RetainedIdempotencyKeys;
-use crate::session::{self, OlderSessionResponses, SequenceStatus};
-use crate::table::ReplicatedTable;
+use crate::session::{self, OlderSessionResponses, SessionSequenceStatus};
+use crate::table::ReplicatedKvTable;
 
 /// The state after the last entry, committed or not.
 #[derive(Debug, Default)]
@@ -128,7 +128,7 @@ impl RaftLogState for ReplicaLogState {
         &self.replicated
     }
 
-    fn base(replicated: &ReplicatedState, position: LogPosition) -> LogBase {
+    fn base(replicated: &ReplicatedState, position: LogPosition) -> LastCompactedEntryInfo {
         replicated.base(position)
     }
 
@@ -161,9 +161,9 @@ impl RaftLogState for ReplicaLogState {
 impl ReplicaLogState {
     /// Whether to append an operation with that stamp. The result takes the whole log into account, as far as this member knows it: an
     /// operation may arrive so late that its session has forgotten whether it was appended.
-    pub fn sequence_status(&self, stamp: &SessionStamp) -> SequenceStatus {
+    pub fn sequence_status(&self, stamp: &ClientSessionSequence) -> SessionSequenceStatus {
         match self.replicated.sessions.sequence_status(stamp) {
-            SequenceStatus::Forgotten if !session::acknowledges_own_sequence(stamp) => {
+            SessionSequenceStatus::Forgotten if !session::acknowledges_own_sequence(stamp) => {
                 self.older_responses.sequence_status(stamp)
             }
             verdict => verdict,
@@ -174,10 +174,10 @@ impl ReplicaLogState {
     /// still counts if it is alive both at `slowest`, the time by the slowest clock, and by the monotonic clock.
     pub(crate) fn key_use(
         &self,
-        key: KeyDigest,
+        key: IdempotencyDigest,
         time: UnixMicros,
         slowest: Option<UnixMicros>,
-    ) -> Option<IdempotencyKeyUse> {
+    ) -> Option<IdempotencyKeyRecord> {
         let in_table = self.replicated.keys.get(key);
         let used = in_table.or_else(|| self.retained_keys.get(key))?;
         let is_young =
@@ -234,7 +234,7 @@ impl ReplicaLogState {
     }
 
     /// The committed parked set, once feature level 3 is committed. It visits all uncommitted entries.
-    pub fn committed_parked(&self) -> Arc<ParkedSet> {
+    pub fn committed_parked(&self) -> Arc<ParkedOperationSet> {
         let mut parked = Arc::clone(&self.replicated.parked);
         for changes in self.undo.iter().rev().filter_map(|undo| undo.parked.as_deref()) {
             Arc::make_mut(&mut parked).apply(changes);
@@ -254,7 +254,7 @@ impl ReplicaLogState {
     }
 
     /// The committed table. It visits all uncommitted entries, and copies only the groups that they change.
-    pub fn committed_table(&self) -> ReplicatedTable {
+    pub fn committed_table(&self) -> ReplicatedKvTable {
         let mut table = self.replicated.table.clone();
         for changes in self.undo.iter().rev().filter_map(|undo| undo.table.as_deref()) {
             table.apply(changes);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use crate::attributes::{InvalidEnvelope, OperationEnvelope};
+use crate::attributes::{EncodedSubjectAndHeaders, InvalidSubjectOrHeaders};
 use crate::entry::OPERATION_BYTES_MAX;
 
 /// The subject of the operation that stands for an invalid output, so that later outputs keep their numbers.
@@ -14,10 +14,10 @@ pub const INVALID_SUBJECT: &str = "$invalid-output";
 
 /// Why an output cannot be an operation. The texts leave out its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum InvalidOutput {
+pub enum InvalidStateMachineOutput {
     /// Its subject or a header is invalid.
     #[error(transparent)]
-    Envelope(#[from] InvalidEnvelope),
+    Envelope(#[from] InvalidSubjectOrHeaders),
     /// Its headers are too many or too long. The limit is the same at every feature level: the SDKs check it in `emit`, and a replay
     /// has to emit the outputs of the first run.
     #[error("an operation has at most 16 headers, with at most 4 KiB of names and values")]
@@ -35,20 +35,22 @@ pub fn check(
     subject: &str,
     headers: &BTreeMap<String, String>,
     data: &[u8],
-) -> Result<OperationEnvelope, InvalidOutput> {
+) -> Result<EncodedSubjectAndHeaders, InvalidStateMachineOutput> {
     let headers = headers
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()));
-    let envelope = match OperationEnvelope::new(subject, headers) {
+    let envelope = match EncodedSubjectAndHeaders::new(subject, headers) {
         Ok(envelope) if !envelope.has_many_headers() => envelope,
-        Ok(_) | Err(InvalidEnvelope::HeadersSize) => return Err(InvalidOutput::HeadersSize),
+        Ok(_) | Err(InvalidSubjectOrHeaders::HeadersSize) => {
+            return Err(InvalidStateMachineOutput::HeadersSize);
+        }
         Err(other) => return Err(other.into()),
     };
     if subject.starts_with('$') {
-        return Err(InvalidOutput::Reserved);
+        return Err(InvalidStateMachineOutput::Reserved);
     }
     if data.is_empty() || data.len() + envelope.text_bytes() > OPERATION_BYTES_MAX {
-        return Err(InvalidOutput::Size);
+        return Err(InvalidStateMachineOutput::Size);
     }
     Ok(envelope)
 }

@@ -1,7 +1,7 @@
 //! The operations that execution has passed without executing them: those that are parked, and the latest that were dropped or skipped.
 //!
 //! Each replicator keeps such a set on disk. If only the leader's replicator executes, the set is replicated state from feature level 3
-//! on, and the log has its [`ParkedSetDelta`] together with the progress mark. It consists of indexes only: replicators copy the operations from
+//! on, and the log has its [`ParkedOperationSetDelta`] together with the progress mark. It consists of indexes only: replicators copy the operations from
 //! their own logs.
 
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ type ParkedSetChange = (OperationIndex, Option<ParkedOperationState>);
 
 /// The operations that execution has passed without executing them, each with its state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ParkedSet {
+pub struct ParkedOperationSet {
     /// Up to here, an operation that the set does not have may still have been dropped or skipped.
     unknown_through: OperationIndex,
     /// At most [`PARKED_MAX`].
@@ -72,13 +72,13 @@ pub struct ParkedSet {
 
 /// The difference between two sets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ParkedSetDelta {
+pub struct ParkedOperationSetDelta {
     unknown_through: OperationIndex,
     /// In ascending order.
     list: Vec<ParkedSetChange>,
 }
 
-impl ParkedSet {
+impl ParkedOperationSet {
     /// The state of an operation; `None` if it was executed, or if that is [unknown](Self::unknown_through).
     pub fn state(&self, index: OperationIndex) -> Option<ParkedOperationState> {
         self.parked
@@ -167,18 +167,18 @@ impl ParkedSet {
     }
 
     /// The changes that turn this set into `other`; `None` if both are equal.
-    pub fn changes_to(&self, other: &Self) -> Option<ParkedSetDelta> {
+    pub fn changes_to(&self, other: &Self) -> Option<ParkedOperationSetDelta> {
         let differing = join(self.iter(), other.iter()).filter(|(_, before, after)| before != after);
         let list: Vec<_> = differing.map(|(index, _, after)| (index, after)).collect();
         let unknown_through = other.unknown_through;
-        (!list.is_empty() || unknown_through != self.unknown_through).then_some(ParkedSetDelta {
+        (!list.is_empty() || unknown_through != self.unknown_through).then_some(ParkedOperationSetDelta {
             unknown_through,
             list,
         })
     }
 
     /// Whether the set keeps its limits after these changes, and refers to no operation after `last`.
-    pub fn accepts(&self, changes: &ParkedSetDelta, last: OperationIndex) -> bool {
+    pub fn accepts(&self, changes: &ParkedOperationSetDelta, last: OperationIndex) -> bool {
         let mut counts = [self.closed.len(), self.parked.len()];
         for &(index, state) in &changes.list {
             if let Some(before) = self.state(index) {
@@ -194,9 +194,9 @@ impl ParkedSet {
     }
 
     /// Applies changes that the set [accepts](Self::accepts), and returns those that undo them.
-    pub fn apply(&mut self, changes: &ParkedSetDelta) -> ParkedSetDelta {
+    pub fn apply(&mut self, changes: &ParkedOperationSetDelta) -> ParkedOperationSetDelta {
         let list = changes.list.iter();
-        ParkedSetDelta {
+        ParkedOperationSetDelta {
             list: list
                 .map(|&(index, state)| (index, self.replace(index, state)))
                 .collect(),
@@ -210,12 +210,12 @@ impl ParkedSet {
         encode(self.unknown_through, list, out);
     }
 
-    /// Takes the output of [`ParkedSet::encode`] from the beginning of `from`.
+    /// Takes the output of [`ParkedOperationSet::encode`] from the beginning of `from`.
     pub fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
-        let ParkedSetDelta {
+        let ParkedOperationSetDelta {
             unknown_through,
             list,
-        } = ParkedSetDelta::decode(from)?;
+        } = ParkedOperationSetDelta::decode(from)?;
         let states = list.iter().filter_map(|&(index, state)| Some((index, state?)));
         let set = Self {
             unknown_through,
@@ -231,7 +231,7 @@ impl ParkedSet {
     }
 }
 
-impl ParkedSetDelta {
+impl ParkedOperationSetDelta {
     /// Approximate size in memory, in bytes.
     pub(crate) fn weight(&self) -> usize {
         self.list.len() * size_of::<ParkedSetChange>()
@@ -337,14 +337,14 @@ mod tests {
 
     use super::*;
 
-    fn sets() -> impl Strategy<Value = ParkedSet> {
+    fn sets() -> impl Strategy<Value = ParkedOperationSet> {
         let index = prop_oneof![1..40u64, 1..u64::MAX >> STATE_BITS];
         let states = prop::collection::vec(
             (index, prop::sample::select(&ParkedOperationState::ALL[..])),
             0..30,
         );
         (states, 0..40u64).prop_map(|(states, unknown)| {
-            let mut set = ParkedSet::default();
+            let mut set = ParkedOperationSet::default();
             set.forget_through(OperationIndex(unknown));
             for (index, state) in states {
                 set.set(OperationIndex(index), Some(state));
@@ -353,8 +353,8 @@ mod tests {
         })
     }
 
-    fn filled(state: ParkedOperationState, count: usize, distance: u64) -> ParkedSet {
-        let mut set = ParkedSet::default();
+    fn filled(state: ParkedOperationState, count: usize, distance: u64) -> ParkedOperationSet {
+        let mut set = ParkedOperationSet::default();
         for number in 1..=count as u64 {
             set.set(OperationIndex(number * distance), Some(state));
         }
@@ -370,7 +370,7 @@ mod tests {
             };
             let mut bytes = Vec::new();
             changes.encode(&mut bytes);
-            prop_assert_eq!(&ParkedSetDelta::decode(&mut bytes.into()).unwrap(), &changes);
+            prop_assert_eq!(&ParkedOperationSetDelta::decode(&mut bytes.into()).unwrap(), &changes);
             let mut set = before.clone();
             prop_assert!(set.accepts(&changes, before.last().max(after.last())));
             let undo = set.apply(&changes);
@@ -385,9 +385,9 @@ mod tests {
             set.encode(&mut bytes);
             let mut bytes = Bytes::from(bytes);
             for length in 0..bytes.len() {
-                prop_assert_eq!(ParkedSet::decode(&mut bytes.slice(..length)), Err(LogDecodeError::Truncated));
+                prop_assert_eq!(ParkedOperationSet::decode(&mut bytes.slice(..length)), Err(LogDecodeError::Truncated));
             }
-            prop_assert_eq!(ParkedSet::decode(&mut bytes), Ok(set));
+            prop_assert_eq!(ParkedOperationSet::decode(&mut bytes), Ok(set));
         }
     }
 
@@ -397,7 +397,10 @@ mod tests {
             let length = u32::try_from(numbers.len()).unwrap().to_le_bytes();
             let mut bytes = Bytes::from([&[0; 8][..], &length, numbers].concat());
             assert!(
-                matches!(ParkedSetDelta::decode(&mut bytes), Err(LogDecodeError::Field(_))),
+                matches!(
+                    ParkedOperationSetDelta::decode(&mut bytes),
+                    Err(LogDecodeError::Field(_))
+                ),
                 "{numbers:?}"
             );
         }
@@ -423,7 +426,7 @@ mod tests {
 
     #[test]
     fn changes_beyond_a_limit_or_the_log_are_not_accepted() {
-        let empty = ParkedSet::default();
+        let empty = ParkedOperationSet::default();
         let full = filled(ParkedOperationState::Waiting, PARKED_MAX, 2);
         let changes = empty.changes_to(&full).unwrap();
         assert!(empty.accepts(&changes, full.last()));

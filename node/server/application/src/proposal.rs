@@ -1,6 +1,6 @@
 //! The requests by which clients ask for entries in the log, and the responses to them. Every call of the API that appends is a [`ProposalBatch`].
 
-use raftlog_raft::SpaceShortage;
+use raftlog_raft::ExhaustedStorageKind;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
 use raftlog_raft::membership::LeaderInfo;
@@ -8,8 +8,8 @@ use raftlog_time::UnixMicros;
 use smallvec::SmallVec;
 
 use crate::attributes::SubmitterIdentity;
-use crate::entry::{PlainOperation, SessionStamp, SubmissionOperations};
-use crate::keys::{IdempotencyKeyStamp, KeyDigest};
+use crate::entry::{ClientSessionSequence, PlainOperation, SubmissionOperations};
+use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use crate::session::opened_id;
 
 /// Maximum number of conditions of a submission.
@@ -51,11 +51,11 @@ pub struct Proposal {
     /// At most [`CONDITIONS_MAX`]. All have to hold.
     pub conditions: Vec<AppendCondition>,
     /// Its position in a session, if any.
-    pub session: Option<SessionStamp>,
+    pub session: Option<ClientSessionSequence>,
     /// Its idempotency key, if any.
-    pub key: Option<IdempotencyKeyStamp>,
+    pub key: Option<IdempotencyKeyFingerprint>,
     /// The hash that `key` would have as its content without the trace contexts of the operations. `None` without a key or a context.
-    pub untraced_content: Option<KeyDigest>,
+    pub untraced_content: Option<IdempotencyDigest>,
     /// The client, which operations record from feature level 3 on.
     pub submitter: SubmitterIdentity,
 }
@@ -182,11 +182,11 @@ pub enum ProposalRejection {
     LeadershipLost,
 }
 
-impl From<SpaceShortage> for ProposalRejection {
-    fn from(shortage: SpaceShortage) -> Self {
+impl From<ExhaustedStorageKind> for ProposalRejection {
+    fn from(shortage: ExhaustedStorageKind) -> Self {
         match shortage {
-            SpaceShortage::Disk => Self::DiskFull,
-            SpaceShortage::Log => Self::LogFull,
+            ExhaustedStorageKind::Disk => Self::DiskFull,
+            ExhaustedStorageKind::Log => Self::LogFull,
         }
     }
 }
@@ -203,7 +203,7 @@ pub enum ProposalEffect {
         /// Log index of the entry.
         at: LogIndex,
     },
-    /// Ask the replicator for the [`crate::entry::ContentHash`] of a submission that the log no longer has; then pass it to
+    /// Ask the replicator for the [`crate::entry::SubmissionContentHash`] of a submission that the log no longer has; then pass it to
     /// [`crate::RaftReplica::first_copy_hashed`].
     HashFirstCopy {
         /// The proposal that repeats the operation's sequence or key.

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 
-use crate::entry::{Payload, SessionStamp};
+use crate::entry::{ClientSessionSequence, Payload};
 use crate::replicated_state::ReplicatedState;
 use crate::session::owner;
-use crate::table::{ReplicatedTable, ReplicatedTableDelta, TableGroup, TableGroupChange};
+use crate::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
 
 /// The ID of the reserved session. No client can use it.
 const SESSION: &str = owner::SEPARATOR;
 
 /// The stamp for the first entry of restored operations that end with `last`.
-pub fn stamp(last: OperationIndex) -> SessionStamp {
-    SessionStamp {
+pub fn stamp(last: OperationIndex) -> ClientSessionSequence {
+    ClientSessionSequence {
         client_id: SESSION.into(),
         sequence: last.0,
         acknowledged_through: 0,
@@ -52,17 +52,17 @@ impl ReplicatedState {
     }
 
     /// The next entries, after which the log has feature level 4 or higher, and exactly that table.
-    pub fn payloads_for_table(&self, table: &ReplicatedTable) -> Vec<Payload> {
+    pub fn payloads_for_table(&self, table: &ReplicatedKvTable) -> Vec<Payload> {
         let level = FeatureLevel::CONSUMERS;
         let raise = (self.feature_level < level).then_some(Payload::FeatureLevel(level));
         if self.table == *table {
             return raise.into_iter().collect();
         }
         let removals =
-            (self.table.groups()).map(|(name, _)| TableGroupChange::replacing(name, &TableGroup::new()));
+            (self.table.groups()).map(|(name, _)| KvTableGroupChange::replacing(name, &TableGroup::new()));
         let changes = removals.chain(table.groups_after(""));
         let changes =
-            changes.map(|change| Payload::ConsumerCheckpoint(Arc::new(ReplicatedTableDelta(vec![change]))));
+            changes.map(|change| Payload::ConsumerCheckpoint(Arc::new(ReplicatedKvTableDelta(vec![change]))));
         raise.into_iter().chain(changes).collect()
     }
 }

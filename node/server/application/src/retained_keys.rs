@@ -10,7 +10,7 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-use crate::keys::{IdempotencyKeyTable, IdempotencyKeyUse, KEY_AGE_MAX, KeyDigest};
+use crate::keys::{IdempotencyDigest, IdempotencyKeyRecord, IdempotencyKeyTable, KEY_AGE_MAX};
 
 /// The commit index is sampled at most this often, which limits the samples to 1,441.
 const SAMPLE_INTERVAL: Duration = Duration::from_mins(1);
@@ -20,9 +20,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_mins(1);
 #[derive(Debug, Default)]
 pub(crate) struct RetainedIdempotencyKeys {
     /// The latest use of each key.
-    uses: BTreeMap<KeyDigest, IdempotencyKeyUse>,
+    uses: BTreeMap<IdempotencyDigest, IdempotencyKeyRecord>,
     /// All of `uses`, and those that they have replaced, in the order of the log.
-    order: VecDeque<(OperationIndex, KeyDigest)>,
+    order: VecDeque<(OperationIndex, IdempotencyDigest)>,
     /// Commit indexes after `aged`, and when this member knew them.
     commits: VecDeque<(OperationIndex, MonotonicTime)>,
     /// This member has known the operations up to here for the whole life of a key.
@@ -34,20 +34,20 @@ impl RetainedIdempotencyKeys {
         self.order.len()
     }
 
-    pub(crate) fn get(&self, key: KeyDigest) -> Option<&IdempotencyKeyUse> {
+    pub(crate) fn get(&self, key: IdempotencyDigest) -> Option<&IdempotencyKeyRecord> {
         self.uses.get(&key)
     }
 
     /// Whether this member has not known the key for its whole life yet. This matters only for a key that has expired by the log time. Such
     /// a key still marks a duplicate if it is young, and also alive by the slowest clock: see `ReplicaLogState::key_use`.
-    pub(crate) fn is_young(&self, used: &IdempotencyKeyUse) -> bool {
+    pub(crate) fn is_young(&self, used: &IdempotencyKeyRecord) -> bool {
         used.first > self.aged
     }
 
     /// Takes the keys that `table` has just forgotten. `limit` is that of the table.
     pub(crate) fn applied(
         &mut self,
-        forgotten: &[IdempotencyKeyUse],
+        forgotten: &[IdempotencyKeyRecord],
         table: &IdempotencyKeyTable,
         limit: usize,
     ) {
@@ -86,7 +86,7 @@ impl RetainedIdempotencyKeys {
         }
     }
 
-    fn remove(&mut self, (first, key): (OperationIndex, KeyDigest)) {
+    fn remove(&mut self, (first, key): (OperationIndex, IdempotencyDigest)) {
         if self.uses.get(&key).is_some_and(|used| used.first == first) {
             self.uses.remove(&key);
         }
@@ -98,21 +98,21 @@ mod tests {
     use raftlog_time::UnixMicros;
 
     use super::*;
-    use crate::keys::IdempotencyKeyStamp;
+    use crate::keys::IdempotencyKeyFingerprint;
 
     const LIMIT: usize = 3;
     const DAY: u64 = 86_400_000_000;
 
     /// A table and its retained keys. Key N is used by operation N.
     #[derive(Default)]
-    struct KeyTableFixture(IdempotencyKeyTable, RetainedIdempotencyKeys);
+    struct IdempotencyKeyTableFixture(IdempotencyKeyTable, RetainedIdempotencyKeys);
 
-    impl KeyTableFixture {
-        fn append(&mut self, key: u64, day: u64) -> crate::keys::KeyTableUndo {
-            let used = IdempotencyKeyUse {
-                stamp: IdempotencyKeyStamp {
-                    key: KeyDigest([key, 0]),
-                    content: KeyDigest([0, 0]),
+    impl IdempotencyKeyTableFixture {
+        fn append(&mut self, key: u64, day: u64) -> crate::keys::IdempotencyKeyTableUndo {
+            let used = IdempotencyKeyRecord {
+                stamp: IdempotencyKeyFingerprint {
+                    key: IdempotencyDigest([key, 0]),
+                    content: IdempotencyDigest([0, 0]),
                 },
                 first: OperationIndex(key),
                 time: UnixMicros(day * DAY),
@@ -124,7 +124,7 @@ mod tests {
 
         fn known(&self) -> Vec<u64> {
             let is_known = |key: &u64| {
-                let key = KeyDigest([*key, 0]);
+                let key = IdempotencyDigest([*key, 0]);
                 let used = self.0.get(key).or_else(|| self.1.get(key));
                 used.is_some_and(|used| self.1.is_young(used))
             };
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn spared_keys_give_way_to_new_keys_and_end_after_a_day() {
-        let mut both = KeyTableFixture::default();
+        let mut both = IdempotencyKeyTableFixture::default();
         for (key, day) in [(1, 0), (2, 0), (3, 1), (4, 1)] {
             both.append(key, day);
         }
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn truncated_keys_are_not_spared() {
-        let mut both = KeyTableFixture::default();
+        let mut both = IdempotencyKeyTableFixture::default();
         let undos = [(1, 0), (2, 1), (3, 2)].map(|(key, day)| both.append(key, day));
         assert_eq!((both.known(), both.1.len()), (vec![1, 2, 3], 2));
         undos[1..].iter().rev().for_each(|undo| both.0.revert(undo));

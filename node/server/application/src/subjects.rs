@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use raftlog_raft::ids::OperationIndex;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::attributes::OperationEnvelope;
+use crate::attributes::EncodedSubjectAndHeaders;
 use crate::consensus::ReplicaLog;
 use crate::entry::LogEntry;
 
@@ -20,7 +20,7 @@ const GENERATIONS: usize = 2;
 
 /// Two generations of subjects. The older is dropped as a whole, so that eviction needs no order among subjects.
 #[derive(Debug)]
-pub(crate) struct SubjectTable {
+pub(crate) struct SubjectLastIndexCache {
     /// The table covers every operation above this index. It is committed, so that the replicator can search through it.
     floor: OperationIndex,
     /// The subjects of the operations above `floor`, up to `middle`.
@@ -30,7 +30,7 @@ pub(crate) struct SubjectTable {
     newer: SubjectTableGeneration,
 }
 
-impl SubjectTable {
+impl SubjectLastIndexCache {
     /// The table of the entries in memory, which include all uncommitted entries.
     pub(crate) fn of(log: &ReplicaLog) -> Self {
         let mut entries = log.recent().peekable();
@@ -64,7 +64,7 @@ impl SubjectTable {
         };
         let before = entry.operation_index - entry.operation_count();
         for ((envelope, _), number) in submission.operations.parts().zip(1..) {
-            let subject = OperationEnvelope::subject_of(envelope);
+            let subject = EncodedSubjectAndHeaders::subject_of(envelope);
             if !subject.is_empty() {
                 self.newer.insert(key(subject), before + number);
             }

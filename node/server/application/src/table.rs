@@ -9,12 +9,12 @@ use bytes::{BufMut as _, Bytes};
 
 use crate::codec::{LogDecodeError, get_bytes, get_flag, get_text, get_u16, get_u32, put_bytes, put_text};
 
-/// Maximum size of the changes in one entry, by [`TableGroupChange::bytes`]. Every group fits into one entry.
+/// Maximum size of the changes in one entry, by [`KvTableGroupChange::bytes`]. Every group fits into one entry.
 pub const CHANGES_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of groups.
 pub const GROUPS_MAX: usize = 128;
 
-/// The size of the count with which encoded [`ReplicatedTableDelta`] begin.
+/// The size of the count with which encoded [`ReplicatedKvTableDelta`] begin.
 const COUNT_BYTES: usize = size_of::<u16>();
 /// The size of the length before a name, a key or a value.
 const LENGTH_BYTES: usize = size_of::<u16>();
@@ -26,14 +26,14 @@ pub type TableGroup = BTreeMap<Bytes, Bytes>;
 
 /// The groups by their names. No group is empty. Clones share the groups that neither changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ReplicatedTable {
-    groups: BTreeMap<Arc<str>, SizedTableGroup>,
+pub struct ReplicatedKvTable {
+    groups: BTreeMap<Arc<str>, SizedKvTableGroup>,
     /// The sum of the bytes of all groups.
     bytes: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct SizedTableGroup {
+struct SizedKvTableGroup {
     values: Arc<TableGroup>,
     /// The sum of [`value_bytes`].
     bytes: usize,
@@ -41,7 +41,7 @@ struct SizedTableGroup {
 
 /// A change of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TableGroupChange {
+pub struct KvTableGroupChange {
     /// The name of the group.
     pub name: Arc<str>,
     /// All earlier values are removed.
@@ -52,9 +52,9 @@ pub struct TableGroupChange {
 
 /// Changes that take effect together, in this order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ReplicatedTableDelta(pub Vec<TableGroupChange>);
+pub struct ReplicatedKvTableDelta(pub Vec<KvTableGroupChange>);
 
-impl ReplicatedTable {
+impl ReplicatedKvTable {
     /// The groups, by name.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Arc<TableGroup>)> {
         self.groups.iter().map(|(name, group)| (name, &group.values))
@@ -66,32 +66,32 @@ impl ReplicatedTable {
     }
 
     /// The groups whose names come after `after`, each as a change of an empty table. No name is empty.
-    pub fn groups_after(&self, after: &str) -> impl Iterator<Item = TableGroupChange> {
+    pub fn groups_after(&self, after: &str) -> impl Iterator<Item = KvTableGroupChange> {
         let later = self.range_after(after);
-        later.map(|(name, group)| TableGroupChange::replacing(name, &group.values))
+        later.map(|(name, group)| KvTableGroupChange::replacing(name, &group.values))
     }
 
-    /// As many of [`ReplicatedTable::groups_after`] as fit into `bytes_max`, but at least one if there is any. Also returns whether more follow.
-    pub fn part_after(&self, after: &str, bytes_max: usize) -> (ReplicatedTableDelta, bool) {
+    /// As many of [`ReplicatedKvTable::groups_after`] as fit into `bytes_max`, but at least one if there is any. Also returns whether more follow.
+    pub fn part_after(&self, after: &str, bytes_max: usize) -> (ReplicatedKvTableDelta, bool) {
         let mut part = Vec::new();
         let mut bytes = 0;
         for (name, group) in self.range_after(after) {
             bytes += name_bytes(name) + group.bytes;
             if bytes > bytes_max && !part.is_empty() {
-                return (ReplicatedTableDelta(part), true);
+                return (ReplicatedKvTableDelta(part), true);
             }
-            part.push(TableGroupChange::replacing(name, &group.values));
+            part.push(KvTableGroupChange::replacing(name, &group.values));
         }
-        (ReplicatedTableDelta(part), false)
+        (ReplicatedKvTableDelta(part), false)
     }
 
-    fn range_after(&self, after: &str) -> impl Iterator<Item = (&Arc<str>, &SizedTableGroup)> {
+    fn range_after(&self, after: &str) -> impl Iterator<Item = (&Arc<str>, &SizedKvTableGroup)> {
         self.groups
             .range::<str, _>((Bound::Excluded(after), Bound::Unbounded))
     }
 
     /// Whether an entry may have these changes: there is at least one, each names another group, and the table stays within its limits.
-    pub fn accepts(&self, changes: &ReplicatedTableDelta) -> bool {
+    pub fn accepts(&self, changes: &ReplicatedKvTableDelta) -> bool {
         let mut names = BTreeSet::new();
         let mut groups = self.groups.len();
         for change in &changes.0 {
@@ -107,21 +107,21 @@ impl ReplicatedTable {
     }
 
     /// Applies changes, and returns those that undo them.
-    pub fn apply(&mut self, changes: &ReplicatedTableDelta) -> ReplicatedTableDelta {
+    pub fn apply(&mut self, changes: &ReplicatedKvTableDelta) -> ReplicatedKvTableDelta {
         let mut undo: Vec<_> = changes.0.iter().map(|change| self.change(change)).collect();
         undo.reverse();
-        ReplicatedTableDelta(undo)
+        ReplicatedKvTableDelta(undo)
     }
 
-    fn change(&mut self, change: &TableGroupChange) -> TableGroupChange {
+    fn change(&mut self, change: &KvTableGroupChange) -> KvTableGroupChange {
         let before = self.groups.remove(&change.name).unwrap_or_default();
         let bytes = change.bytes_after(Some(&before));
         self.bytes = self.bytes + bytes - before.bytes;
         let mut group = before.values;
         let mut undo = if change.clears {
-            TableGroupChange::replacing(&change.name, std::mem::take(&mut group).as_ref())
+            KvTableGroupChange::replacing(&change.name, std::mem::take(&mut group).as_ref())
         } else {
-            TableGroupChange {
+            KvTableGroupChange {
                 name: Arc::clone(&change.name),
                 clears: false,
                 values: BTreeMap::new(),
@@ -139,7 +139,7 @@ impl ReplicatedTable {
             }
         }
         if !values.is_empty() {
-            let group = SizedTableGroup { values: group, bytes };
+            let group = SizedKvTableGroup { values: group, bytes };
             self.groups.insert(Arc::clone(&change.name), group);
         }
         undo
@@ -147,12 +147,12 @@ impl ReplicatedTable {
 
     /// Appends the groups after `after` as a snapshot has them, until they take `bytes`. Returns the name of the last, if more follow.
     ///
-    /// Each group is `length u32`, and the [`ReplicatedTableDelta`] that consist of its [`TableGroupChange::replacing`].
+    /// Each group is `length u32`, and the [`ReplicatedKvTableDelta`] that consist of its [`KvTableGroupChange::replacing`].
     pub(crate) fn encode_after(&self, after: &str, bytes: usize, out: &mut Vec<u8>) -> Option<Arc<str>> {
-        let (ReplicatedTableDelta(part), has_more) = self.part_after(after, bytes);
+        let (ReplicatedKvTableDelta(part), has_more) = self.part_after(after, bytes);
         let last = part.last().map(|change| Arc::clone(&change.name));
         for change in part {
-            let group = ReplicatedTableDelta(vec![change]);
+            let group = ReplicatedKvTableDelta(vec![change]);
             out.put_u32_le(u32::try_from(COUNT_BYTES + group.bytes()).expect("a group is bounded"));
             group.encode(out);
         }
@@ -170,7 +170,7 @@ impl ReplicatedTable {
             return Err(LogDecodeError::Truncated);
         }
         let mut encoded = from.split_to(length);
-        let changes = ReplicatedTableDelta::decode(&mut encoded).map_err(|_| INVALID)?;
+        let changes = ReplicatedKvTableDelta::decode(&mut encoded).map_err(|_| INVALID)?;
         let [change] = &changes.0[..] else {
             return Err(INVALID);
         };
@@ -195,7 +195,7 @@ fn value_bytes(key: &Bytes, value: Option<&Bytes>) -> usize {
     LENGTH_BYTES + key.len() + FLAG_BYTES + value.map_or(0, |value| LENGTH_BYTES + value.len())
 }
 
-impl TableGroupChange {
+impl KvTableGroupChange {
     /// The change after which the group has exactly these values.
     pub fn replacing(name: &Arc<str>, group: &TableGroup) -> Self {
         let values = group
@@ -216,7 +216,7 @@ impl TableGroupChange {
     }
 
     /// The size of the group after this change.
-    fn bytes_after(&self, before: Option<&SizedTableGroup>) -> usize {
+    fn bytes_after(&self, before: Option<&SizedKvTableGroup>) -> usize {
         let kept = before.filter(|_| !self.clears);
         let mut bytes = kept.map_or(0, |group| group.bytes);
         for (key, value) in &self.values {
@@ -227,17 +227,17 @@ impl TableGroupChange {
     }
 }
 
-impl ReplicatedTableDelta {
-    /// The sum of [`TableGroupChange::bytes`].
+impl ReplicatedKvTableDelta {
+    /// The sum of [`KvTableGroupChange::bytes`].
     pub fn bytes(&self) -> usize {
-        self.0.iter().map(TableGroupChange::bytes).sum()
+        self.0.iter().map(KvTableGroupChange::bytes).sum()
     }
 
     /// Approximate size in memory, in bytes.
     pub fn weight(&self) -> usize {
         let values: usize = self.0.iter().map(|change| change.values.len()).sum();
         self.bytes()
-            + self.0.len() * size_of::<TableGroupChange>()
+            + self.0.len() * size_of::<KvTableGroupChange>()
             + values * size_of::<(Bytes, Option<Bytes>)>()
     }
 
@@ -259,7 +259,7 @@ impl ReplicatedTableDelta {
         }
     }
 
-    /// Decodes the output of [`ReplicatedTableDelta::encode`].
+    /// Decodes the output of [`ReplicatedKvTableDelta::encode`].
     pub fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
         let mut changes = Vec::new();
         let length = from.len();
@@ -274,7 +274,7 @@ impl ReplicatedTableDelta {
                     return Err(LogDecodeError::Field("key, which occurs twice"));
                 }
             }
-            changes.push(TableGroupChange { name, clears, values });
+            changes.push(KvTableGroupChange { name, clears, values });
         }
         if length - from.len() > COUNT_BYTES + CHANGES_BYTES_MAX {
             return Err(LogDecodeError::Field("size of the changes"));
@@ -290,19 +290,19 @@ mod tests {
 
     use super::*;
 
-    fn changes() -> impl Strategy<Value = ReplicatedTableDelta> {
+    fn changes() -> impl Strategy<Value = ReplicatedKvTableDelta> {
         let bytes = || vec(0..3_u8, 0..2).prop_map(Bytes::from);
         let values = btree_map(bytes(), proptest::option::of(bytes()), 0..4);
-        let change = ("[ab]", any::<bool>(), values).prop_map(|(name, clears, values)| TableGroupChange {
+        let change = ("[ab]", any::<bool>(), values).prop_map(|(name, clears, values)| KvTableGroupChange {
             name: name.into(),
             clears,
             values,
         });
-        vec(change, 0..4).prop_map(ReplicatedTableDelta)
+        vec(change, 0..4).prop_map(ReplicatedKvTableDelta)
     }
 
-    fn setting(name: &str, keys: std::ops::Range<u8>, value: Option<&Bytes>) -> TableGroupChange {
-        TableGroupChange {
+    fn setting(name: &str, keys: std::ops::Range<u8>, value: Option<&Bytes>) -> KvTableGroupChange {
+        KvTableGroupChange {
             name: name.into(),
             clears: false,
             values: keys.map(|key| (vec![key].into(), value.cloned())).collect(),
@@ -313,13 +313,13 @@ mod tests {
     fn table_accepts_changes_within_its_limits() {
         let small = Some(Bytes::from_static(b"v"));
         let large = Some(Bytes::from(vec![0; 60_000]));
-        let mut table = ReplicatedTable::default();
+        let mut table = ReplicatedKvTable::default();
         let groups = (1..GROUPS_MAX).map(|number| setting(&number.to_string(), 0..1, small.as_ref()));
-        table.apply(&ReplicatedTableDelta(
+        table.apply(&ReplicatedKvTableDelta(
             groups.chain([setting("large", 0..17, large.as_ref())]).collect(),
         ));
         let new = || setting("new", 0..1, small.as_ref());
-        let cleared = TableGroupChange {
+        let cleared = KvTableGroupChange {
             clears: true,
             ..setting("large", 17..18, large.as_ref())
         };
@@ -351,7 +351,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                table.accepts(&ReplicatedTableDelta(changes)),
+                table.accepts(&ReplicatedKvTableDelta(changes)),
                 is_accepted,
                 "{name}"
             );
@@ -361,20 +361,20 @@ mod tests {
     proptest! {
         #[test]
         fn changes_are_undone_and_survive_their_encoding(first in changes(), second in changes()) {
-            let mut table = ReplicatedTable::default();
+            let mut table = ReplicatedKvTable::default();
             table.apply(&first);
             let before = table.clone();
             let undo = table.apply(&second);
             prop_assert!(table.groups().all(|(_, group)| !group.is_empty()));
             let names = table.groups().map(|(name, _)| name_bytes(name)).sum::<usize>();
-            prop_assert_eq!(table.bytes() + names, ReplicatedTableDelta(table.groups_after("").collect()).bytes());
+            prop_assert_eq!(table.bytes() + names, ReplicatedKvTableDelta(table.groups_after("").collect()).bytes());
             table.apply(&undo);
             prop_assert_eq!(table, before);
 
             let mut encoded = Vec::new();
             second.encode(&mut encoded);
             prop_assert_eq!(encoded.len(), 2 + second.bytes());
-            prop_assert_eq!(ReplicatedTableDelta::decode(&mut encoded.into()), Ok(second));
+            prop_assert_eq!(ReplicatedKvTableDelta::decode(&mut encoded.into()), Ok(second));
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::table::{ReplicatedTable, ReplicatedTableDelta, TableGroup, TableGroupChange};
+use crate::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
 
 /// The key of a consumer's pending update.
 const UPDATE: u8 = b'u';
@@ -30,7 +30,7 @@ const ROW_START_BYTES: usize = 17;
 /// The rest of a row without attempts and error.
 const NO_ATTEMPTS: [u8; 4] = 0_u32.to_le_bytes();
 
-impl ReplicatedTable {
+impl ReplicatedKvTable {
     /// Whether any consumer has a delay.
     pub fn has_delays(&self) -> bool {
         self.groups().any(|(_, group)| group.contains_key(&[DELAY][..]))
@@ -45,14 +45,14 @@ impl ReplicatedTable {
     }
 
     /// The changes that remove these values; `None` if the table has none. A queue that waits stays open, without its attempts.
-    pub fn changes_to_forget_workers(&self) -> Option<ReplicatedTableDelta> {
-        let changes = self.groups().map(|(name, group)| TableGroupChange {
+    pub fn changes_to_forget_workers(&self) -> Option<ReplicatedKvTableDelta> {
+        let changes = self.groups().map(|(name, group)| KvTableGroupChange {
             name: Arc::clone(name),
             clears: false,
             values: values_to_forget_workers(group),
         });
         let changes: Vec<_> = changes.filter(|change| !change.values.is_empty()).collect();
-        (!changes.is_empty()).then_some(ReplicatedTableDelta(changes))
+        (!changes.is_empty()).then_some(ReplicatedKvTableDelta(changes))
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod resident;
 
-use raftlog_application::entry::SessionStamp;
+use raftlog_application::entry::ClientSessionSequence;
 use raftlog_application::session::{RESPONSES_PER_SESSION_MAX, SessionTable};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
@@ -26,7 +26,7 @@ fn finished_clients_take_little_memory() {
         for sequence in 1..=RESPONSES_PER_SESSION_MAX as u64 {
             for client_id in &clients {
                 index += 1;
-                let stamp = SessionStamp {
+                let stamp = ClientSessionSequence {
                     client_id: std::sync::Arc::clone(client_id),
                     sequence,
                     acknowledged_through: 0,

@@ -5,7 +5,7 @@ mod resident;
 use std::sync::Arc;
 
 use raftlog_application::consensus::ReplicaLog;
-use raftlog_application::entry::{Payload, PlainOperation, SessionStamp};
+use raftlog_application::entry::{ClientSessionSequence, Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::session::{RESPONSES_PER_SESSION_MAX, SessionTable};
 use raftlog_raft::ids::Term;
@@ -31,7 +31,7 @@ fn finished_clients_reach_a_memory_limit() {
         let clients: Vec<Arc<str>> = clients.map(|client| format!("job-{client}").into()).collect();
         for sequence in 1..=RESPONSES_PER_SESSION_MAX as u64 {
             for client_id in &clients {
-                let stamp = SessionStamp {
+                let stamp = ClientSessionSequence {
                     client_id: Arc::clone(client_id),
                     sequence,
                     acknowledged_through: 0,

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
 use raftlog_application::consensus::{ReplicaLog, WallClock};
-use raftlog_application::entry::{self, LogEntry, Payload, PlainOperation, SessionStamp, Submission};
+use raftlog_application::entry::{
+    self, ClientSessionSequence, LogEntry, Payload, PlainOperation, Submission,
+};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
@@ -71,7 +73,7 @@ impl OperationGenerator {
         self.sequence += 1;
         PlainOperation {
             data: self.data.clone(),
-            session: Some(SessionStamp {
+            session: Some(ClientSessionSequence {
                 client_id: Arc::clone(&self.client_id),
                 sequence: self.sequence,
                 acknowledged_through: self.sequence - 1,
@@ -118,8 +120,9 @@ impl EntryGenerator {
             LogIndex(1) => Payload::FeatureLevel(LEVEL),
             _ => {
                 let PlainOperation { data, session } = self.operations.next();
-                let operations = entry::SubmissionOperations::new(&[(OperationEnvelope::default(), data)])
-                    .expect("it is within the limits");
+                let operations =
+                    entry::SubmissionOperations::new(&[(EncodedSubjectAndHeaders::default(), data)])
+                        .expect("it is within the limits");
                 Payload::Submission(Submission {
                     session,
                     ..Submission::new(operations, SubmitterIdentity::default(), WALL_CLOCK)

@@ -87,7 +87,7 @@ impl BenchLeader {
         }
     }
 
-    fn respond(&mut self, ReplicationResponses { persisted, messages }: ReplicationResponses) {
+    fn respond(&mut self, BenchReplicationResponses { persisted, messages }: BenchReplicationResponses) {
         if let Some(ticket) = persisted {
             self.raft.persisted(self.now, ticket);
         }
@@ -121,13 +121,13 @@ fn message_from(member: u64, body: ReplicaMessageBody) -> ReplicaMessage {
 
 /// The responses of the leader's disk and of the other members.
 #[derive(Default)]
-struct ReplicationResponses {
+struct BenchReplicationResponses {
     persisted: Option<PersistTicket>,
     messages: Vec<ReplicaMessage>,
 }
 
-fn responses(effects: Vec<ReplicaEffect>) -> ReplicationResponses {
-    let mut responses = ReplicationResponses::default();
+fn responses(effects: Vec<ReplicaEffect>) -> BenchReplicationResponses {
+    let mut responses = BenchReplicationResponses::default();
     for effect in effects {
         match effect {
             ReplicaEffect::Persist(persist) => responses.persisted = Some(persist.ticket),
@@ -202,7 +202,7 @@ impl HotPathBench for LeaderProposeBench {
 /// From the completed write and the responses of four followers to the client's response and the next messages to the followers.
 pub(super) struct LeaderCommitBench {
     leader: BenchLeader,
-    prepared: Vec<ReplicationResponses>,
+    prepared: Vec<BenchReplicationResponses>,
 }
 
 impl LeaderCommitBench {

@@ -11,16 +11,16 @@ const INHERITED_STATE: u64 = 0;
 
 /// Detects whether this member's state machine has diverged. It keeps its state from round to round.
 #[derive(Debug, Default)]
-pub struct DivergenceDetector {
-    own: MemberResultCursor,
+pub struct StateMachineDivergenceDetector {
+    own: MemberDivergenceCheckProgress,
     /// The members that have responded in the last round.
-    others: BTreeMap<MemberId, MemberResultCursor>,
-    minority: Option<MinorityResult>,
+    others: BTreeMap<MemberId, MemberDivergenceCheckProgress>,
+    minority: Option<DivergentStateMachineResult>,
 }
 
 /// How far the results of one member's state machine have been compared.
 #[derive(Debug, Default, Clone, Copy)]
-struct MemberResultCursor {
+struct MemberDivergenceCheckProgress {
     /// Identifies the state. It changes when the state is restored or rebuilt, and the comparison then begins again.
     state_id: u64,
     /// The last operation that both this state and the own state include.
@@ -31,13 +31,13 @@ struct MemberResultCursor {
 
 /// A result of this member's state machine for which a majority agrees on another value.
 #[derive(Debug, Clone, Copy)]
-struct MinorityResult {
+struct DivergentStateMachineResult {
     index: u64,
     /// The state was restored or rebuilt since.
     is_replaced: bool,
 }
 
-impl MemberResultCursor {
+impl MemberDivergenceCheckProgress {
     fn after_round(self, state: &StateResults, from: u64, to: u64) -> Self {
         let applied = state.applied_index.min(to);
         let before = if self.state_id == state.state_id {
@@ -58,10 +58,10 @@ impl MemberResultCursor {
     }
 }
 
-impl DivergenceDetector {
+impl StateMachineDivergenceDetector {
     /// Continues with the last [`Self::minority_at`] of an earlier process.
     pub fn resume(minority_at: Option<OperationIndex>) -> Self {
-        let outvoted = minority_at.map(|index| MinorityResult {
+        let outvoted = minority_at.map(|index| DivergentStateMachineResult {
             index: index.0,
             is_replaced: false,
         });
@@ -80,7 +80,7 @@ impl DivergenceDetector {
 
     /// Whether results are known to wait for the next round.
     pub fn is_behind(&self) -> bool {
-        self.own.is_behind() || self.others.values().any(MemberResultCursor::is_behind)
+        self.own.is_behind() || self.others.values().any(MemberDivergenceCheckProgress::is_behind)
     }
 
     /// An operation at which the own state machine is in the minority.
@@ -127,7 +127,7 @@ impl DivergenceDetector {
             self.minority
                 .take_if(|old| index == old.index || index > old.index && old.is_replaced);
             if winner != hash && self.minority.is_none_or(|old| index < old.index) {
-                self.minority = Some(MinorityResult {
+                self.minority = Some(DivergentStateMachineResult {
                     index,
                     is_replaced: false,
                 });
@@ -193,7 +193,7 @@ mod tests {
             ("the majority follows", &[OUTVOTED, "1:ax 2:ax 1:ab"], None),
         ];
         for (name, steps, expected) in cases {
-            let mut comparison = DivergenceDetector::default();
+            let mut comparison = StateMachineDivergenceDetector::default();
             // The first round may only show that there is more to compare.
             for step in steps.iter().flat_map(|step| [step, step]) {
                 let from = comparison.next_index();
@@ -218,7 +218,7 @@ mod tests {
             results: vec![run(u64::MAX), run(0)],
             ..StateResults::default()
         };
-        let mut comparison = DivergenceDetector::default();
+        let mut comparison = StateMachineDivergenceDetector::default();
         comparison.round(&state, &[(MemberId::new(1).unwrap(), state.clone())].into(), 3);
         assert_eq!(comparison.minority_at(), None);
         assert_eq!(comparison.next_index(), u64::MAX);

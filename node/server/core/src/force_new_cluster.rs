@@ -7,14 +7,14 @@
 
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::identity::{DataDirectoryIdentity, PreRecoveryIdentity, ServerBinaryKind};
+use raftlog_storage::identity::{DataDirectoryIdentity, IdentityBeforeForcedRecovery, ServerBinaryKind};
 use raftlog_storage::{DiskBackend, StorageOpenError};
 
 use super::api::SnapshotPolicy;
-use super::history_file::HistoryStart;
+use super::history_file::RetainedHistoryStart;
 use super::log_budget::LogSizeBudget;
 use super::metadata_file::MetadataFile;
 use super::recovery;
@@ -26,7 +26,7 @@ pub struct OfflineMember {
     cluster: ClusterId,
     log: ReplicaLog,
     /// Its log on disk begins after this entry.
-    pub before_log: LogBase,
+    pub before_log: LastCompactedEntryInfo,
     /// Its history begins after this operation, if that history has moved to its replicator.
     pub moved_after: Option<OperationIndex>,
     /// The last configuration in its log.
@@ -120,7 +120,7 @@ impl OfflineMember {
 
     /// Like [`NodeInput::AcceptHistoryLoss`](crate::NodeInput::AcceptHistoryLoss), for a node that does not run.
     pub fn accept_history_loss(disk: &mut dyn DiskBackend) -> Result<(), StorageOpenError> {
-        let mut file = MetadataFile::<HistoryStart>::open(disk)?;
+        let mut file = MetadataFile::<RetainedHistoryStart>::open(disk)?;
         file.set(None);
         if let Some((_, op)) = file.next_op() {
             disk.execute(&op)?;
@@ -165,7 +165,7 @@ impl OfflineMember {
         let identity = DataDirectoryIdentity {
             cluster: Some(voter.cluster),
             member: voter.member,
-            recovered: Some(PreRecoveryIdentity {
+            recovered: Some(IdentityBeforeForcedRecovery {
                 cluster: self.cluster,
                 log_owner: self.identity.log_owner(),
                 after: self.last.index,

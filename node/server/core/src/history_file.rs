@@ -12,14 +12,14 @@ use crate::metadata_file::{self, MetadataFileValue};
 
 /// The point after which a member has every operation. The default is the beginning of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct HistoryStart {
+pub struct RetainedHistoryStart {
     /// The last entry before the history. Leaders compare members by it.
     pub entry: LogIndex,
     /// The last operation before the history.
     pub position: OperationPosition,
 }
 
-impl HistoryStart {
+impl RetainedHistoryStart {
     /// Reads it from the directory of a node; `None` unless that has moved its history.
     pub fn load(disk: &mut dyn DiskBackend) -> Result<Option<Self>, StorageOpenError> {
         metadata_file::load(disk)
@@ -31,7 +31,7 @@ impl HistoryStart {
     }
 }
 
-impl MetadataFileValue for HistoryStart {
+impl MetadataFileValue for RetainedHistoryStart {
     const FILE: DataFileName = DataFileName::named("history-start");
     const MAGIC: &[u8; 8] = b"raftlogh";
     const WRITE_OP_ID: DiskOpId = DiskOpId(u64::MAX - 1);

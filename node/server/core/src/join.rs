@@ -12,13 +12,13 @@ use raftlog_storage::{WalAppend, WalEvent};
 use raftlog_time::MonotonicTime;
 
 use super::api::{
-    BootstrapRejection, FeedCloseReason, FromReplicator, LeaderTransferError, MembershipChangeRejection,
-    NodeInput, NodeOutput, NodeQueryError, ProposalRejection, ReplicatorEvent, StateMachineQuery,
-    TakeSnapshotError,
+    BootstrapRejection, FromReplicator, LeaderTransferError, MembershipChangeRejection, NodeInput,
+    NodeOutput, ProposalRejection, ReplicatorStreamCloseReason, ReplicatorStreamEvent, StateMachineQuery,
+    StateMachineQueryError, TakeSnapshotError,
 };
-use super::joining::formation::FormationDecision;
-use super::joining::{PendingMembership, is_same_cluster};
-use super::notice::NodeLogNotice;
+use super::joining::formation::ClusterFormationDecision;
+use super::joining::{UnpersistedClusterJoin, is_same_cluster};
+use super::notice::NodeDiagnosticNotice;
 use super::open::start_member;
 use super::recovery::RecoveredNodeState;
 use super::store::FULL_DISK_RETRY_INTERVAL;
@@ -67,7 +67,7 @@ impl NodeCore {
             return;
         }
         match self.config.supports.check(level) {
-            Ok(()) => self.join(PendingMembership::of_formed(cluster, members)),
+            Ok(()) => self.join(UnpersistedClusterJoin::of_formed(cluster, members)),
             Err(why) => self.decline(cluster, &why.to_string()),
         }
     }
@@ -93,18 +93,20 @@ impl NodeCore {
             return;
         }
         let pending = match joining.formation.decide() {
-            FormationDecision::Wait => return,
-            FormationDecision::Form(members) => PendingMembership {
+            ClusterFormationDecision::Wait => return,
+            ClusterFormationDecision::Form(members) => UnpersistedClusterJoin {
                 is_founder: true,
-                ..PendingMembership::of_formed(ClusterId::random(&mut self.random), members)
+                ..UnpersistedClusterJoin::of_formed(ClusterId::random(&mut self.random), members)
             },
-            FormationDecision::Join(cluster, members) => PendingMembership::of_formed(cluster, members),
+            ClusterFormationDecision::Join(cluster, members) => {
+                UnpersistedClusterJoin::of_formed(cluster, members)
+            }
         };
         self.join(pending);
     }
 
     /// Begins to store a membership with the first batch of the log.
-    fn join(&mut self, pending: PendingMembership) {
+    fn join(&mut self, pending: UnpersistedClusterJoin) {
         let NodeMembershipPhase::Joining(joining) = &mut self.state else {
             return;
         };
@@ -189,7 +191,7 @@ impl NodeCore {
         let Some(pending) = joining.pending.take() else {
             return;
         };
-        let PendingMembership {
+        let UnpersistedClusterJoin {
             cluster,
             members,
             is_founder,
@@ -197,7 +199,7 @@ impl NodeCore {
         } = pending;
         let node = self.config.node;
         self.outputs
-            .push(NodeOutput::Notice(NodeLogNotice::Formed { node, cluster }));
+            .push(NodeOutput::Notice(NodeDiagnosticNotice::Formed { node, cluster }));
         let responses = requests
             .into_iter()
             .map(|id| NodeOutput::Bootstrapped { id, result: Ok(()) });
@@ -266,11 +268,11 @@ fn reject(input: NodeInput, outputs: &mut Vec<NodeOutput>) {
         },
         NodeInput::Query(StateMachineQuery { id, .. }) => NodeOutput::QueryResponse {
             id,
-            result: Err(NodeQueryError::NoLeader { leader }),
+            result: Err(StateMachineQueryError::NoLeader { leader }),
         },
-        NodeInput::Replicator(ReplicatorEvent::Received(FromReplicator::Position(_))) => {
+        NodeInput::Replicator(ReplicatorStreamEvent::Received(FromReplicator::Position(_))) => {
             let why = "this node belongs to no cluster yet".to_owned();
-            NodeOutput::EndReplicatorStream(FeedCloseReason::Close { why })
+            NodeOutput::EndReplicatorStream(ReplicatorStreamCloseReason::Close { why })
         }
         _ => return,
     };

@@ -32,34 +32,35 @@ use raftlog_application::RaftReplica;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex};
 use raftlog_storage::identity::DataDirectoryIdentity;
-use raftlog_storage::snapshots::SnapshotEvent;
+use raftlog_storage::snapshots::SnapshotStoreEvent;
 use raftlog_storage::{DiskError, DiskErrorKind, DiskOpId, DiskOpOutcome, WalEvent};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
-    AppendCondition, AppendConditionStats, BootstrapRejection, CheckpointCounts, CommittedConsumerTable,
-    CommittedProposal, CompletedSnapshot, ConsumerTableStats, DiskProblems, DivergenceVerdict, ElectionCause,
-    ExecutorQueryRejection, ExecutorSnapshotDescriptor, FeedCloseReason, FromReplicator, HistoryCopyRequest,
-    HistoryOffer, HistoryState, IdempotencyKeyStats, InstallSnapshot, InstallSnapshotResponse,
-    InstallSnapshotStatus, LeaderInfo, LeaderTransferError, LeaderTransferResponse, LeadershipUpdate,
-    LogRetentionStatus, MemberChangeStep, MemberProgress, MembershipChange, MembershipChangeRejection,
-    NodeConfig, NodeCoreStatus, NodeInput, NodeLimits, NodeOutput, NodeQueryError, NodeRole, NodeSoftState,
-    NodeStatusSummary, ObservedReplicatorStatus, OperationPosition, ParentCluster, PeerFormationState,
-    Proposal, ProposalBatch, ProposalRejection, ProposalStreamId, QueryRejectionKind, QueryResult,
-    ReadIndexCounts, ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction,
-    RequestId, SessionStats, SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy,
-    StateMachineHealth, StateMachineQuery, SubjectLookupId, SubjectLookupResponse, TakeSnapshotError,
-    ToReplicator, UnreachablePeer,
+    AppendCondition, AppendConditionStats, BootstrapRejection, CommittedConsumerTable, CommittedProposal,
+    CompletedSnapshot, ConsumerCheckpointCounts, ConsumerTableStats, DiskProblems, ElectionCause,
+    ExecutorQueryRejection, ExecutorSnapshotDescriptor, FromReplicator, HistoryCopyRequest, HistoryOffer,
+    HistoryState, IdempotencyKeyStats, InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus,
+    LeaderInfo, LeaderTransferError, LeaderTransferResponse, LeadershipUpdate, LogRetentionStatus,
+    MemberChangeStep, MemberProgress, MembershipChange, MembershipChangeRejection, NodeConfig,
+    NodeCoreStatus, NodeInput, NodeLimits, NodeOutput, NodeRole, NodeSoftState, NodeStatusSummary,
+    ObservedReplicatorStatus, OperationPosition, PeerBootstrapState, Proposal, ProposalBatch,
+    ProposalRejection, ProposalStreamId, QueryRejectionKind, ReadIndexCounts, RecoverySourceCluster,
+    ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamCloseReason,
+    ReplicatorStreamEvent, RequestId, SessionStats, SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart,
+    SnapshotPolicy, StateMachineDivergenceVerdict, StateMachineHealth, StateMachineQuery,
+    StateMachineQueryError, StateMachineQueryResult, SubjectLookupId, SubjectLookupResponse,
+    TakeSnapshotError, ToReplicator, UnreachablePeer,
 };
 pub use cluster_member::HANDOVER_WAIT_MAX;
-pub use divergence::DivergenceDetector;
+pub use divergence::StateMachineDivergenceDetector;
 pub use force_new_cluster::{MemberIdentity, OfflineMember};
-pub use history_file::HistoryStart;
-pub use notice::NodeLogNotice;
-pub use saved_snapshot::{SavedSnapshot, SavedSnapshotError};
+pub use history_file::RetainedHistoryStart;
+pub use notice::NodeDiagnosticNotice;
+pub use saved_snapshot::{SnapshotBackupError, VerifiedSnapshotBackup};
 
-use cluster_member::{ClusterMember, NOT_REMOVED};
+use cluster_member::{JoinedNodeCore, NOT_REMOVED};
 use joining::ClusterJoinState;
 use log_budget::LogSizeBudget;
 use store::{NodeStorage, NodeStorageEvent};
@@ -88,7 +89,7 @@ pub struct NodeCore {
 #[derive(Debug)]
 enum NodeMembershipPhase {
     Joining(Box<ClusterJoinState>),
-    Member(Box<ClusterMember>),
+    Member(Box<JoinedNodeCore>),
 }
 
 impl NodeCore {
@@ -339,8 +340,8 @@ impl NodeCore {
         }
     }
 
-    fn snapshot_event(&mut self, now: MonotonicTime, event: SnapshotEvent) {
-        if let SnapshotEvent::Full(is_full) = event {
+    fn snapshot_event(&mut self, now: MonotonicTime, event: SnapshotStoreEvent) {
+        if let SnapshotStoreEvent::Full(is_full) = event {
             if is_full {
                 let line = "has no room on its disk for a snapshot: it is written once there is";
                 self.warn(line.to_owned());
@@ -360,15 +361,20 @@ impl NodeCore {
     /// A line of the node's log; `line` follows "Node N".
     fn notice(&mut self, line: String) {
         let node = self.config.node;
-        self.outputs
-            .push(NodeOutput::Notice(NodeLogNotice::Info { node, what: line }));
+        self.outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Info {
+            node,
+            what: line,
+        }));
     }
 
     /// Like [`Self::notice`], for a problem.
     fn warn(&mut self, line: String) {
         let node = self.config.node;
         self.outputs
-            .push(NodeOutput::Notice(NodeLogNotice::Warning { node, what: line }));
+            .push(NodeOutput::Notice(NodeDiagnosticNotice::Warning {
+                node,
+                what: line,
+            }));
     }
 
     fn stop(&mut self, why: impl std::fmt::Display) {

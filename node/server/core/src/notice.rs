@@ -9,7 +9,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 /// One event. Its `Display` is the whole line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum NodeLogNotice {
+pub enum NodeDiagnosticNotice {
     /// A data directory was used for the first time.
     NewMember {
         /// The reporting node.
@@ -60,7 +60,7 @@ pub enum NodeLogNotice {
     },
 }
 
-impl NodeLogNotice {
+impl NodeDiagnosticNotice {
     /// Whether an administrator should look into it.
     pub fn is_warning(&self) -> bool {
         matches!(
@@ -110,7 +110,7 @@ impl NodeLogNotice {
     }
 }
 
-impl fmt::Display for NodeLogNotice {
+impl fmt::Display for NodeDiagnosticNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NewMember { node, member } => write!(f, "Node {node} starts as new member {member}"),

@@ -10,11 +10,11 @@ use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
 use super::api::{NodeConfig, NodeLimits, NodeOutput};
-use super::cluster_member::{ClusterMember, MemberInitialState, MemberRemovalState};
+use super::cluster_member::{JoinedNodeCore, MemberInitialState, MemberRemovalState};
 use super::joining::ClusterJoinState;
 use super::joining::formation::ClusterFormationState;
 use super::log_budget::LogSizeBudget;
-use super::notice::NodeLogNotice;
+use super::notice::NodeDiagnosticNotice;
 use super::recovery::{self, RecoveredNodeState};
 use super::snapshot::SnapshotOrigin;
 use super::snapshot::builder::SnapshotBuilder;
@@ -46,13 +46,16 @@ impl NodeCore {
         if is_new {
             disk.execute(&identity.store())?;
             let member = identity.member;
-            outputs.push(NodeOutput::Notice(NodeLogNotice::NewMember { node, member }));
+            outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::NewMember {
+                node,
+                member,
+            }));
         }
         for corruption in &recovered.corruptions {
             let what = format!("goes on without a snapshot: {corruption}");
-            outputs.push(NodeOutput::Notice(NodeLogNotice::Warning { node, what }));
+            outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Warning { node, what }));
             let lost = store.lost_history(corruption.index, &recovered.log);
-            outputs.extend(lost.map(|what| NodeOutput::Notice(NodeLogNotice::Warning { node, what })));
+            outputs.extend(lost.map(|what| NodeOutput::Notice(NodeDiagnosticNotice::Warning { node, what })));
         }
         let state = match identity.cluster.filter(|_| identity.formed) {
             Some(cluster) => {
@@ -91,7 +94,7 @@ pub(super) fn start_member(
     recovered: RecoveredNodeState,
     random: &ChaCha8Rng,
     now: MonotonicTime,
-) -> ClusterMember {
+) -> JoinedNodeCore {
     let RecoveredNodeState {
         log,
         hard_state,
@@ -131,7 +134,7 @@ pub(super) fn start_member(
             base,
         ),
     };
-    ClusterMember::new(raft, parts)
+    JoinedNodeCore::new(raft, parts)
 }
 
 fn start_joining(config: &NodeConfig, id: MemberId, now: MonotonicTime) -> ClusterJoinState {

@@ -8,14 +8,14 @@
 use std::path::Path;
 
 use raftlog_application::entry::LogEntry;
-use raftlog_application::replicated_state::{ParentCluster, ReplicatedState, ReplicatedStateDecoder};
-use raftlog_application::table::ReplicatedTable;
+use raftlog_application::replicated_state::{RecoverySourceCluster, ReplicatedState, ReplicatedStateDecoder};
+use raftlog_application::table::ReplicatedKvTable;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::identity::{DataDirectoryIdentity, PreRecoveryIdentity, ServerBinaryKind};
+use raftlog_storage::identity::{DataDirectoryIdentity, IdentityBeforeForcedRecovery, ServerBinaryKind};
 use raftlog_storage::snapshots::{
     SnapshotFile, SnapshotFileError, SnapshotLengthMode, SnapshotStore, SnapshotStoreRejection,
 };
@@ -30,7 +30,7 @@ use super::store::NodeStorage;
 
 /// A saved snapshot cannot be read or restored.
 #[derive(Debug, thiserror::Error)]
-pub enum SavedSnapshotError {
+pub enum SnapshotBackupError {
     /// The file cannot be read, or fails its checksums.
     #[error(transparent)]
     File(#[from] SnapshotFileError),
@@ -49,7 +49,7 @@ pub enum SavedSnapshotError {
 
 /// A snapshot file that was read and checked.
 #[derive(Debug)]
-pub struct SavedSnapshot {
+pub struct VerifiedSnapshotBackup {
     file: SnapshotFile,
     /// The cluster that it was taken in.
     pub cluster: ClusterId,
@@ -66,13 +66,13 @@ pub struct SavedSnapshot {
     /// Number of idempotency keys.
     pub keys: usize,
     /// The consumers.
-    pub table: ReplicatedTable,
+    pub table: ReplicatedKvTable,
     /// The time of the last operation; 0 if it has none.
     pub time: UnixMicros,
     /// The feature level at the last entry.
     pub feature_level: FeatureLevel,
     /// The cluster that its cluster was recovered from, if any.
-    pub parent: Option<ParentCluster>,
+    pub parent: Option<RecoverySourceCluster>,
     /// Length of the replicator's state.
     pub state_bytes: u64,
     /// Length of all data.
@@ -81,9 +81,9 @@ pub struct SavedSnapshot {
     pub crc: u32,
 }
 
-impl SavedSnapshot {
+impl VerifiedSnapshotBackup {
     /// Reads the whole file. `seen` is called with the number of bytes read so far.
-    pub fn open(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<Self, SavedSnapshotError> {
+    pub fn open(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<Self, SnapshotBackupError> {
         let file = SnapshotFile::open(path)?;
         file.check(seen)?;
         let manifest = file.manifest().clone();
@@ -135,14 +135,14 @@ impl SavedSnapshot {
         disk: &mut dyn DiskBackend,
         node: RaftMember,
         random: &mut dyn rand::Rng,
-    ) -> Result<MemberIdentity, SavedSnapshotError> {
+    ) -> Result<MemberIdentity, SnapshotBackupError> {
         let voter = MemberIdentity {
             cluster: ClusterId::random(random),
             member: MemberId::random(random),
         };
         begin_log(disk, voter.member)?;
         self.copy_to(disk)?;
-        let recovered = PreRecoveryIdentity {
+        let recovered = IdentityBeforeForcedRecovery {
             cluster: self.cluster,
             log_owner: voter.member,
             after: self.last.index,
@@ -164,7 +164,7 @@ impl SavedSnapshot {
         Ok(voter)
     }
 
-    fn copy_to(&self, disk: &mut dyn DiskBackend) -> Result<(), SavedSnapshotError> {
+    fn copy_to(&self, disk: &mut dyn DiskBackend) -> Result<(), SnapshotBackupError> {
         let failed = |rejected: SnapshotStoreRejection| unusable(&self.file, rejected.to_string());
         let manifest = self.file.manifest();
         let (mut snapshots, _) = SnapshotStore::open(disk)?;
@@ -183,8 +183,8 @@ impl SavedSnapshot {
     }
 }
 
-fn unusable(file: &SnapshotFile, why: String) -> SavedSnapshotError {
-    SavedSnapshotError::Content {
+fn unusable(file: &SnapshotFile, why: String) -> SnapshotBackupError {
+    SnapshotBackupError::Content {
         file: file.name().to_owned(),
         why,
     }

@@ -6,15 +6,15 @@ use std::time::Duration;
 use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
-use raftlog_raft::log::LogBase;
-use raftlog_storage::snapshots::{SnapshotEvent, SnapshotStore, StoredSnapshotManifest};
+use raftlog_raft::log::LastCompactedEntryInfo;
+use raftlog_storage::snapshots::{SnapshotStore, SnapshotStoreEvent, StoredSnapshotManifest};
 use raftlog_storage::{
     DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome, FatalStorageError,
     StorageOpenError, Wal, WalEvent,
 };
 
 use crate::headroom::ReplicatorDiskHeadroom;
-use crate::history_file::{ErasureWatermark, HistoryStart};
+use crate::history_file::{ErasureWatermark, RetainedHistoryStart};
 use crate::metadata_file::{MetadataFile, MetadataFileValue as _};
 use crate::snapshot::contents::{self, SnapshotContentsInfo};
 
@@ -26,7 +26,7 @@ pub(super) const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct NodeStorage {
     pub(super) wal: Wal<LogEntry>,
     pub(super) snapshots: SnapshotStore,
-    pub(super) history: MetadataFile<HistoryStart>,
+    pub(super) history: MetadataFile<RetainedHistoryStart>,
     pub(super) erased: MetadataFile<ErasureWatermark>,
     /// Present while the member moves its history, once the volume was measured.
     pub(super) headroom: Option<ReplicatorDiskHeadroom>,
@@ -36,7 +36,7 @@ pub(super) struct NodeStorage {
 #[derive(Debug)]
 pub(super) enum NodeStorageEvent {
     Wal(WalEvent<LogEntry>),
-    Snapshot(SnapshotEvent),
+    Snapshot(SnapshotStoreEvent),
 }
 
 fn contents_of(manifest: &StoredSnapshotManifest) -> Option<(LogIndex, SnapshotContentsInfo)> {
@@ -100,7 +100,7 @@ impl NodeStorage {
         if id == ErasureWatermark::WRITE_OP_ID {
             self.erased.complete(result)?;
             Ok(Vec::new())
-        } else if id == HistoryStart::WRITE_OP_ID {
+        } else if id == RetainedHistoryStart::WRITE_OP_ID {
             self.history.complete(result)?;
             Ok(Vec::new())
         } else if SnapshotStore::is_own(id) {
@@ -147,9 +147,9 @@ impl NodeStorage {
     }
 
     /// The entry after which a node that keeps its whole log can pass on all entries.
-    pub(super) fn history_start(&self, log: &ReplicaLog) -> LogBase {
+    pub(super) fn history_start(&self, log: &ReplicaLog) -> LastCompactedEntryInfo {
         if self.wal.compacted_through() == LogIndex(0) {
-            return LogBase::default();
+            return LastCompactedEntryInfo::default();
         }
         let first = self
             .snapshots
@@ -159,12 +159,12 @@ impl NodeStorage {
     }
 
     /// Like [`NodeStorage::history_start`], in the form that is recorded. `None` if no intact snapshot tells the position.
-    pub(super) fn start_of_log(&self) -> Option<HistoryStart> {
+    pub(super) fn start_of_log(&self) -> Option<RetainedHistoryStart> {
         if self.wal.compacted_through() == LogIndex(0) {
-            return Some(HistoryStart::default());
+            return Some(RetainedHistoryStart::default());
         }
         let (entry, contents) = self.first_contents()?;
-        Some(HistoryStart {
+        Some(RetainedHistoryStart {
             entry,
             position: contents.position,
         })

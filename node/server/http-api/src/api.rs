@@ -195,7 +195,7 @@ fn bind<T: 'static>(
 }
 
 fn routes() -> Vec<RouteWithHandler> {
-    let groups = read::WatchGroupRegistry::new();
+    let groups = read::WatchFanoutRegistry::new();
     let operations = move |shared, request| read::operations(shared, groups, request);
     let mut routes = vec![
         bind(&endpoints::READ_OPERATIONS.route, operations),

@@ -14,7 +14,7 @@ use crate::backend::HttpCaller;
 use crate::body;
 use crate::json::UserTimestamp;
 use crate::model::endpoints::{ERASE_OPERATIONS, GET_ERASURE};
-use crate::model::erasures::{CommittedErasureJson, ErasureProgressJson, MemberErasureJson};
+use crate::model::erasures::{CommittedErasureJson, ErasureProgressJson, MemberErasureProgressJson};
 use crate::model::parameters;
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
@@ -87,14 +87,14 @@ pub(crate) async fn progress(
     Ok(GET_ERASURE.response(StatusCode::OK, &response))
 }
 
-fn member_erasure(member: &v1::MemberErasure) -> MemberErasureJson<'_> {
+fn member_erasure(member: &v1::MemberErasure) -> MemberErasureProgressJson<'_> {
     let state = match member.state() {
         ErasureState::Unspecified => "unknown",
         ErasureState::Pending => "pending",
         ErasureState::Blocked => "blocked",
         ErasureState::Done => "done",
     };
-    MemberErasureJson {
+    MemberErasureProgressJson {
         erased_through: member.erased_through,
         message: &member.message,
         node: member.node,

@@ -21,13 +21,13 @@ use crate::api::{GRPC_TIMEOUT, HttpApi};
 const DISCARD_MAX: Duration = Duration::from_secs(2);
 
 /// A body that can be read to its end after the API has dropped it.
-struct RecoverableBody {
+struct DrainableRequestBody {
     body: Body,
     /// Gets the body if it is dropped before its end.
     unread: Option<oneshot::Sender<Body>>,
 }
 
-impl http_body::Body for RecoverableBody {
+impl http_body::Body for DrainableRequestBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -47,7 +47,7 @@ impl http_body::Body for RecoverableBody {
     }
 }
 
-impl Drop for RecoverableBody {
+impl Drop for DrainableRequestBody {
     fn drop(&mut self) {
         if let Some(unread) = self.unread.take().filter(|_| !self.body.is_end_stream()) {
             // This fails if the request was cancelled.
@@ -60,7 +60,7 @@ pub(crate) async fn handle(api: HttpApi, request: Request<Body>) -> Response {
     let (sender, mut receiver) = oneshot::channel();
     // A request with this header is rejected at once. If the rejection waited beyond that timeout, the gRPC server would replace it.
     let unread = (!request.headers().contains_key(&GRPC_TIMEOUT)).then_some(sender);
-    let request = request.map(|body| axum::body::Body::new(RecoverableBody { body, unread }));
+    let request = request.map(|body| axum::body::Body::new(DrainableRequestBody { body, unread }));
     let mut response = api.handle(request).await;
     if let Ok(mut body) = receiver.try_recv() {
         let discarding = async { while let Some(Ok(_)) = body.frame().await {} };

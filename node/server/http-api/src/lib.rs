@@ -39,7 +39,7 @@ pub use backend::{HttpApiBackend, HttpCaller, ReplicatorReadBackend};
 pub use json::UserTimestamp;
 pub use layer::{HttpApiLayer, HttpGrpcDispatcher};
 pub use metrics::HttpApiMetrics;
-pub use model::consumer_responses::{ConsumerJson, QueueJson, SubjectProgressJson};
+pub use model::consumer_responses::{ConsumerJson, ConsumerQueueJson, ConsumerSubjectProgressJson};
 pub use model::status::{KnownLeaderJson, NodeStatusJson};
 pub use settings::{HostName, HttpApiConfig, WebOrigin};
 pub use submit::{CloudEventError, cloud_event_operation};

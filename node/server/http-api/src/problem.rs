@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use crate::model::problem::{AppendCertainty, ProblemJson};
+use crate::model::problem::{FailedAppendOutcome, HttpProblemDetailsJson};
 use crate::{events, json};
 
 /// A problem repeats at most this many characters that a client has sent.
@@ -124,12 +124,12 @@ impl HttpProblem {
         let appended = match asked {
             HttpRequestKind::Submission if self.is_uncertain => {
                 detail.push_str(" (over HTTP: the same Idempotency-Key)");
-                Some(AppendCertainty::Unknown)
+                Some(FailedAppendOutcome::Unknown)
             }
-            HttpRequestKind::Submission => Some(AppendCertainty::No),
+            HttpRequestKind::Submission => Some(FailedAppendOutcome::No),
             HttpRequestKind::EventStream { .. } | HttpRequestKind::Other => None,
         };
-        json!(ProblemJson {
+        json!(HttpProblemDetailsJson {
             r#type: "about:blank",
             title: status.canonical_reason().unwrap_or_default(),
             status: status.as_u16(),

@@ -61,6 +61,7 @@ pub use application::{RaftApplication, RaftEffectOf, RaftMessageOf};
 pub use config::RaftConfig;
 pub use effect::RaftEffect;
 pub use raft::{
-    AcknowledgedRound, FollowerExecutionHealth, FollowerProgress, FollowerReport, ProposalCapacity, Raft,
-    RaftRole, ReadIndexCounts, SnapshotConflict, SnapshotInstallOutcome, SpaceShortage,
+    AcknowledgedHeartbeatRound, ExhaustedStorageKind, FollowerExecutionHealth, FollowerProgress,
+    FollowerReportedStatus, ProposalCapacity, Raft, RaftRole, ReadIndexCounts, SnapshotConflict,
+    SnapshotInstallOutcome,
 };

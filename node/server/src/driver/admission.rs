@@ -23,12 +23,12 @@ struct QueuedSubmission<T> {
 
 /// The waiting submissions, in the order of their arrival.
 #[derive(Debug)]
-pub(super) struct LogAdmissionQueue<T> {
+pub(super) struct AppendBackpressureQueue<T> {
     queue: VecDeque<QueuedSubmission<T>>,
     bytes: usize,
 }
 
-impl<T> Default for LogAdmissionQueue<T> {
+impl<T> Default for AppendBackpressureQueue<T> {
     fn default() -> Self {
         Self {
             queue: VecDeque::new(),
@@ -37,7 +37,7 @@ impl<T> Default for LogAdmissionQueue<T> {
     }
 }
 
-impl<T> LogAdmissionQueue<T> {
+impl<T> AppendBackpressureQueue<T> {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -86,9 +86,9 @@ mod tests {
 
     #[test]
     fn submissions_wait_in_order_for_space_their_time_or_the_limit() {
-        let mut held = LogAdmissionQueue::default();
+        let mut held = AppendBackpressureQueue::default();
         let now = MonotonicTime::default();
-        let taken = |held: &mut LogAdmissionQueue<char>, now, space| -> String {
+        let taken = |held: &mut AppendBackpressureQueue<char>, now, space| -> String {
             std::iter::from_fn(|| held.pop(now, space)).collect()
         };
         for (name, bytes) in [('a', 4), ('b', 5), ('c', 1), ('d', 9)] {

@@ -22,12 +22,12 @@ use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::driver::admission::LogAdmissionQueue;
+use crate::driver::admission::AppendBackpressureQueue;
 use crate::driver::formation::ClusterFormationClient;
 use crate::driver::leader_commit::SharedCommitIndex;
 use crate::driver::requests::SubmitRequestTracker;
 use crate::driver::responses::RaftResponseStreams;
-use crate::handle::{NodeCoreCommand, SubmitCommand};
+use crate::handle::{NodeCoreAppendCommand, NodeCoreCommand};
 use crate::peers::link::OutgoingRaftRequest;
 use crate::peers::outbox::{PeerOutbox, PeerSendOutcome};
 use crate::replicator::copier::HistoryCopyClient;
@@ -39,9 +39,9 @@ use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::timings::NodeLatencyStats;
 use crate::wire::{self, RaftMessageEnvelope};
 use raftlog_core::{
-    FeedCloseReason, FromReplicator, InstallSnapshot, InstallSnapshotResponse, NodeCore, NodeCoreStatus,
-    NodeInput, NodeLogNotice, NodeOutput, NodeStatusSummary, ReplicatorEvent, RequestId, SubjectLookupId,
-    ToReplicator,
+    FromReplicator, InstallSnapshot, InstallSnapshotResponse, NodeCore, NodeCoreStatus, NodeDiagnosticNotice,
+    NodeInput, NodeOutput, NodeStatusSummary, ReplicatorStreamCloseReason, ReplicatorStreamEvent, RequestId,
+    SubjectLookupId, ToReplicator,
 };
 
 /// Maximum number of commands in a batch.
@@ -56,7 +56,7 @@ const PUBLISH_SLACK: Duration = Duration::from_millis(10);
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The parts that carry out the node's outputs.
-pub(crate) struct CoreIoHandles {
+pub(crate) struct NodeCoreIoHandles {
     pub(crate) disk: SyncSender<(DiskOpId, DiskIoOp)>,
     pub(crate) peers: PeerOutbox,
     pub(crate) formation: ClusterFormationClient,
@@ -73,7 +73,7 @@ pub(crate) struct CoreIoHandles {
 /// The task's state.
 pub(crate) struct NodeCoreTask {
     node: NodeCore,
-    io: CoreIoHandles,
+    io: NodeCoreIoHandles,
     number: NodeNumber,
     /// The node's status summary after the last batch.
     summary: NodeStatusSummary,
@@ -87,7 +87,7 @@ pub(crate) struct NodeCoreTask {
     /// The callers of [`NodeCoreCommand::Request`].
     waiters: BTreeMap<RequestId, oneshot::Sender<NodeOutput>>,
     requests: SubmitRequestTracker,
-    admission: LogAdmissionQueue<NodeCoreCommand>,
+    admission: AppendBackpressureQueue<NodeCoreCommand>,
     /// The trace contexts of requests that wait for a lookup of subjects.
     traced_lookups: BTreeMap<SubjectLookupId, Box<TraceContext>>,
     /// Inputs that resulted from carrying out outputs, for the next batch.
@@ -100,7 +100,7 @@ pub(crate) struct NodeCoreTask {
     votes: BTreeMap<(MemberId, bool), oneshot::Sender<v1::RequestVoteResponse>>,
     /// The calls that wait for this node's running hash, by caller.
     comparisons: BTreeMap<MemberId, oneshot::Sender<v1::CompareHashResponse>>,
-    replicator: Option<mpsc::Sender<Result<ToReplicator, FeedCloseReason>>>,
+    replicator: Option<mpsc::Sender<Result<ToReplicator, ReplicatorStreamCloseReason>>>,
     /// Notified as soon as the node can take the next chunk of the replicator's snapshot.
     chunk_taken: Option<oneshot::Sender<()>>,
     stop_reason: Option<String>,
@@ -109,7 +109,7 @@ pub(crate) struct NodeCoreTask {
 }
 
 impl NodeCoreTask {
-    pub(crate) fn new(node: NodeCore, io: CoreIoHandles) -> Self {
+    pub(crate) fn new(node: NodeCore, io: NodeCoreIoHandles) -> Self {
         let status = Arc::clone(&io.published.borrow());
         io.metrics.observe_status(&status, &status);
         Self {
@@ -123,7 +123,7 @@ impl NodeCoreTask {
             next_request: 0,
             waiters: BTreeMap::new(),
             requests: SubmitRequestTracker::default(),
-            admission: LogAdmissionQueue::default(),
+            admission: AppendBackpressureQueue::default(),
             traced_lookups: BTreeMap::new(),
             follow_up: Vec::new(),
             responses: RaftResponseStreams::default(),
@@ -271,7 +271,7 @@ impl NodeCoreTask {
                 self.handle_traced(now, input, trace);
             }
             NodeCoreCommand::Input(input) => {
-                if matches!(input, NodeInput::Replicator(ReplicatorEvent::Closed)) {
+                if matches!(input, NodeInput::Replicator(ReplicatorStreamEvent::Closed)) {
                     self.replicator = None;
                 }
                 self.node.handle(now, input);
@@ -311,11 +311,11 @@ impl NodeCoreTask {
             NodeCoreCommand::ReplicatorOpened(sender) => {
                 self.replicator = Some(sender);
                 self.node
-                    .handle(now, NodeInput::Replicator(ReplicatorEvent::Opened));
+                    .handle(now, NodeInput::Replicator(ReplicatorStreamEvent::Opened));
             }
             NodeCoreCommand::ReplicatorSnapshot { chunk, taken } => {
                 self.chunk_taken = Some(taken);
-                let event = ReplicatorEvent::Received(FromReplicator::Snapshot(chunk));
+                let event = ReplicatorStreamEvent::Received(FromReplicator::Snapshot(chunk));
                 self.node.handle(now, NodeInput::Replicator(event));
             }
             NodeCoreCommand::ConsumerTable(answer) => {
@@ -334,8 +334,8 @@ impl NodeCoreTask {
         }
     }
 
-    fn submit(&mut self, now: MonotonicTime, submit: SubmitCommand) {
-        let SubmitCommand {
+    fn submit(&mut self, now: MonotonicTime, submit: NodeCoreAppendCommand) {
+        let NodeCoreAppendCommand {
             mut request,
             reservation,
             recipient,
@@ -467,7 +467,7 @@ impl NodeCoreTask {
             }
             NodeOutput::EndReplicatorStream(end) => self.send_to_replicator(Err(end)),
             NodeOutput::Notice(notice) => {
-                if let NodeLogNotice::SnapshotTaken { took, .. } = &notice {
+                if let NodeDiagnosticNotice::SnapshotTaken { took, .. } = &notice {
                     self.io.metrics.observe_snapshot(*took);
                 }
                 let term = notice.term().or(self.node.raft().map(|raft| raft.term()));
@@ -595,7 +595,7 @@ impl NodeCoreTask {
         }
     }
 
-    fn send_to_replicator(&mut self, message: Result<ToReplicator, FeedCloseReason>) {
+    fn send_to_replicator(&mut self, message: Result<ToReplicator, ReplicatorStreamCloseReason>) {
         let Some(sender) = &self.replicator else { return };
         if sender.try_send(message).is_err() {
             // Dropping the sender ends the stream, which the link reports as `Closed`.

@@ -14,7 +14,7 @@ use crate::handle::NodeCoreHandle;
 use crate::peers::connect::PeerDialer;
 use crate::peers::reach;
 use crate::wire;
-use raftlog_core::{NodeInput, PeerFormationState};
+use raftlog_core::{NodeInput, PeerBootstrapState};
 
 /// Timeout of a call, including the connection attempt.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,9 +52,9 @@ impl ClusterFormationClient {
                         peer = node,
                         "asked Node {node} at {address} for its status: {why}"
                     );
-                    PeerFormationState::Unreachable
+                    PeerBootstrapState::Unreachable
                 }
-                Err(_) => PeerFormationState::Unreachable,
+                Err(_) => PeerBootstrapState::Unreachable,
             };
             core.input(NodeInput::PeerReport { node, report }).await;
         });
@@ -106,7 +106,7 @@ async fn connect(dialer: &PeerDialer, address: &str) -> anyhow::Result<Channel> 
     Ok(connection.channel)
 }
 
-async fn status_of(dialer: &PeerDialer, address: &str) -> anyhow::Result<PeerFormationState> {
+async fn status_of(dialer: &PeerDialer, address: &str) -> anyhow::Result<PeerBootstrapState> {
     let channel = connect(dialer, address).await?;
     let status = reach::status(channel).await?;
     Ok(wire::peer_report(status)?)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use smallvec::smallvec;
 
 use crate::grpc::limits::MemoryReservation;
-use crate::handle::{ProposalResultSender, ProposalResults, SubmitStreamResults};
+use crate::handle::{AppendStreamResults, ProposalResultSender, ProposalResults};
 use raftlog_core::{CommittedProposal, ProposalRejection, RequestId};
 
 /// The requests that wait for responses, by the ID of their last proposal. Each holds a [`MemoryReservation`], which limits their number.
@@ -58,7 +58,7 @@ impl SubmitRequestTracker {
             match pending.recipient {
                 ProposalResultSender::Call(recipient) => drop(recipient.send(results)),
                 ProposalResultSender::Stream { position, reply_to } => {
-                    drop(reply_to.try_send(SubmitStreamResults { position, results }));
+                    drop(reply_to.try_send(AppendStreamResults { position, results }));
                 }
             }
         }

@@ -28,7 +28,7 @@ use tower::{Layer, Service, ServiceExt as _};
 
 use crate::grpc::callers;
 use crate::grpc::consumers::{self, ConsumersServer};
-use crate::grpc::intake::{GrpcMessageReader, ShortMessageCheck, put_message};
+use crate::grpc::intake::{GrpcMessageReader, GrpcMessageSizePeek, put_message};
 use crate::grpc::operations::OperationsService;
 use crate::grpc::traced::TracedGrpcService;
 
@@ -36,9 +36,9 @@ const SERVICE: &str = "/raftlog.v1.Operations/";
 
 /// The messages of a `SubmitStream`, in the extensions of a request that has no body any more.
 #[derive(Clone)]
-pub(crate) struct SubmitStreamBody(Arc<Mutex<Option<GrpcMessageReader>>>);
+pub(crate) struct AppendStreamRequestBody(Arc<Mutex<Option<GrpcMessageReader>>>);
 
-impl SubmitStreamBody {
+impl AppendStreamRequestBody {
     pub(crate) fn take(&self) -> Option<GrpcMessageReader> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -105,7 +105,7 @@ where
                 let messages = Mutex::new(Some(GrpcMessageReader::of(&mut request)));
                 request
                     .extensions_mut()
-                    .insert(SubmitStreamBody(Arc::new(messages)));
+                    .insert(AppendStreamRequestBody(Arc::new(messages)));
                 Box::pin(self.router.call(request))
             }
             // Each method has its own future, so that a call allocates only the size of its own.
@@ -119,7 +119,10 @@ where
             })),
             _ => {
                 let messages = GrpcMessageReader::of(&mut request);
-                Box::pin(self.clone().route(request, messages, ShortMessageCheck::NotMade))
+                Box::pin(
+                    self.clone()
+                        .route(request, messages, GrpcMessageSizePeek::NotMade),
+                )
             }
         }
     }
@@ -141,9 +144,9 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> GrpcFastPath<S> {
             Err(status) => return Ok(status.into_http()),
         };
         let check = if short.is_some() {
-            ShortMessageCheck::Short
+            GrpcMessageSizePeek::Short
         } else {
-            ShortMessageCheck::NotShort
+            GrpcMessageSizePeek::NotShort
         };
         let Some(message) = short.and_then(|short| M::decode(short).ok()) else {
             return Box::pin(self.route(request, messages, check)).await;
@@ -160,7 +163,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> GrpcFastPath<S> {
         self,
         request: Request<Body>,
         messages: GrpcMessageReader,
-        check: ShortMessageCheck,
+        check: GrpcMessageSizePeek,
     ) -> Result<Response<Body>, S::Error> {
         match messages
             .into_body(&self.operations.limits.arriving_call_bytes, check)

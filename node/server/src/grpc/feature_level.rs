@@ -7,7 +7,7 @@ use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use tonic::{Code, Status};
 
 use crate::grpc::cluster::ClusterService;
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::{forward, rejection};
 use crate::wire;
 use raftlog_core::{NodeInput, NodeRole};
@@ -19,7 +19,7 @@ impl ClusterService {
     /// Raises the level, or forwards the call to the leader.
     pub(super) async fn raise(
         &self,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
         timeout: Option<Duration>,
     ) -> Result<v1::RaiseFeatureLevelResponse, Status> {
         let timeout = timeout.map_or(RAISE_TIMEOUT_MAX, |timeout| timeout.min(RAISE_TIMEOUT_MAX));
@@ -32,7 +32,7 @@ impl ClusterService {
 
     async fn route_raise(
         &self,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
         timeout: Duration,
     ) -> Result<v1::RaiseFeatureLevelResponse, Status> {
         let status = self.core.published();

@@ -18,7 +18,7 @@ use tonic::codegen::http::HeaderMap;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Status, TimeoutExpired};
 
-use crate::grpc::origin::{FORWARDED_BY, FORWARDED_TO, RequestOrigin};
+use crate::grpc::origin::{FORWARDED_BY, FORWARDED_TO, RequestCallerInfo};
 use crate::grpc::rejection;
 use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
@@ -79,9 +79,9 @@ impl Drop for AbandonedCallGuard<'_> {
 
 /// The step of a request from this node to the member that serves it, which is usually the leader.
 #[derive(Clone, Copy)]
-pub(crate) struct ForwardingHop<'a> {
+pub(crate) struct RequestForwardingContext<'a> {
     pub(crate) leader: &'a LeaderInfo,
-    pub(crate) origin: &'a RequestOrigin,
+    pub(crate) origin: &'a RequestCallerInfo,
     pub(crate) needed: ForwardedAuthRequirement,
     pub(crate) timeout: Option<Duration>,
 }
@@ -142,10 +142,10 @@ impl LeaderForwarder {
     pub(crate) fn request<T>(
         &self,
         message: T,
-        hop: ForwardingHop<'_>,
+        hop: RequestForwardingContext<'_>,
         uses_tls: bool,
     ) -> Result<Request<T>, Status> {
-        let ForwardingHop {
+        let RequestForwardingContext {
             leader,
             origin,
             needed,

@@ -24,7 +24,7 @@ use tonic_prost::ProstDecoder;
 use crate::grpc::limits::StreamMemoryBudgets;
 use crate::grpc::operation::COPIED_BYTES_MAX;
 use crate::grpc::rejection;
-use crate::http2::FlowControlDemand;
+use crate::http2::Http2WindowDemand;
 
 /// A message begins with a byte that is 0 unless it is compressed, and with its length.
 const PREFIX_BYTES: usize = 5;
@@ -43,21 +43,21 @@ pub(crate) struct GrpcMessageReader {
     /// The bytes of the last frame that are not read yet.
     rest: Bytes,
     encoding: Option<CompressionEncoding>,
-    demand: Option<Arc<FlowControlDemand>>,
+    demand: Option<Arc<Http2WindowDemand>>,
 }
 
 /// The result of an earlier call of [`GrpcMessageReader::peek_short`].
 #[derive(Clone, Copy)]
-pub(crate) enum ShortMessageCheck {
+pub(crate) enum GrpcMessageSizePeek {
     NotMade,
     Short,
     NotShort,
 }
 
 /// Memory for a message, until this is dropped.
-pub(crate) struct MessageMemoryCredit(MemoryBudgetReservation);
+pub(crate) struct GrpcMessageMemoryPermit(MemoryBudgetReservation);
 
-impl MessageMemoryCredit {
+impl GrpcMessageMemoryPermit {
     /// Waits for something that depends on the client. Fails if that takes long, and others need the memory.
     pub(crate) async fn wait_for_client<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Status> {
         let done = self.wait_unless_evicted(SLOW_CLIENT_TIMEOUT, waiting).await;
@@ -114,12 +114,12 @@ impl GrpcMessageReader {
     pub(crate) async fn into_body(
         mut self,
         budget: &Arc<MemoryBudget>,
-        check: ShortMessageCheck,
+        check: GrpcMessageSizePeek,
     ) -> Result<Body, Status> {
         let is_short = match check {
-            ShortMessageCheck::Short => true,
-            ShortMessageCheck::NotShort => false,
-            ShortMessageCheck::NotMade => self.peek_short().await?.is_some(),
+            GrpcMessageSizePeek::Short => true,
+            GrpcMessageSizePeek::NotShort => false,
+            GrpcMessageSizePeek::NotMade => self.peek_short().await?.is_some(),
         };
         if is_short {
             return Ok(Body::new(Full::new(self.rest)));
@@ -153,7 +153,7 @@ impl GrpcMessageReader {
         let encoding = self.encoding;
         // Boxed, so that the future of a short message stays small.
         let long = Box::pin(async move {
-            let body = self.into_body(budget, ShortMessageCheck::NotShort).await?;
+            let body = self.into_body(budget, GrpcMessageSizePeek::NotShort).await?;
             let mut messages =
                 Streaming::new_request(PassthroughDecoder, body, encoding, Some(MESSAGE_BYTES_MAX));
             messages.message().await
@@ -163,7 +163,7 @@ impl GrpcMessageReader {
     }
 
     /// The handle by which the request tells its connection that it waits.
-    pub(crate) fn demand(&self) -> Option<Arc<FlowControlDemand>> {
+    pub(crate) fn demand(&self) -> Option<Arc<Http2WindowDemand>> {
         self.demand.clone()
     }
 
@@ -171,7 +171,7 @@ impl GrpcMessageReader {
     pub(crate) fn decoded<M: Message + Default + 'static>(
         self,
         budgets: StreamMemoryBudgets,
-    ) -> impl stream::Stream<Item = Result<(M, MessageMemoryCredit), Status>> + Send + 'static {
+    ) -> impl stream::Stream<Item = Result<(M, GrpcMessageMemoryPermit), Status>> + Send + 'static {
         stream::try_unfold((self, budgets), async |(mut messages, budgets)| {
             let (encoded, mut credit) = match messages.next_encoded(&budgets.short, &budgets.long).await {
                 Ok(Some(next)) => next,
@@ -199,7 +199,7 @@ impl GrpcMessageReader {
         &mut self,
         short: &Arc<MemoryBudget>,
         long: &Arc<MemoryBudget>,
-    ) -> Result<Option<(Bytes, MessageMemoryCredit)>, Status> {
+    ) -> Result<Option<(Bytes, GrpcMessageMemoryPermit)>, Status> {
         while self.rest.len() < PREFIX_BYTES {
             let begun = std::mem::take(&mut self.rest);
             let continues = self.fill().await?;
@@ -227,20 +227,20 @@ impl GrpcMessageReader {
         &mut self,
         budget: &Arc<MemoryBudget>,
         bytes: usize,
-    ) -> Result<MessageMemoryCredit, Status> {
+    ) -> Result<GrpcMessageMemoryPermit, Status> {
         let mut share = budget.share();
         if !share.try_grow(bytes) {
             if budget.waiting() >= WAITING_MAX {
                 return Err(rejection::backpressure());
             }
-            let _waiting = self.demand.as_deref().map(FlowControlDemand::wait);
+            let _waiting = self.demand.as_deref().map(Http2WindowDemand::wait);
             share.grow(bytes).await;
         }
-        Ok(MessageMemoryCredit(share))
+        Ok(GrpcMessageMemoryPermit(share))
     }
 
     /// The next bytes; fewer if the request ends.
-    async fn take(&mut self, count: usize, credit: &MessageMemoryCredit) -> Result<Bytes, Status> {
+    async fn take(&mut self, count: usize, credit: &GrpcMessageMemoryPermit) -> Result<Bytes, Status> {
         if !credit.wait_for_client(self.fill()).await?? || self.rest.len() >= count {
             return Ok(self.split(count));
         }
@@ -375,7 +375,7 @@ mod tests {
             let mut messages = of(frames(parts));
             assert_eq!(messages.peek_short().await.unwrap(), None, "{case}");
             let body = messages
-                .into_body(&budget(8), ShortMessageCheck::NotMade)
+                .into_body(&budget(8), GrpcMessageSizePeek::NotMade)
                 .await
                 .unwrap();
             assert_eq!(body.collect().await.unwrap().to_bytes(), parts.concat(), "{case}");
@@ -388,7 +388,7 @@ mod tests {
         assert_eq!(broken().peek_short().await.unwrap_err().code(), Code::Cancelled);
         assert_eq!(
             broken()
-                .into_body(&budget(8), ShortMessageCheck::NotMade)
+                .into_body(&budget(8), GrpcMessageSizePeek::NotMade)
                 .await
                 .unwrap_err()
                 .code(),
@@ -429,7 +429,7 @@ mod tests {
         let prefix = b"\0\xff\0\0\0";
         let messages = of(frames(&[prefix]).chain(tokio_stream::pending()));
         let body = messages
-            .into_body(&budget(8), ShortMessageCheck::NotMade)
+            .into_body(&budget(8), GrpcMessageSizePeek::NotMade)
             .await
             .unwrap();
         assert_eq!(body.collect().await.unwrap().to_bytes(), prefix[..]);
@@ -439,8 +439,9 @@ mod tests {
     async fn slow_message_keeps_its_credit_while_it_makes_progress() {
         let budget = budget(8);
         let steps = frames(&[&vec![7; STEP_BYTES][..]; 4]).throttle(SLOW_CLIENT_TIMEOUT * 3 / 4);
-        let slow = of(frames(&[b"\0\0\x04\0\0"]).chain(steps)).into_body(&budget, ShortMessageCheck::NotMade);
-        let other = of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, ShortMessageCheck::NotMade);
+        let slow =
+            of(frames(&[b"\0\0\x04\0\0"]).chain(steps)).into_body(&budget, GrpcMessageSizePeek::NotMade);
+        let other = of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, GrpcMessageSizePeek::NotMade);
         let (slow, other) = tokio::join!(biased; async { slow.await.map(drop) }, other);
         assert!(slow.is_ok() && other.is_ok());
     }
@@ -455,12 +456,12 @@ mod tests {
     async fn evict(sent: &[u8]) {
         let budget = budget(8);
         let stalled = of(frames(&[sent]).chain(tokio_stream::pending()));
-        let mut stalled = pin!(stalled.into_body(&budget, ShortMessageCheck::NotMade));
+        let mut stalled = pin!(stalled.into_body(&budget, GrpcMessageSizePeek::NotMade));
         assert!(timeout(SLOW_CLIENT_TIMEOUT / 2, &mut stalled).await.is_err());
         let began = Instant::now();
         let (stalled, other) = tokio::join!(
             stalled,
-            of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, ShortMessageCheck::NotMade)
+            of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, GrpcMessageSizePeek::NotMade)
         );
         assert_eq!(stalled.unwrap_err().code(), Code::ResourceExhausted);
         assert_eq!(began.elapsed(), SLOW_CLIENT_TIMEOUT / 2);

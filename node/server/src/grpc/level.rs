@@ -6,7 +6,7 @@ use raftlog_raft::feature::{FeatureLevel, FeatureLevelBlocker};
 use raftlog_raft::ids::OperationIndex;
 use tonic::Status;
 
-use crate::grpc::operations::{OperationsService, RequestRoute};
+use crate::grpc::operations::{LocalOrLeaderRoute, OperationsService};
 use crate::wire::blocker_to_wire;
 
 /// Why the cluster lacks a feature level.
@@ -38,17 +38,17 @@ impl OperationsService {
     pub(crate) async fn missing_level(
         &self,
         needed: FeatureLevel,
-        route: &RequestRoute,
+        route: &LocalOrLeaderRoute,
     ) -> Result<Option<MissingFeatureLevel>, Status> {
         let own = self.core.status().await;
         let wait = match route {
-            RequestRoute::ThisNode => own
+            LocalOrLeaderRoute::ThisNode => own
                 .feature_level_blocker
                 .filter(|&blocker| {
                     own.feature_level < Some(needed) && blocker != FeatureLevelBlocker::Raising
                 })
                 .map(blocker_to_wire),
-            RequestRoute::Leader(leader) => {
+            LocalOrLeaderRoute::Leader(leader) => {
                 let status = self.forwarder.status_of(leader).await?;
                 let needed = u32::from(needed.get());
                 if status.feature_level_max < needed {

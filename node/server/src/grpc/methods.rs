@@ -4,7 +4,7 @@ use raftlog_access::status::hide_in_node;
 use raftlog_proto::v1::{self, operations_server::Operations};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::grpc::fast_path::SubmitStreamBody;
+use crate::grpc::fast_path::AppendStreamRequestBody;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::submit::stream::SubmitResponseStream;
 use crate::grpc::{deadline, forward};
@@ -48,7 +48,7 @@ impl Operations for OperationsService {
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
         self.log("SubmitStream");
         let origin = self.origin(&request)?;
-        let messages = request.extensions().get().and_then(SubmitStreamBody::take);
+        let messages = request.extensions().get().and_then(AppendStreamRequestBody::take);
         let responses = self
             .clone()
             .stream(messages.expect("the shortcut takes the body"), origin);

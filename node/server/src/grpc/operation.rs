@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::entry::{PlainOperation, SessionStamp};
+use raftlog_application::entry::{ClientSessionSequence, PlainOperation};
 use raftlog_application::session::owner;
 use raftlog_proto::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, error, reason, v1};
 use tonic::{Code, Status};
@@ -29,7 +29,7 @@ pub(crate) fn checked(
     acknowledged_through: u64,
 ) -> Result<PlainOperation, Status> {
     check(&data, client_id)?;
-    let session = (!client_id.is_empty()).then(|| SessionStamp {
+    let session = (!client_id.is_empty()).then(|| ClientSessionSequence {
         client_id: Arc::clone(client_id),
         sequence,
         acknowledged_through,

@@ -14,18 +14,18 @@ use tonic::{Request, Response, Status};
 
 use crate::config::NodeServerConfig;
 use crate::grpc::deadline::until;
-use crate::grpc::forward::{ForwardingHop, LeaderForwarder};
+use crate::grpc::forward::{LeaderForwarder, RequestForwardingContext};
 use crate::grpc::limits::RequestMemoryLimits;
 use crate::grpc::member_status::MemberStatusClient;
-use crate::grpc::origin::RequestOrigin;
-use crate::grpc::query_forward::QueryForwarder;
+use crate::grpc::origin::RequestCallerInfo;
+use crate::grpc::query_forward::StateMachineQueryForwarder;
 use crate::grpc::rejection;
 use crate::handle::NodeCoreHandle;
 use crate::lifecycle::ShutdownTokens;
 use crate::replicator::results::{ExecutionResultWaiters, OperationExecutionOutcome};
-use crate::telemetry::lines::{ForwardLogLine, RateLimitedRequestLogs, SubmitLogLine};
+use crate::telemetry::lines::{ForwardToLeaderLogLine, RateLimitedRequestLogs, SubmitReceivedLogLine};
 use crate::telemetry::metrics::NodeMetrics;
-use crate::telemetry::prefix_warnings::PrefixConditionWarnings;
+use crate::telemetry::prefix_warnings::PrefixConditionWarningLimiter;
 
 /// The implementation of the service Operations. Clones share its state.
 #[derive(Clone)]
@@ -34,11 +34,11 @@ pub(crate) struct OperationsService {
     pub(crate) core: NodeCoreHandle,
     pub(crate) forwarder: Arc<LeaderForwarder>,
     pub(crate) members: Arc<MemberStatusClient>,
-    pub(crate) queries: Arc<QueryForwarder>,
+    pub(crate) queries: Arc<StateMachineQueryForwarder>,
     pub(crate) limits: RequestMemoryLimits,
     pub(crate) metrics: NodeMetrics,
     pub(crate) request_logs: RateLimitedRequestLogs,
-    pub(crate) prefix_warnings: PrefixConditionWarnings,
+    pub(crate) prefix_warnings: PrefixConditionWarningLimiter,
     pub(crate) executed: watch::Receiver<OperationIndex>,
     pub(crate) results: ExecutionResultWaiters,
     pub(crate) lifecycle: ShutdownTokens,
@@ -46,32 +46,32 @@ pub(crate) struct OperationsService {
 }
 
 /// The node that processes a request.
-pub(crate) enum RequestRoute {
+pub(crate) enum LocalOrLeaderRoute {
     ThisNode,
     Leader(LeaderInfo),
 }
 
 impl OperationsService {
     /// The node that processes a request now. A forwarded request is not forwarded again.
-    pub(crate) fn route(&self, is_forwarded: bool) -> Result<RequestRoute, Status> {
+    pub(crate) fn route(&self, is_forwarded: bool) -> Result<LocalOrLeaderRoute, Status> {
         let status = self.core.published();
         match (&status.leader, status.role) {
-            (_, NodeRole::Leader) => Ok(RequestRoute::ThisNode),
+            (_, NodeRole::Leader) => Ok(LocalOrLeaderRoute::ThisNode),
             (Some(leader), _) if !is_forwarded && leader.member_id != status.member_id => {
-                Ok(RequestRoute::Leader(leader.clone()))
+                Ok(LocalOrLeaderRoute::Leader(leader.clone()))
             }
             (leader, _) => Err(rejection::no_leader(leader.as_ref())),
         }
     }
 
-    pub(crate) fn origin<T>(&self, request: &Request<T>) -> Result<RequestOrigin, Status> {
-        let origin = RequestOrigin::of(request, self.core.published().member_id);
+    pub(crate) fn origin<T>(&self, request: &Request<T>) -> Result<RequestCallerInfo, Status> {
+        let origin = RequestCallerInfo::of(request, self.core.published().member_id);
         origin.inspect_err(|status| self.metrics.rejected(status))
     }
 
     /// Logs that this node has received a call of `method`.
     pub(crate) fn log(&self, method: &'static str) {
-        self.request_logs.submit.log(SubmitLogLine {
+        self.request_logs.submit.log(SubmitReceivedLogLine {
             node: self.config.node,
             method,
         });
@@ -81,9 +81,9 @@ impl OperationsService {
     pub(crate) fn to_leader<T>(
         &self,
         message: T,
-        hop: ForwardingHop<'_>,
+        hop: RequestForwardingContext<'_>,
     ) -> Result<(Channel, Request<T>), Status> {
-        self.request_logs.forward.log(ForwardLogLine {
+        self.request_logs.forward.log(ForwardToLeaderLogLine {
             node: self.config.node,
             leader: hop.leader.node,
         });

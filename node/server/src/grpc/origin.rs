@@ -35,7 +35,7 @@ pub(crate) fn is_forwarded(metadata: &MetadataMap, own: MemberId) -> Result<bool
 
 /// The origin of a client's request.
 #[derive(Debug, Clone)]
-pub(crate) struct RequestOrigin {
+pub(crate) struct RequestCallerInfo {
     /// Another node has forwarded the request, so it is not forwarded again.
     pub(crate) is_forwarded: bool,
     /// The client; `None` while every client may do everything.
@@ -50,7 +50,7 @@ pub(crate) struct RequestOrigin {
     pub(crate) time: Option<(Instant, Duration)>,
 }
 
-impl RequestOrigin {
+impl RequestCallerInfo {
     /// The origin of a request that has reached the member `own`. Rejects a request that was forwarded to another member.
     pub(crate) fn of<T>(request: &Request<T>, own: MemberId) -> Result<Self, Status> {
         let identity = request.extensions().get::<CallerIdentity>().cloned();

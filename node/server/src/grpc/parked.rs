@@ -18,7 +18,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::forward::{self, ForwardedAuthRequirement};
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::{deadline, rejection};
 
 /// Maximum time for a call, and the default if the caller sets no deadline.
@@ -29,13 +29,13 @@ const NO_NODE: u32 = 0;
 /// The service Cluster on the port for clients, if peers have another port. It serves only `ListParked`, which needs just the permission to
 /// read.
 #[derive(Clone)]
-pub(super) struct ListParkedServer(pub(super) ClusterServer<ClusterService>);
+pub(super) struct ListParkedOperationsServer(pub(super) ClusterServer<ClusterService>);
 
-impl NamedService for ListParkedServer {
+impl NamedService for ListParkedOperationsServer {
     const NAME: &'static str = SERVICE_NAME;
 }
 
-impl Service<http::Request<Body>> for ListParkedServer {
+impl Service<http::Request<Body>> for ListParkedOperationsServer {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Self::Response, Infallible>;
@@ -53,7 +53,7 @@ impl Service<http::Request<Body>> for ListParkedServer {
 }
 
 /// Where a call goes next.
-enum ParkedCallTarget<T> {
+enum ParkedOperationsRpcTarget<T> {
     Replicator(ReplicatorClient<Channel>, T),
     /// The peer address of another node, and the request for it.
     Node(String, ClusterClient<Channel>, Request<T>),
@@ -68,7 +68,7 @@ impl ClusterService {
         let timeout = timeout_of(&request);
         let call = async {
             match self.next_hop(request, node, Permission::Read).await? {
-                ParkedCallTarget::Replicator(mut client, mut message) => {
+                ParkedOperationsRpcTarget::Replicator(mut client, mut message) => {
                     // A follower's replicator may be asked for its copy of the list. The leader's replicator has the cluster's own list, so
                     // it is asked as if no node were chosen.
                     if self.core.published().role == NodeRole::Leader {
@@ -76,7 +76,7 @@ impl ClusterService {
                     }
                     replicator_response(client.list_own_parked(message).await)
                 }
-                ParkedCallTarget::Node(address, mut client, request) => {
+                ParkedOperationsRpcTarget::Node(address, mut client, request) => {
                     node_response(&address, client.list_parked(request).await)
                 }
             }
@@ -97,10 +97,10 @@ impl ClusterService {
         let timeout = timeout_of(&request);
         let call = async {
             match self.next_hop(request, node, Permission::Admin).await? {
-                ParkedCallTarget::Replicator(mut client, message) => {
+                ParkedOperationsRpcTarget::Replicator(mut client, message) => {
                     replicator_response(client.control_own_execution(message).await)
                 }
-                ParkedCallTarget::Node(address, mut client, request) => {
+                ParkedOperationsRpcTarget::Node(address, mut client, request) => {
                     node_response(&address, client.control_execution(request).await)
                 }
             }
@@ -115,13 +115,13 @@ impl ClusterService {
         request: Request<T>,
         node: u32,
         needs: Permission,
-    ) -> Result<ParkedCallTarget<T>, Status> {
-        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
+    ) -> Result<ParkedOperationsRpcTarget<T>, Status> {
+        let origin = RequestCallerInfo::of(&request, self.core.published().member_id)?;
         let timeout = timeout_of(&request);
         let message = request.into_inner();
         let Some(other) = self.other_node(node)? else {
             let client = self.replicator.borrow().clone();
-            return Ok(ParkedCallTarget::Replicator(
+            return Ok(ParkedOperationsRpcTarget::Replicator(
                 client.ok_or_else(|| self.no_replicator())?,
                 message,
             ));
@@ -129,14 +129,14 @@ impl ClusterService {
         if origin.is_forwarded {
             return Err(rejection::no_leader(self.core.published().leader.as_ref()));
         }
-        let hop = forward::ForwardingHop {
+        let hop = forward::RequestForwardingContext {
             leader: &other,
             origin: &origin,
             needed: ForwardedAuthRequirement::Permission(needs),
             timeout: Some(timeout),
         };
         match self.to_member(message, hop).await {
-            Ok((address, client, request)) => Ok(ParkedCallTarget::Node(address, client, request)),
+            Ok((address, client, request)) => Ok(ParkedOperationsRpcTarget::Node(address, client, request)),
             Err(status) if node == NO_NODE => Err(status),
             Err(_) => {
                 let message = format!(

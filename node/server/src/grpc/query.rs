@@ -14,7 +14,7 @@ use crate::grpc::operations::OperationsService;
 use crate::grpc::query_forward::QueryForwardOutcome;
 use crate::grpc::rejection;
 use crate::telemetry::metrics::InFlightCallGuard;
-use raftlog_core::{QueryResult, StateMachineHealth, StateMachineQuery};
+use raftlog_core::{StateMachineHealth, StateMachineQuery, StateMachineQueryResult};
 
 /// Timeout of a query if the caller sets no deadline.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);
@@ -126,7 +126,7 @@ impl OperationsService {
             until: clock::now() + until.saturating_duration_since(Instant::now()),
         };
         match self.core.query(query).await {
-            Some(Ok(QueryResult { result, index, term })) => Ok(QueryResponse {
+            Some(Ok(StateMachineQueryResult { result, index, term })) => Ok(QueryResponse {
                 result,
                 index: index.0,
                 term: term.0,

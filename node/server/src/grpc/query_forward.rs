@@ -22,7 +22,7 @@ use crate::telemetry::metrics::NodeMetrics;
 /// Each member but the last gets half of the remaining time, so that the others can still be queried if it is unresponsive.
 const TIME_DIVISOR: u32 = 2;
 
-pub(crate) struct QueryForwarder {
+pub(crate) struct StateMachineQueryForwarder {
     core: NodeCoreHandle,
     connections: PeerConnectionPool,
     metrics: NodeMetrics,
@@ -41,7 +41,7 @@ pub(super) enum QueryForwardOutcome {
     NoHealthyMember,
 }
 
-impl QueryForwarder {
+impl StateMachineQueryForwarder {
     /// `timeout` limits connection attempts, and the time until a dead member is detected.
     pub(crate) fn new(
         core: NodeCoreHandle,

@@ -12,7 +12,8 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 use raftlog_core::{
     BootstrapRejection, ExecutorQueryRejection, LeaderInfo, LeaderTransferError, MembershipChangeRejection,
-    NodeQueryError, ObservedReplicatorStatus, ProposalRejection, QueryRejectionKind, TakeSnapshotError,
+    ObservedReplicatorStatus, ProposalRejection, QueryRejectionKind, StateMachineQueryError,
+    TakeSnapshotError,
 };
 
 /// The error for a proposal that failed.
@@ -214,15 +215,15 @@ pub(crate) fn execution_failure(name: &str, replicator: &ObservedReplicatorStatu
 }
 
 /// The error for a query that failed. Queries change nothing, so clients can repeat them at any node.
-pub(crate) fn query(rejection: NodeQueryError) -> Status {
+pub(crate) fn query(rejection: StateMachineQueryError) -> Status {
     let late = |reason, message: String| error::status(Code::DeadlineExceeded, reason, message);
     match rejection {
-        NodeQueryError::NoLeader { leader: None } => error::status(
+        StateMachineQueryError::NoLeader { leader: None } => error::status(
             Code::Unavailable,
             reason::NO_LEADER,
             "no leader is known that could confirm the read; try again later, or set allow_stale",
         ),
-        NodeQueryError::NoLeader { leader: Some(leader) } => error::status(
+        StateMachineQueryError::NoLeader { leader: Some(leader) } => error::status(
             Code::Unavailable,
             reason::NO_LEADER,
             format!(
@@ -230,17 +231,17 @@ pub(crate) fn query(rejection: NodeQueryError) -> Status {
                 leader.node, leader.client_address
             ),
         ),
-        NodeQueryError::Backpressure => backpressure(),
-        NodeQueryError::NoReplicator => error::status(
+        StateMachineQueryError::Backpressure => backpressure(),
+        StateMachineQueryError::NoReplicator => error::status(
             Code::Unavailable,
             reason::NO_REPLICATOR,
             "this node's replicator is not connected, or has disconnected; query another node",
         ),
-        NodeQueryError::NotReadInTime => late(
+        StateMachineQueryError::NotReadInTime => late(
             reason::NO_LEADER,
             "the leader did not confirm the read in time; try again later, or set allow_stale".to_owned(),
         ),
-        NodeQueryError::NotExecutedInTime { index, executed } => {
+        StateMachineQueryError::NotExecutedInTime { index, executed } => {
             let executed = executed.map_or("unknown".to_owned(), |executed| executed.to_string());
             let message = format!(
                 "this node's replicator did not execute operation {index} in time (last executed: {executed}); query another node, or set \
@@ -248,11 +249,11 @@ pub(crate) fn query(rejection: NodeQueryError) -> Status {
             );
             late(reason::NOT_EXECUTED, message)
         }
-        NodeQueryError::NotAnsweredInTime => late(
+        StateMachineQueryError::NotAnsweredInTime => late(
             reason::NOT_EXECUTED,
             "this node's replicator did not answer in time; query another node".to_owned(),
         ),
-        NodeQueryError::Executor(rejected) => rejected_by_executor(rejected),
+        StateMachineQueryError::Executor(rejected) => rejected_by_executor(rejected),
     }
 }
 
@@ -607,7 +608,7 @@ mod tests {
 
     #[test]
     fn query_refusals_have_their_codes_and_reasons() {
-        use NodeQueryError;
+        use StateMachineQueryError;
         let leader = LeaderInfo {
             member_id: raftlog_raft::ids::MemberId::new(1).unwrap(),
             node: 1,
@@ -615,35 +616,35 @@ mod tests {
         };
         let executor = |why| {
             let message = "no".to_owned();
-            NodeQueryError::Executor(ExecutorQueryRejection { why, message })
+            StateMachineQueryError::Executor(ExecutorQueryRejection { why, message })
         };
-        let late = |executed| NodeQueryError::NotExecutedInTime {
+        let late = |executed| StateMachineQueryError::NotExecutedInTime {
             index: OperationIndex(9),
             executed,
         };
         for (rejection, code, reason) in [
             (
-                NodeQueryError::NoLeader { leader: None },
+                StateMachineQueryError::NoLeader { leader: None },
                 Code::Unavailable,
                 reason::NO_LEADER,
             ),
             (
-                NodeQueryError::NoLeader { leader: Some(leader) },
+                StateMachineQueryError::NoLeader { leader: Some(leader) },
                 Code::Unavailable,
                 reason::NO_LEADER,
             ),
             (
-                NodeQueryError::Backpressure,
+                StateMachineQueryError::Backpressure,
                 Code::ResourceExhausted,
                 reason::BACKPRESSURE,
             ),
             (
-                NodeQueryError::NoReplicator,
+                StateMachineQueryError::NoReplicator,
                 Code::Unavailable,
                 reason::NO_REPLICATOR,
             ),
             (
-                NodeQueryError::NotReadInTime,
+                StateMachineQueryError::NotReadInTime,
                 Code::DeadlineExceeded,
                 reason::NO_LEADER,
             ),
@@ -654,7 +655,7 @@ mod tests {
             ),
             (late(None), Code::DeadlineExceeded, reason::NOT_EXECUTED),
             (
-                NodeQueryError::NotAnsweredInTime,
+                StateMachineQueryError::NotAnsweredInTime,
                 Code::DeadlineExceeded,
                 reason::NOT_EXECUTED,
             ),

@@ -32,10 +32,10 @@ use crate::grpc::erasures::ErasureService;
 use crate::grpc::fast_path::GrpcFastPathLayer;
 use crate::grpc::health::GrpcHealthReporters;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::parked::ListParkedServer;
+use crate::grpc::parked::ListParkedOperationsServer;
 use crate::grpc::raft::RaftService;
 use crate::grpc::traced::TracedGrpcService;
-use crate::http2::{self, FlowControlPool};
+use crate::http2::{self, Http2WindowPool};
 use crate::relay::{LogReadRelay, ReadRelayServer};
 
 pub(crate) struct NodeGrpcServices {
@@ -65,13 +65,13 @@ pub(crate) async fn serve(
         &[OPERATIONS, OPERATION_LOG, CONSUMERS, ERASURES, RAFT, CLUSTER]
     };
     let shared = Arc::new(services.operations);
-    let port = GrpcPortServer {
+    let port = SharedGrpcServerSettings {
         guard: services.guard,
         fast_path: GrpcFastPathLayer {
             operations: Arc::clone(&shared),
             consumers: TracedGrpcService(ConsumersServer(services.consumers)),
         },
-        pool: FlowControlPool(shared.metrics.leased_window_bytes.clone()),
+        pool: Http2WindowPool(shared.metrics.leased_window_bytes.clone()),
         drain,
     };
     let operations = TracedGrpcService(operations_server(shared));
@@ -97,7 +97,9 @@ pub(crate) async fn serve(
         Some(peers) => {
             let second = for_peers(base_router(&services.health.peers, &[RAFT, CLUSTER])?);
             let second = second.add_service(operations).add_service(erasures);
-            let router = router.add_service(ListParkedServer(ClusterServer::new(services.cluster.clone())));
+            let router = router.add_service(ListParkedOperationsServer(ClusterServer::new(
+                services.cluster.clone(),
+            )));
             tokio::join!(port.run(router, api, clients), port.run(second, None, peers));
         }
     }
@@ -148,14 +150,14 @@ fn base_router(health: &HealthReporter, names: &[&str]) -> anyhow::Result<Routes
 }
 
 /// The layers and settings that the port for clients and the port for peers share.
-struct GrpcPortServer {
+struct SharedGrpcServerSettings {
     guard: AccessGuard,
     fast_path: GrpcFastPathLayer,
-    pool: FlowControlPool,
+    pool: Http2WindowPool,
     drain: CancellationToken,
 }
 
-impl GrpcPortServer {
+impl SharedGrpcServerSettings {
     async fn run(&self, router: Routes, api: Option<HttpApi>, listener: BoundedListener) {
         let service = ServiceBuilder::new()
             .layer(HttpApiLayer(api.clone()))

@@ -29,9 +29,9 @@ use tower::Service;
 
 use crate::grpc::deadline;
 use crate::relay;
-pub(crate) use request::FlowControlDemand;
-pub(crate) use windows::FlowControlPool;
-use windows::FlowControlWindows;
+pub(crate) use request::Http2WindowDemand;
+use windows::Http2WindowController;
+pub(crate) use windows::Http2WindowPool;
 
 /// Maximum number of concurrent calls on a connection. Watches, reads and pulls leave space for others.
 const STREAMS_MAX: u32 = relay::CALLS_MAX + PULLS_MAX + 128;
@@ -52,7 +52,7 @@ const BURST: usize = 64;
 pub(crate) async fn serve<S>(
     mut connections: impl Stream<Item = InboundConnection> + Unpin,
     service: S,
-    pool: &FlowControlPool,
+    pool: &Http2WindowPool,
     drain: &CancellationToken,
 ) where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
@@ -77,7 +77,7 @@ pub(crate) async fn serve<S>(
 async fn serve_connection<S>(
     socket: InboundConnection,
     mut service: S,
-    pool: FlowControlPool,
+    pool: Http2WindowPool,
     drain: CancellationToken,
 ) where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
@@ -100,8 +100,8 @@ async fn serve_connection<S>(
         return;
     };
     let demand =
-        Arc::new(poll_fn(|context| Poll::Ready(FlowControlDemand::new(context.waker().clone()))).await);
-    let mut windows = FlowControlWindows::new(pool, Arc::clone(&demand));
+        Arc::new(poll_fn(|context| Poll::Ready(Http2WindowDemand::new(context.waker().clone()))).await);
+    let mut windows = Http2WindowController::new(pool, Arc::clone(&demand));
     let mut pings = KeepalivePinger {
         frames: connection.ping_pong().expect("this is the first call"),
         idle_periods: 0,

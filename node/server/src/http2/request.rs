@@ -20,7 +20,7 @@ use super::NARROW_BYTES;
 /// The state by which the request bodies of a connection tell the connection's task which windows they need. A request has it in its
 /// extensions. A *period* is the time between two reviews of the windows.
 #[derive(Debug)]
-pub(crate) struct FlowControlDemand {
+pub(crate) struct Http2WindowDemand {
     connection: Waker,
     /// True if a narrow window would have slowed the client down in this period.
     pub(super) wants_wider: AtomicBool,
@@ -38,9 +38,9 @@ pub(crate) struct FlowControlDemand {
 const WANTS_WIDER_BYTES: usize = NARROW_BYTES as usize / 2;
 
 /// Counts a body as waiting until it is dropped.
-pub(crate) struct BlockedBodyGuard<'a>(&'a FlowControlDemand);
+pub(crate) struct Http2BlockedStreamGuard<'a>(&'a Http2WindowDemand);
 
-impl FlowControlDemand {
+impl Http2WindowDemand {
     pub(super) fn new(connection: Waker) -> Self {
         Self {
             connection,
@@ -60,22 +60,22 @@ impl FlowControlDemand {
 
     /// Reports that a body is not read until the result is dropped. The connection then makes sure that the unread bytes do not keep other
     /// bodies from arriving.
-    pub(crate) fn wait(&self) -> BlockedBodyGuard<'_> {
+    pub(crate) fn wait(&self) -> Http2BlockedStreamGuard<'_> {
         let waiting = self.waiting.fetch_add(1, Relaxed) + 1;
         if self.waiting_max.fetch_max(waiting, Relaxed) < waiting {
             self.connection.wake_by_ref();
         }
-        BlockedBodyGuard(self)
+        Http2BlockedStreamGuard(self)
     }
 }
 
-impl Drop for BlockedBodyGuard<'_> {
+impl Drop for Http2BlockedStreamGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Relaxed);
     }
 }
 
-pub(super) fn with_body(request: Request<RecvStream>, demand: &Arc<FlowControlDemand>) -> Request<Body> {
+pub(super) fn with_body(request: Request<RecvStream>, demand: &Arc<Http2WindowDemand>) -> Request<Body> {
     let (mut head, stream) = request.into_parts();
     let length = head.headers.get(CONTENT_LENGTH);
     let body = Http2RequestBody {
@@ -92,7 +92,7 @@ pub(super) fn with_body(request: Request<RecvStream>, demand: &Arc<FlowControlDe
 /// A body that fails unless the client has ended it. Its trailers are dropped.
 struct Http2RequestBody {
     stream: RecvStream,
-    demand: Arc<FlowControlDemand>,
+    demand: Arc<Http2WindowDemand>,
     /// The rest of `Content-Length`, which h2 enforces.
     left: Option<u64>,
     /// The last frame counts against the windows until its reader asks for the next.

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use raftlog_net::listener::{CoalescingSocket, InboundConnection};
 
-use super::{FlowControlDemand, NARROW_BYTES};
+use super::{Http2WindowDemand, NARROW_BYTES};
 use crate::peers::connect::STREAM_WINDOW_BYTES;
 use crate::telemetry::metrics::UnsignedGauge;
 
@@ -33,31 +33,31 @@ const DECAY_BYTES: usize = 16 << 20;
 
 /// The grants of a process: their sum, which is also a metric. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FlowControlPool(pub(crate) UnsignedGauge);
+pub(crate) struct Http2WindowPool(pub(crate) UnsignedGauge);
 
 #[derive(Debug)]
-struct FlowControlGrant {
+struct Http2WindowGrant {
     bytes: u32,
     /// The pool to which the grant returns. It is `None` for other members, which are so few that they need no limit.
-    pool: Option<FlowControlPool>,
+    pool: Option<Http2WindowPool>,
 }
 
-impl FlowControlPool {
-    fn grant(&self) -> Option<FlowControlGrant> {
+impl Http2WindowPool {
+    fn grant(&self) -> Option<Http2WindowGrant> {
         let mut bytes = 0;
         let granted = self.0.inner().fetch_update(Relaxed, Relaxed, |granted| {
             bytes = (POOL_BYTES - u32::try_from(granted).ok()?) / POOL_PARTS;
             (bytes > NARROW_BYTES).then_some(granted + u64::from(bytes))
         });
         granted.ok()?;
-        Some(FlowControlGrant {
+        Some(Http2WindowGrant {
             bytes,
             pool: Some(self.clone()),
         })
     }
 }
 
-impl Drop for FlowControlGrant {
+impl Drop for Http2WindowGrant {
     fn drop(&mut self) {
         if let Some(pool) = &self.pool {
             pool.0.dec_by(self.bytes.into());
@@ -67,7 +67,7 @@ impl Drop for FlowControlGrant {
 
 /// Whether a connection has blocked streams. `size` is their highest number since the connection last had none.
 #[derive(Debug, Clone, Copy)]
-enum BlockedStreamsState {
+enum Http2BlockedStreamsState {
     Absent,
     Waiting {
         size: u32,
@@ -79,7 +79,7 @@ enum BlockedStreamsState {
     },
 }
 
-impl BlockedStreamsState {
+impl Http2BlockedStreamsState {
     fn size(self) -> u32 {
         match self {
             Self::Absent => 0,
@@ -89,11 +89,11 @@ impl BlockedStreamsState {
 }
 
 #[derive(Debug)]
-pub(super) struct FlowControlWindows {
-    pool: FlowControlPool,
-    demand: Arc<FlowControlDemand>,
-    grant: Option<FlowControlGrant>,
-    blocked: BlockedStreamsState,
+pub(super) struct Http2WindowController {
+    pool: Http2WindowPool,
+    demand: Arc<Http2WindowDemand>,
+    grant: Option<Http2WindowGrant>,
+    blocked: Http2BlockedStreamsState,
     /// The windows that h2 was given.
     stream: u32,
     connection: u32,
@@ -101,13 +101,13 @@ pub(super) struct FlowControlWindows {
     is_narrowing: bool,
 }
 
-impl FlowControlWindows {
-    pub(super) fn new(pool: FlowControlPool, demand: Arc<FlowControlDemand>) -> Self {
+impl Http2WindowController {
+    pub(super) fn new(pool: Http2WindowPool, demand: Arc<Http2WindowDemand>) -> Self {
         Self {
             pool,
             demand,
             grant: None,
-            blocked: BlockedStreamsState::Absent,
+            blocked: Http2BlockedStreamsState::Absent,
             stream: NARROW_BYTES,
             connection: BASE_BYTES,
             is_narrowing: true,
@@ -144,12 +144,12 @@ impl FlowControlWindows {
     fn wanted(&mut self, is_member: bool) -> (u32, u32) {
         self.observe_blocked();
         if is_member && self.grant.as_ref().is_none_or(|grant| grant.pool.is_some()) {
-            self.grant = Some(FlowControlGrant {
+            self.grant = Some(Http2WindowGrant {
                 bytes: STREAM_WINDOW_BYTES,
                 pool: None,
             });
         } else if self.grant.is_none()
-            && !matches!(self.blocked, BlockedStreamsState::Waiting { .. })
+            && !matches!(self.blocked, Http2BlockedStreamsState::Waiting { .. })
             && self.demand.wants_wider.load(Relaxed)
         {
             self.grant = self.pool.grant();
@@ -161,8 +161,8 @@ impl FlowControlWindows {
             _ => 0,
         };
         let space = match self.blocked {
-            BlockedStreamsState::Waiting { size } => self.space_for(size),
-            BlockedStreamsState::Absent | BlockedStreamsState::Gone { .. } => 0,
+            Http2BlockedStreamsState::Waiting { size } => self.space_for(size),
+            Http2BlockedStreamsState::Absent | Http2BlockedStreamsState::Gone { .. } => 0,
         };
         (
             stream.max(NARROW_BYTES),
@@ -184,7 +184,7 @@ impl FlowControlWindows {
         let waiting = number(self.demand.waiting_max.load(Relaxed));
         if waiting >= BLOCKED_MIN {
             let size = self.blocked.size().max(waiting);
-            self.blocked = BlockedStreamsState::Waiting { size };
+            self.blocked = Http2BlockedStreamsState::Waiting { size };
         }
         waiting
     }
@@ -200,16 +200,16 @@ impl FlowControlWindows {
             return read;
         }
         let spare = match self.blocked {
-            BlockedStreamsState::Absent => 0,
-            BlockedStreamsState::Waiting { size } => self.space_for(size) as usize,
+            Http2BlockedStreamsState::Absent => 0,
+            Http2BlockedStreamsState::Waiting { size } => self.space_for(size) as usize,
             // Narrow streams could take minutes to use it up, so a period counts for some bytes in any case.
-            BlockedStreamsState::Gone { spare, .. } => spare.saturating_sub(read.max(DECAY_BYTES)),
+            Http2BlockedStreamsState::Gone { spare, .. } => spare.saturating_sub(read.max(DECAY_BYTES)),
         };
         let size = self.blocked.size();
         self.blocked = if spare > 0 {
-            BlockedStreamsState::Gone { size, spare }
+            Http2BlockedStreamsState::Gone { size, spare }
         } else {
-            BlockedStreamsState::Absent
+            Http2BlockedStreamsState::Absent
         };
         if waiting == 0 && !wants_wider {
             self.grant.take_if(|grant| grant.pool.is_some());
@@ -231,10 +231,10 @@ mod tests {
     const NARROW: (u32, u32) = (NARROW_BYTES, BASE_BYTES);
     const WIDE: (u32, u32) = (4 << 20, BASE_BYTES + (8 << 20));
 
-    fn busy(pool: &FlowControlPool) -> FlowControlWindows {
-        let windows = FlowControlWindows::new(
+    fn busy(pool: &Http2WindowPool) -> Http2WindowController {
+        let windows = Http2WindowController::new(
             pool.clone(),
-            Arc::new(FlowControlDemand::new(Waker::noop().clone())),
+            Arc::new(Http2WindowDemand::new(Waker::noop().clone())),
         );
         windows.demand.request_wider_windows();
         windows
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn connection_is_wide_while_its_client_needs_that() {
-        let pool = FlowControlPool::default();
+        let pool = Http2WindowPool::default();
         let mut windows = busy(&pool);
         for expected in [WIDE, WIDE, NARROW] {
             assert_eq!(windows.wanted(false), expected);
@@ -257,8 +257,8 @@ mod tests {
 
     #[test]
     fn grants_of_any_number_of_connections_fit_into_the_pool() {
-        let pool = FlowControlPool::default();
-        let mut all: Vec<FlowControlWindows> = (0..1_000).map(|_| busy(&pool)).collect();
+        let pool = Http2WindowPool::default();
+        let mut all: Vec<Http2WindowController> = (0..1_000).map(|_| busy(&pool)).collect();
         let added: Vec<u32> = all.iter_mut().map(|it| it.wanted(false).1 - BASE_BYTES).collect();
         assert!(added.iter().sum::<u32>() <= 2 * POOL_BYTES);
         assert_eq!(added.iter().filter(|&&bytes| bytes >= 256 << 10).count(), 26);
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn blocked_connection_has_smaller_streams_until_the_client_has_used_up_the_space_for_the_blocked() {
-        let mut windows = busy(&FlowControlPool::default());
+        let mut windows = busy(&Http2WindowPool::default());
         let demand = Arc::clone(&windows.demand);
         let mut waiting = vec![demand.wait()];
         assert_eq!(windows.wanted(false), WIDE);

@@ -37,7 +37,7 @@ pub(crate) struct AddressAnnouncer {
 }
 
 /// The response of a member.
-enum AnnouncementOutcome {
+enum AddressAnnouncementOutcome {
     Accepted,
     Rejected(String),
     /// The member cannot be reached, or is of a version that does not know the call.
@@ -136,8 +136,10 @@ impl AddressAnnouncer {
         let mut is_accepted = !others.iter().any(|member| member.voter);
         while let Some(response) = calls.join_next().await {
             match response {
-                Ok((_, AnnouncementOutcome::Accepted)) => is_accepted = true,
-                Ok((node, AnnouncementOutcome::Rejected(why))) if reported.get(&node) != Some(&why) => {
+                Ok((_, AddressAnnouncementOutcome::Accepted)) => is_accepted = true,
+                Ok((node, AddressAnnouncementOutcome::Rejected(why)))
+                    if reported.get(&node) != Some(&why) =>
+                {
                     let own = self.config.node;
                     tracing::warn!(
                         peer = node,
@@ -158,17 +160,17 @@ async fn call(
     member: &RaftMember,
     request: v1::AnnounceAddressesRequest,
     timeout: Duration,
-) -> AnnouncementOutcome {
+) -> AddressAnnouncementOutcome {
     let Ok((channel, _)) = reach(core, addresses, member, timeout).await else {
-        return AnnouncementOutcome::NoResponse;
+        return AddressAnnouncementOutcome::NoResponse;
     };
     let longest = timeout * TIMEOUTS_PER_CALL;
     let mut client = RaftClient::new(channel);
     match tokio::time::timeout(longest, client.announce_addresses(request)).await {
-        Ok(Ok(_)) => AnnouncementOutcome::Accepted,
+        Ok(Ok(_)) => AddressAnnouncementOutcome::Accepted,
         Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
-            AnnouncementOutcome::Rejected(status.message().to_owned())
+            AddressAnnouncementOutcome::Rejected(status.message().to_owned())
         }
-        Ok(Err(_)) | Err(_) => AnnouncementOutcome::NoResponse,
+        Ok(Err(_)) | Err(_) => AddressAnnouncementOutcome::NoResponse,
     }
 }

@@ -53,7 +53,7 @@ enum PeerDisconnectReason {
 }
 
 /// The task that sends messages to a peer.
-pub(super) struct PeerLinkTask {
+pub(super) struct PeerMessageSenderTask {
     /// The peer when the link was created. Its address may have changed.
     pub(super) peer: RaftMember,
     /// The peer as the configuration lists it.
@@ -65,7 +65,7 @@ pub(super) struct PeerLinkTask {
     pub(super) timeout: Duration,
 }
 
-impl PeerLinkTask {
+impl PeerMessageSenderTask {
     /// Runs until the outbox drops the queue.
     pub(super) async fn run(self, mut queue: mpsc::Receiver<OutgoingRaftRequest>) {
         let mut backoff = RECONNECT_BACKOFF;
@@ -185,7 +185,7 @@ impl PeerLinkTask {
                         }
                         request.bootstrap = self.bootstrap();
                     }
-                    let Some(PeerAppendStream {
+                    let Some(PeerAppendEntriesStream {
                         requests,
                         responses,
                         accepts_packed,
@@ -273,11 +273,11 @@ impl PeerLinkTask {
         bootstrap.map_or_else(Vec::new, |bootstrap| wire::members_to_wire(bootstrap.members()))
     }
 
-    async fn open(&self, mut client: RaftClient<Channel>) -> anyhow::Result<PeerAppendStream> {
+    async fn open(&self, mut client: RaftClient<Channel>) -> anyhow::Result<PeerAppendEntriesStream> {
         let (requests, outgoing) = mpsc::channel(1);
         let opening = client.append_entries(Request::new(ReceiverStream::new(outgoing)));
         match tokio::time::timeout(self.timeout, opening).await {
-            Ok(Ok(response)) => Ok(PeerAppendStream {
+            Ok(Ok(response)) => Ok(PeerAppendEntriesStream {
                 requests,
                 accepts_packed: response.metadata().contains_key(wire::ACCEPTS_PACKED),
                 responses: response.into_inner(),
@@ -328,7 +328,7 @@ impl PeerLinkTask {
     }
 }
 
-struct PeerAppendStream {
+struct PeerAppendEntriesStream {
     requests: mpsc::Sender<v1::AppendEntriesRequest>,
     responses: Streaming<v1::AppendEntriesResponse>,
     /// The follower's version reads `packed_operations`.
@@ -337,7 +337,7 @@ struct PeerAppendStream {
 
 /// The next response; waits forever without a stream.
 async fn receive(
-    stream: &mut Option<PeerAppendStream>,
+    stream: &mut Option<PeerAppendEntriesStream>,
 ) -> Result<Option<v1::AppendEntriesResponse>, tonic::Status> {
     match stream {
         Some(stream) => stream.responses.message().await,

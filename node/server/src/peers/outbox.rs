@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::handle::NodeCoreHandle;
 use crate::peers::addresses::PeerAddressBook;
-use crate::peers::link::{OutgoingRaftRequest, PeerLinkTask};
+use crate::peers::link::{OutgoingRaftRequest, PeerMessageSenderTask};
 use crate::telemetry::metrics::{NodeMetrics, PeerLabel};
 use raftlog_core::UnreachablePeer;
 
@@ -119,7 +119,7 @@ impl PeerOutbox {
     fn start_link(&self, peer: &RaftMember) -> PeerSendQueue {
         let (messages, queued) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let (listed, listed_watch) = watch::channel(peer.clone());
-        let link = PeerLinkTask {
+        let link = PeerMessageSenderTask {
             peer: peer.clone(),
             listed: listed_watch,
             addresses: Arc::clone(&self.addresses),

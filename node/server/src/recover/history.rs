@@ -17,7 +17,7 @@ pub(super) struct OperationIndexRange {
 
 /// The operations that a node has left to its replicator.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct MovedHistoryReport {
+pub(super) struct OffloadedHistoryReport {
     range: OperationIndexRange,
     pub(super) check: HistoryCompleteness,
 }
@@ -31,7 +31,7 @@ pub(super) enum HistoryCompleteness {
     Gap(OperationIndexRange),
 }
 
-impl MovedHistoryReport {
+impl OffloadedHistoryReport {
     /// `None` if the node needs no operation from a replicator.
     pub(super) fn of(
         member: &OfflineMember,
@@ -96,7 +96,7 @@ impl fmt::Display for OperationIndexRange {
     }
 }
 
-impl fmt::Display for MovedHistoryReport {
+impl fmt::Display for OffloadedHistoryReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

@@ -8,38 +8,38 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use raftlog_storage::{FileDisk, StorageOpenError, quarantine};
+use raftlog_storage::{FileSystemDiskBackend, StorageOpenError, quarantine};
 
 use crate::confirm::{UserConfirmation, confirm};
 use crate::flags::NodeRecoverArgs;
-use history::{HistoryCompleteness, MovedHistoryReport};
+use history::{HistoryCompleteness, OffloadedHistoryReport};
 use raftlog_core::{MemberIdentity, OfflineMember};
-use replicator::{ReplicatorDirectory, ReplicatorDirectoryContents};
+use replicator::{ReplicatorDataDirectory, ReplicatorDirectoryContents};
 
 /// The node was not recovered.
-pub(crate) enum RecoverError {
+pub(crate) enum NodeRecoverCommandError {
     /// A flag is missing, or the user did not confirm.
     Usage(String),
     Failed(String),
 }
 
-impl From<StorageOpenError> for RecoverError {
+impl From<StorageOpenError> for NodeRecoverCommandError {
     fn from(error: StorageOpenError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl From<io::Error> for RecoverError {
+impl From<io::Error> for NodeRecoverCommandError {
     fn from(error: io::Error) -> Self {
         Self::Failed(format!("cannot read from or write to the terminal: {error}"))
     }
 }
 
-pub(crate) fn recover(flags: &NodeRecoverArgs) -> Result<(), RecoverError> {
+pub(crate) fn recover(flags: &NodeRecoverArgs) -> Result<(), NodeRecoverCommandError> {
     if !flags.as_single_voter {
         let why =
             "recover makes this node the only voter of a new cluster: confirm that with --as-single-voter";
-        return Err(RecoverError::Usage(why.to_owned()));
+        return Err(NodeRecoverCommandError::Usage(why.to_owned()));
     }
     let directory = &flags.data_dir;
     if !directory.is_dir() {
@@ -47,18 +47,18 @@ pub(crate) fn recover(flags: &NodeRecoverArgs) -> Result<(), RecoverError> {
             "the data directory {} does not exist: give the --data-dir of the node",
             directory.display()
         );
-        return Err(RecoverError::Failed(why));
+        return Err(NodeRecoverCommandError::Failed(why));
     }
-    let mut disk = FileDisk::open(directory)?;
+    let mut disk = FileSystemDiskBackend::open(directory)?;
     let member = OfflineMember::open(&mut disk);
     // The replicator's history may complete another node's log, so it is reported even if this node's data are lost.
-    let inspect = |path| ReplicatorDirectory::inspect(path, member.as_ref().ok());
+    let inspect = |path| ReplicatorDataDirectory::inspect(path, member.as_ref().ok());
     let replicator = flags.replicator_data_dir.as_deref().map(inspect).transpose()?;
     let contents = replicator.as_ref().map(|replicator| &replicator.contents);
     let moved = member
         .as_ref()
         .ok()
-        .and_then(|member| MovedHistoryReport::of(member, contents));
+        .and_then(|member| OffloadedHistoryReport::of(member, contents));
     if let Some(file) = &flags.report
         && (member.is_ok() || replicator.is_some())
     {
@@ -74,7 +74,7 @@ pub(crate) fn recover(flags: &NodeRecoverArgs) -> Result<(), RecoverError> {
     if let Some(ReplicatorDirectoryContents::Log(held)) = contents
         && held.node != member.node()
     {
-        return Err(RecoverError::Failed(format!(
+        return Err(NodeRecoverCommandError::Failed(format!(
             "the replicator's directory belongs to node {theirs}, not to node {}: give the right directory, or --id {theirs} to \
              continue this log as node {theirs}",
             member.node(),
@@ -87,11 +87,11 @@ pub(crate) fn recover(flags: &NodeRecoverArgs) -> Result<(), RecoverError> {
 /// Each step can be repeated after an interruption.
 fn report_and_recover(
     flags: &NodeRecoverArgs,
-    disk: &mut FileDisk,
+    disk: &mut FileSystemDiskBackend,
     member: &OfflineMember,
-    replicator: Option<&ReplicatorDirectory>,
-    moved: Option<MovedHistoryReport>,
-) -> Result<(), RecoverError> {
+    replicator: Option<&ReplicatorDataDirectory>,
+    moved: Option<OffloadedHistoryReport>,
+) -> Result<(), NodeRecoverCommandError> {
     let directory = &flags.data_dir;
     let mut stdout = io::stdout();
     if member.is_recovered() {
@@ -114,7 +114,7 @@ fn report_and_recover(
     }
     let has_gap = moved.is_some_and(|moved| matches!(moved.check, HistoryCompleteness::Gap(_)));
     if has_gap && !flags.accept_gap {
-        return Err(RecoverError::Failed(format!(
+        return Err(NodeRecoverCommandError::Failed(format!(
             "{} was left as it is, because the history has a gap: give the directory and the --id of another member's replicator, \
              restore the archive, or, if you can lose the operations before this node's log, add --accept-gap",
             directory.display()
@@ -145,9 +145,9 @@ fn report_and_recover(
 fn write_report(
     file: &Path,
     member: Option<&OfflineMember>,
-    replicator: Option<&ReplicatorDirectory>,
-    moved: Option<MovedHistoryReport>,
-) -> Result<(), RecoverError> {
+    replicator: Option<&ReplicatorDataDirectory>,
+    moved: Option<OffloadedHistoryReport>,
+) -> Result<(), NodeRecoverCommandError> {
     let mut report = match member {
         Some(member) => serde_json::json!({
             "node": member.node(),
@@ -166,7 +166,7 @@ fn write_report(
         moved.add_to(&mut report);
     }
     std::fs::write(file, format!("{report}\n")).map_err(|error| {
-        RecoverError::Failed(format!(
+        NodeRecoverCommandError::Failed(format!(
             "cannot write {}: {error}; give another --report",
             file.display()
         ))
@@ -174,20 +174,21 @@ fn write_report(
 }
 
 /// The error, with the directory of a removed member's data if the directory holds such data.
-fn with_hint(directory: &Path, error: &StorageOpenError) -> RecoverError {
+fn with_hint(directory: &Path, error: &StorageOpenError) -> NodeRecoverCommandError {
     let holds_removed = quarantine::holds_removed(directory).unwrap_or_default();
     let hint = if holds_removed {
         "; a directory removed-... within it holds the data of a removed member and can be recovered as a data directory"
     } else {
         ""
     };
-    RecoverError::Failed(format!("{error}{hint}"))
+    NodeRecoverCommandError::Failed(format!("{error}{hint}"))
 }
 
 /// Succeeds only if the user confirms on the terminal.
-fn ask_for_confirmation(directory: &Path) -> Result<(), RecoverError> {
-    let cancelled =
-        |why: &str| RecoverError::Usage(format!("{} was left as it is: {why}", directory.display()));
+fn ask_for_confirmation(directory: &Path) -> Result<(), NodeRecoverCommandError> {
+    let cancelled = |why: &str| {
+        NodeRecoverCommandError::Usage(format!("{} was left as it is: {why}", directory.display()))
+    };
     match confirm()? {
         UserConfirmation::Yes => Ok(()),
         UserConfirmation::No => Err(cancelled("the answer was not 'yes'")),

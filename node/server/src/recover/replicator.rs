@@ -10,19 +10,19 @@ use raftlog_history::{HistoryForkPoint, OfflineHistory, OfflineHistoryError, fil
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
-use raftlog_storage::{DiskBackend as _, FileDisk, quarantine};
+use raftlog_storage::{DiskBackend as _, FileSystemDiskBackend, quarantine};
 use serde_json::{Value, json};
 
-use super::RecoverError;
+use super::NodeRecoverCommandError;
 
 /// The report lists this many damaged chunks at most, because Kubernetes cuts it off at 4 KiB.
 const LISTED_CHUNKS_MAX: usize = 16;
 
-pub(super) struct ReplicatorDirectory {
+pub(super) struct ReplicatorDataDirectory {
     path: PathBuf,
     pub(super) contents: ReplicatorDirectoryContents,
     /// Holds the lock.
-    _disk: FileDisk,
+    _disk: FileSystemDiskBackend,
 }
 
 pub(super) enum ReplicatorDirectoryContents {
@@ -54,16 +54,19 @@ pub(super) enum ReplicatorLogContinuity {
     Unrelated,
 }
 
-impl ReplicatorDirectory {
+impl ReplicatorDataDirectory {
     /// Reads every file of the history, and changes none. `member` is absent if the node's directory cannot be read.
-    pub(super) fn inspect(path: &Path, member: Option<&OfflineMember>) -> Result<Self, RecoverError> {
+    pub(super) fn inspect(
+        path: &Path,
+        member: Option<&OfflineMember>,
+    ) -> Result<Self, NodeRecoverCommandError> {
         if !path.is_dir() {
-            return Err(RecoverError::Failed(format!(
+            return Err(NodeRecoverCommandError::Failed(format!(
                 "the directory {} does not exist: give the --data-dir of the replicator, or an empty directory if that is lost",
                 path.display()
             )));
         }
-        let mut disk = FileDisk::open(path)?;
+        let mut disk = FileSystemDiskBackend::open(path)?;
         if let Ok(Some(identity)) = DataDirectoryIdentity::load(&mut disk) {
             identity.check(ServerBinaryKind::Replicator, identity.node, &disk.directory())?;
         }
@@ -77,9 +80,9 @@ impl ReplicatorDirectory {
     }
 
     /// Has the replicator's next start move aside the operations that the recovered log does not continue.
-    pub(super) fn prepare(&self, recovered: MemberIdentity) -> Result<(), RecoverError> {
+    pub(super) fn prepare(&self, recovered: MemberIdentity) -> Result<(), NodeRecoverCommandError> {
         self.mark(recovered).map_err(|error| {
-            RecoverError::Failed(format!(
+            NodeRecoverCommandError::Failed(format!(
                 "cannot write to {}: {error}; correct that, and repeat this command",
                 self.path.display()
             ))
@@ -133,7 +136,7 @@ impl ReplicatorDirectory {
     }
 }
 
-impl fmt::Display for ReplicatorDirectory {
+impl fmt::Display for ReplicatorDataDirectory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Replicator: {} ", self.path.display())?;
         let held = match &self.contents {
@@ -162,7 +165,7 @@ impl fmt::Display for ReplicatorDirectory {
 
 fn read(
     path: &Path,
-    disk: &mut FileDisk,
+    disk: &mut FileSystemDiskBackend,
     member: Option<&OfflineMember>,
 ) -> anyhow::Result<ReplicatorDirectoryContents> {
     anyhow::ensure!(

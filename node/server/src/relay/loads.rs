@@ -21,7 +21,7 @@ use tonic::body::Body;
 use tonic::codegen::http::HeaderMap;
 use tonic::{Code, Status};
 
-use super::upstream::{READ_MANY, RelayFlowControlLane, no_replicator};
+use super::upstream::{READ_MANY, ReadRelayWindowClass, no_replicator};
 use super::{LogReadRelay, stopping};
 
 /// Maximum number of calls of `ReadMany` at the replicator. Each response has about 1 MiB at most.
@@ -36,7 +36,7 @@ const READ_FRAMING_BYTES: usize = 3;
 const COMBINED_READ_BYTES_MAX: usize = READ_MANY_REQUEST_BYTES_MAX / LOADS_MAX - READ_FRAMING_BYTES;
 
 /// The queues and limits of relayed loads.
-pub(super) struct LoadRelayState {
+pub(super) struct RelayedReadBatcher {
     calls: Semaphore,
     unwritten: Arc<MemoryBudget>,
     with_hashes: Mutex<Vec<QueuedLoad>>,
@@ -50,7 +50,7 @@ struct QueuedLoad {
     response: oneshot::Sender<Result<Option<Body>, Status>>,
 }
 
-impl LoadRelayState {
+impl RelayedReadBatcher {
     pub(super) fn new(buffered: &Gauge) -> Self {
         Self {
             calls: Semaphore::new(CALLS_MAX),
@@ -181,7 +181,7 @@ impl LogReadRelay {
         }
         let request = ReadManyRequest { reads };
         let client = ClientFairnessKey::default();
-        let lane = RelayFlowControlLane::Wide;
+        let lane = ReadRelayWindowClass::Wide;
         let response = self
             .call(READ_MANY, visibility, client, lane, &request, metadata)
             .await?;

@@ -34,17 +34,17 @@ use tonic::{Code, Status};
 
 use crate::handle::NodeCoreHandle;
 use crate::lifecycle::ShutdownTokens;
-use loads::LoadRelayState;
-use pump::RelayResponsePump;
+use loads::RelayedReadBatcher;
+use pump::ReadRelayResponseForwarder;
 pub(crate) use service::ReadRelayServer;
-pub(crate) use upstream::ReplicatorUpstream;
-use upstream::{RelayFlowControlLane, UpstreamResponseBody};
+pub(crate) use upstream::ReplicatorHttp2Client;
+use upstream::{ReadRelayWindowClass, ReplicatorHttp2ResponseBody};
 
 /// Slots for calls of any kind.
 const COMMON_SLOTS: u32 = 4_096;
 /// The number of all slots.
 pub(crate) const CALLS_MAX: u32 = COMMON_SLOTS + StreamLimiter::RESERVED;
-/// This many calls at a time use [`RelayFlowControlLane::Wide`].
+/// This many calls at a time use [`ReadRelayWindowClass::Wide`].
 const WIDE_MAX: usize = 64;
 /// The budget only measures the buffered bytes. It is larger than the flow control windows of all calls together, which are the real limit.
 const BUDGET_BYTES: usize = 256 << 20;
@@ -67,11 +67,11 @@ raftlog_metrics::declare! {
 /// Relays the reads and watches of clients to this node's replicator. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct LogReadRelay {
-    upstream: ReplicatorUpstream,
+    upstream: ReplicatorHttp2Client,
     slots: Arc<StreamLimiter>,
     wide: Arc<Semaphore>,
     budget: Arc<MemoryBudget>,
-    loads: Arc<LoadRelayState>,
+    loads: Arc<RelayedReadBatcher>,
     read_index_requests: Arc<Semaphore>,
     metrics: ReadRelayMetrics,
     core: NodeCoreHandle,
@@ -82,7 +82,7 @@ pub(crate) struct LogReadRelay {
 impl LogReadRelay {
     /// `connections_max` is the limit of the port.
     pub(crate) fn new(
-        upstream: ReplicatorUpstream,
+        upstream: ReplicatorHttp2Client,
         core: NodeCoreHandle,
         guard: AccessGuard,
         lifecycle: ShutdownTokens,
@@ -99,7 +99,7 @@ impl LogReadRelay {
             ),
             wide: Arc::new(Semaphore::new(WIDE_MAX)),
             budget: MemoryBudget::new(BUDGET_BYTES, &metrics.buffered, &Counter::default()),
-            loads: Arc::new(LoadRelayState::new(&metrics.buffered)),
+            loads: Arc::new(RelayedReadBatcher::new(&metrics.buffered)),
             read_index_requests: Arc::new(Semaphore::new(READ_INDEX_REQUESTS_MAX)),
             metrics,
             core,
@@ -140,7 +140,7 @@ impl LogReadRelay {
                 "GetLogStatus",
                 visibility,
                 ClientFairnessKey::default(),
-                RelayFlowControlLane::Wide,
+                ReadRelayWindowClass::Wide,
                 &request,
                 metadata_with(timeout),
             )
@@ -207,9 +207,9 @@ impl LogReadRelay {
     ) -> Result<Body, Status> {
         let wide = Arc::clone(&self.wide).try_acquire_owned().ok();
         let lane = if wide.is_some() {
-            RelayFlowControlLane::Wide
+            ReadRelayWindowClass::Wide
         } else {
-            RelayFlowControlLane::Narrow
+            ReadRelayWindowClass::Narrow
         };
         let response = self
             .call(method, visibility, slot.client(), lane, request, metadata)
@@ -217,7 +217,7 @@ impl LogReadRelay {
         let (writer, body) = BackpressuredHttpBodyWriter::open(Some(Arc::clone(slot)));
         let drain = self.lifecycle.drain.clone();
         slot.spawn(
-            RelayResponsePump::new(writer, &self.budget, wide).run(response, async move {
+            ReadRelayResponseForwarder::new(writer, &self.budget, wide).run(response, async move {
                 drain.cancelled().await;
                 stopping()
             }),
@@ -230,10 +230,10 @@ impl LogReadRelay {
         method: &str,
         visibility: AuthorizedReadScope,
         client: ClientFairnessKey,
-        lane: RelayFlowControlLane,
+        lane: ReadRelayWindowClass,
         request: &impl Message,
         mut metadata: HeaderMap,
-    ) -> Result<UpstreamResponseBody, Status> {
+    ) -> Result<ReplicatorHttp2ResponseBody, Status> {
         let method = match visibility {
             AuthorizedReadScope::Full => method,
             AuthorizedReadScope::Limited => &format!("{LIMITED}{method}"),

@@ -11,10 +11,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
-use super::upstream::UpstreamResponseBody;
+use super::upstream::ReplicatorHttp2ResponseBody;
 
 /// A relayed call.
-pub(super) struct RelayResponsePump {
+pub(super) struct ReadRelayResponseForwarder {
     outlet: BackpressuredHttpBodyWriter,
     /// Bytes that are not passed on yet.
     received: Vec<u8>,
@@ -24,7 +24,7 @@ pub(super) struct RelayResponsePump {
     _wide: Option<OwnedSemaphorePermit>,
 }
 
-impl RelayResponsePump {
+impl ReadRelayResponseForwarder {
     pub(super) fn new(
         outlet: BackpressuredHttpBodyWriter,
         budget: &Arc<MemoryBudget>,
@@ -42,7 +42,7 @@ impl RelayResponsePump {
     /// Runs until the client has the whole response, or has gone, which cancels the call at the replicator. `stopping` ends it early.
     pub(super) async fn run(
         mut self,
-        response: UpstreamResponseBody,
+        response: ReplicatorHttp2ResponseBody,
         stopping: impl Future<Output = Status>,
     ) {
         let closed = self.outlet.closed();
@@ -68,7 +68,7 @@ impl RelayResponsePump {
     }
 
     /// Passes data on until the replicator ends the call, and returns its trailers.
-    async fn copy(&mut self, mut response: UpstreamResponseBody) -> Result<HeaderMap, Status> {
+    async fn copy(&mut self, mut response: ReplicatorHttp2ResponseBody) -> Result<HeaderMap, Status> {
         // The size of the piece that the client's connection has taken, and not written yet.
         let mut unwritten = 0;
         loop {

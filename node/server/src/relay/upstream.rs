@@ -36,14 +36,14 @@ const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// One of the two connections to the replicator. All calls of a lane have the same flow control window, which bounds their memory and their
 /// speed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RelayFlowControlLane {
+pub(super) enum ReadRelayWindowClass {
     /// For a few calls.
     Wide,
     /// For thousands of calls.
     Narrow,
 }
 
-impl RelayFlowControlLane {
+impl ReadRelayWindowClass {
     fn window_bytes(self) -> u32 {
         match self {
             Self::Wide => 256 << 10,
@@ -55,16 +55,16 @@ impl RelayFlowControlLane {
 /// The connections for calls to the replicator. They exist only while the stream `ReplicateLog` is open, whose pings notice a replicator
 /// that hangs. Clones share them.
 #[derive(Clone)]
-pub(crate) struct ReplicatorUpstream {
+pub(crate) struct ReplicatorHttp2Client {
     dialer: PeerDialer,
     url: Arc<str>,
-    connections: Arc<Mutex<Option<Arc<UpstreamConnectionSet>>>>,
+    connections: Arc<Mutex<Option<Arc<ReplicatorHttp2ConnectionSet>>>>,
 }
 
-struct UpstreamConnectionSet {
+struct ReplicatorHttp2ConnectionSet {
     requires_tls: bool,
-    wide: tokio::sync::Mutex<Option<UpstreamConnection>>,
-    narrow: tokio::sync::Mutex<Option<UpstreamConnection>>,
+    wide: tokio::sync::Mutex<Option<ReplicatorHttp2Connection>>,
+    narrow: tokio::sync::Mutex<Option<ReplicatorHttp2Connection>>,
     /// For `CallConsumers`. It connects again by itself.
     consumers: OnceCell<Channel>,
     /// The replicator is too old for `ReadMany`. Its upgrade replaces these connections.
@@ -73,15 +73,15 @@ struct UpstreamConnectionSet {
     closed: CancellationToken,
 }
 
-struct UpstreamConnection {
+struct ReplicatorHttp2Connection {
     requests: SendRequest<Bytes>,
     ended: CancellationToken,
 }
 
 /// The rest of a response whose headers were no error.
-pub(super) struct UpstreamResponseBody(RecvStream);
+pub(super) struct ReplicatorHttp2ResponseBody(RecvStream);
 
-impl ReplicatorUpstream {
+impl ReplicatorHttp2Client {
     pub(crate) fn new(dialer: PeerDialer, url: &str) -> Self {
         Self {
             dialer,
@@ -93,7 +93,7 @@ impl ReplicatorUpstream {
     /// Allows calls, because the stream to the replicator has opened. They use TLS if the stream does.
     pub(crate) fn open(&self, requires_tls: bool) {
         self.close();
-        *self.connections() = Some(Arc::new(UpstreamConnectionSet {
+        *self.connections() = Some(Arc::new(ReplicatorHttp2ConnectionSet {
             requires_tls,
             wide: None.into(),
             narrow: None.into(),
@@ -110,7 +110,7 @@ impl ReplicatorUpstream {
         }
     }
 
-    fn connections(&self) -> MutexGuard<'_, Option<Arc<UpstreamConnectionSet>>> {
+    fn connections(&self) -> MutexGuard<'_, Option<Arc<ReplicatorHttp2ConnectionSet>>> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -139,11 +139,11 @@ impl ReplicatorUpstream {
     /// Sends an encoded gRPC message, and waits for the headers of the response. An error of the replicator keeps its details.
     pub(super) async fn call(
         &self,
-        lane: RelayFlowControlLane,
+        lane: ReadRelayWindowClass,
         method: &str,
         metadata: HeaderMap,
         message: Bytes,
-    ) -> Result<UpstreamResponseBody, Status> {
+    ) -> Result<ReplicatorHttp2ResponseBody, Status> {
         let route = self.connections().clone();
         let route = route.ok_or_else(|| no_replicator("it is not connected"))?;
         let requests = tokio::select! {
@@ -173,7 +173,7 @@ impl ReplicatorUpstream {
             .map_err(|error| connection_broken(&error))?
             .into_parts();
         match Status::from_header_map(&head.headers) {
-            None if head.status.is_success() => Ok(UpstreamResponseBody(body)),
+            None if head.status.is_success() => Ok(ReplicatorHttp2ResponseBody(body)),
             None => Err(no_replicator(format!(
                 "it answers with HTTP status {}",
                 head.status
@@ -196,13 +196,13 @@ impl ReplicatorUpstream {
     /// The connection of a lane, which opens on first use, and again after it broke.
     async fn connection(
         &self,
-        route: &UpstreamConnectionSet,
-        lane: RelayFlowControlLane,
+        route: &ReplicatorHttp2ConnectionSet,
+        lane: ReadRelayWindowClass,
     ) -> Result<SendRequest<Bytes>, Status> {
         let opening = async {
             let mut kept = match lane {
-                RelayFlowControlLane::Wide => route.wide.lock().await,
-                RelayFlowControlLane::Narrow => route.narrow.lock().await,
+                ReadRelayWindowClass::Wide => route.wide.lock().await,
+                ReadRelayWindowClass::Narrow => route.narrow.lock().await,
             };
             if let Some(open) = kept.as_ref().filter(|open| !open.ended.is_cancelled()) {
                 return Ok(open.requests.clone());
@@ -215,9 +215,9 @@ impl ReplicatorUpstream {
 
     async fn connect(
         &self,
-        route: &UpstreamConnectionSet,
-        lane: RelayFlowControlLane,
-    ) -> Result<UpstreamConnection, Status> {
+        route: &ReplicatorHttp2ConnectionSet,
+        lane: ReadRelayWindowClass,
+    ) -> Result<ReplicatorHttp2Connection, Status> {
         let socket = self
             .dialer
             .replicator_socket(&self.url, route.requires_tls, CONNECT_TIMEOUT)
@@ -242,11 +242,11 @@ impl ReplicatorUpstream {
             let _ = running.await;
             drop(guard);
         });
-        Ok(UpstreamConnection { requests, ended })
+        Ok(ReplicatorHttp2Connection { requests, ended })
     }
 }
 
-impl UpstreamResponseBody {
+impl ReplicatorHttp2ResponseBody {
     /// Receives the only message of a unary call. `share` measures its bytes.
     pub(super) async fn into_message<M: Message + Default>(
         mut self,

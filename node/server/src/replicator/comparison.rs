@@ -1,4 +1,4 @@
-//! Fetches the results of this member's state machine and of the others for the [`DivergenceDetector`], and reports its verdict to the
+//! Fetches the results of this member's state machine and of the others for the [`StateMachineDivergenceDetector`], and reports its verdict to the
 //! core.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use raftlog_access::AccessGuard;
 use raftlog_core::{
-    DivergenceDetector, DivergenceVerdict, NodeCoreStatus, NodeInput, ReplicatorEvent, StateMachineHealth,
+    NodeCoreStatus, NodeInput, ReplicatorStreamEvent, StateMachineDivergenceDetector,
+    StateMachineDivergenceVerdict, StateMachineHealth,
 };
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::membership::RaftMember;
@@ -60,10 +61,10 @@ impl DivergenceCheckTask {
     /// Runs until it is aborted.
     pub(crate) async fn run(self: Arc<Self>, file: DivergenceVerdictFile) {
         let minority_at = file.load(self.core.published().cluster_id).await;
-        let mut comparison = DivergenceDetector::resume(minority_at);
-        let mut told = DivergenceVerdict {
+        let mut comparison = StateMachineDivergenceDetector::resume(minority_at);
+        let mut told = StateMachineDivergenceVerdict {
             minority_at,
-            ..DivergenceVerdict::default()
+            ..StateMachineDivergenceVerdict::default()
         };
         self.report_to_core(told).await;
         let mut published = self.core.watch();
@@ -103,8 +104,8 @@ impl DivergenceCheckTask {
         }
     }
 
-    async fn report_to_core(&self, compared: DivergenceVerdict) {
-        let event = ReplicatorEvent::Compared(compared);
+    async fn report_to_core(&self, compared: StateMachineDivergenceVerdict) {
+        let event = ReplicatorStreamEvent::Compared(compared);
         self.core.input(NodeInput::Replicator(event)).await;
     }
 
@@ -112,9 +113,9 @@ impl DivergenceCheckTask {
     async fn round(
         &self,
         own: &NodeCoreStatus,
-        before: DivergenceVerdict,
-        comparison: &mut DivergenceDetector,
-    ) -> Option<DivergenceVerdict> {
+        before: StateMachineDivergenceVerdict,
+        comparison: &mut StateMachineDivergenceDetector,
+    ) -> Option<StateMachineDivergenceVerdict> {
         let from_index = comparison.next_index();
         let state = self.own_results(from_index, u64::MAX).await?;
         let members = own.configuration.members();
@@ -142,7 +143,7 @@ impl DivergenceCheckTask {
             .filter_map(|(id, response)| Some((id, response.state?)))
             .collect();
         comparison.round(&state, &states, members.len());
-        Some(DivergenceVerdict {
+        Some(StateMachineDivergenceVerdict {
             minority_at: comparison.minority_at(),
             no_other_is_healthy,
         })

@@ -25,13 +25,13 @@ use crate::config::NodeServerConfig;
 use crate::handle::{NodeCoreCommand, NodeCoreHandle};
 use crate::peers::connect::PeerDialer;
 use crate::peers::connect::RECONNECT_BACKOFF;
-use crate::relay::ReplicatorUpstream;
+use crate::relay::ReplicatorHttp2Client;
 use crate::replicator::hashes::OptionalReplicatorClient;
 use crate::replicator::member_history::HistoryRequestRouter;
 use crate::replicator::results::{ExecutionResultWaiters, OperationExecutionOutcome};
-use crate::telemetry::lines::{RateLimitedRequestLogs, ReplicatorFeedLogLine};
+use crate::telemetry::lines::{RateLimitedRequestLogs, SendToReplicatorLogLine};
 use crate::telemetry::metrics::NodeMetrics;
-use raftlog_core::{FeedCloseReason, NodeInput, ReplicatorEvent, ToReplicator};
+use raftlog_core::{NodeInput, ReplicatorStreamCloseReason, ReplicatorStreamEvent, ToReplicator};
 
 /// Maximum number of messages queued for the replicator; the node bounds their bytes.
 const QUEUED_MESSAGES_MAX: usize = 256;
@@ -41,7 +41,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const REJECTED_WAIT: Duration = Duration::from_secs(5);
 
 /// Keeps the stream to the replicator open.
-pub(crate) struct ReplicatorLinkTask {
+pub(crate) struct ReplicatorConnectionTask {
     pub(crate) config: Arc<NodeServerConfig>,
     pub(crate) core: NodeCoreHandle,
     pub(crate) dialer: PeerDialer,
@@ -54,7 +54,7 @@ pub(crate) struct ReplicatorLinkTask {
     /// The connection, for other calls than the stream.
     pub(crate) connected: watch::Sender<OptionalReplicatorClient>,
     /// For the watches and reads of clients.
-    pub(crate) upstream: ReplicatorUpstream,
+    pub(crate) upstream: ReplicatorHttp2Client,
     /// For operations that the replicator lacks.
     pub(crate) history: Arc<HistoryRequestRouter>,
 }
@@ -68,7 +68,7 @@ enum ReplicatorDisconnectReason {
     NeedsTls,
 }
 
-impl ReplicatorLinkTask {
+impl ReplicatorConnectionTask {
     /// Runs until the core ends.
     pub(crate) async fn run(self) {
         let mut backoff = RECONNECT_BACKOFF;
@@ -90,7 +90,7 @@ impl ReplicatorLinkTask {
             self.connected.send_replace(None);
             self.upstream.close();
             self.core
-                .input(NodeInput::Replicator(ReplicatorEvent::Closed))
+                .input(NodeInput::Replicator(ReplicatorStreamEvent::Closed))
                 .await;
             let was_connected = backoff.failures() == 0;
             let (why, wait) = match end {
@@ -194,7 +194,7 @@ impl ReplicatorLinkTask {
 
     async fn pump(
         &self,
-        mut messages: mpsc::Receiver<Result<ToReplicator, FeedCloseReason>>,
+        mut messages: mpsc::Receiver<Result<ToReplicator, ReplicatorStreamCloseReason>>,
         requests: mpsc::Sender<v1::ReplicateLogRequest>,
         responses: Response<Streaming<v1::ReplicateLogResponse>>,
         backoff: &mut ExponentialBackoff,
@@ -224,8 +224,8 @@ impl ReplicatorLinkTask {
                 }
                 message = messages.recv(), if waiting.is_none() => match message {
                     Some(Ok(message)) => waiting = Some(self.request(message, accepts_packed)),
-                    Some(Err(FeedCloseReason::Restart { why })) => return ReplicatorDisconnectReason::Broken(why),
-                    Some(Err(FeedCloseReason::Close { why })) => return ReplicatorDisconnectReason::Rejected(why),
+                    Some(Err(ReplicatorStreamCloseReason::Restart { why })) => return ReplicatorDisconnectReason::Broken(why),
+                    Some(Err(ReplicatorStreamCloseReason::Close { why })) => return ReplicatorDisconnectReason::Rejected(why),
                     // The core drops its end if the queue is full.
                     None => return ReplicatorDisconnectReason::Broken("the replicator reads too slowly; reconnecting".into()),
                 },
@@ -238,7 +238,7 @@ impl ReplicatorLinkTask {
                         }
                         if let Some(ReplicatorMessage::Progress(progress)) = &response.message && progress.watched != is_watched {
                             is_watched = progress.watched;
-                            self.core.input(NodeInput::Replicator(ReplicatorEvent::Watched(is_watched))).await;
+                            self.core.input(NodeInput::Replicator(ReplicatorStreamEvent::Watched(is_watched))).await;
                         }
                         match self.handle_response(response).await {
                             Ok(untaken) => chunk = untaken,
@@ -257,7 +257,7 @@ impl ReplicatorLinkTask {
         if let ToReplicator::Feed { operations, .. } = &message {
             ends = operations.ends();
             let replicator = self.config.replicator_name.as_str().into();
-            self.request_logs.replicate.log(ReplicatorFeedLogLine {
+            self.request_logs.replicate.log(SendToReplicatorLogLine {
                 node: self.config.node,
                 replicator,
             });
@@ -326,18 +326,18 @@ impl ReplicatorLinkTask {
             _ => {}
         }
         self.core
-            .input(NodeInput::Replicator(ReplicatorEvent::Received(message)))
+            .input(NodeInput::Replicator(ReplicatorStreamEvent::Received(message)))
             .await;
         Ok(None)
     }
 }
 
 /// The node queues the next part of a snapshot or of the table only after this event.
-fn event_when_taken(request: &v1::ReplicateLogRequest) -> Option<ReplicatorEvent> {
+fn event_when_taken(request: &v1::ReplicateLogRequest) -> Option<ReplicatorStreamEvent> {
     match request.message.as_ref()? {
-        Message::Restore(_) => Some(ReplicatorEvent::RestoreTaken),
+        Message::Restore(_) => Some(ReplicatorStreamEvent::RestoreTaken),
         Message::Consumers(control) if matches!(control.event, Some(Event::Load(_))) => {
-            Some(ReplicatorEvent::LoadTaken)
+            Some(ReplicatorStreamEvent::LoadTaken)
         }
         _ => None,
     }

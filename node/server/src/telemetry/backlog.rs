@@ -22,7 +22,7 @@ const SAMPLES_MAX: usize = 256;
 
 /// An index, and the time at which it was observed.
 #[derive(Debug, Clone, Copy, Default)]
-struct TimedIndexSample {
+struct TimestampedOperationIndex {
     index: OperationIndex,
     at: MonotonicTime,
 }
@@ -31,12 +31,12 @@ struct TimedIndexSample {
 #[derive(Debug, Default)]
 pub(crate) struct ExecutionBacklogTracker {
     /// Samples of the commit index, oldest first. There are none while nothing waits.
-    commits: VecDeque<TimedIndexSample>,
+    commits: VecDeque<TimestampedOperationIndex>,
     committed: OperationIndex,
     /// The executed index, and since when operations have waited at it.
-    executed: TimedIndexSample,
+    executed: TimestampedOperationIndex,
     /// Two earlier values of `executed`, the older first.
-    earlier: [TimedIndexSample; 2],
+    earlier: [TimestampedOperationIndex; 2],
 }
 
 impl ExecutionBacklogTracker {
@@ -53,13 +53,13 @@ impl ExecutionBacklogTracker {
         };
         self.committed = committed;
         if self.commits.is_empty() || executed < self.executed.index {
-            self.executed = TimedIndexSample {
+            self.executed = TimestampedOperationIndex {
                 index: executed,
                 at: now,
             };
             self.earlier = [self.executed; 2];
         } else if executed > self.executed.index {
-            self.executed = TimedIndexSample {
+            self.executed = TimestampedOperationIndex {
                 index: executed,
                 at: now,
             };
@@ -73,9 +73,10 @@ impl ExecutionBacklogTracker {
             .pop_front_if(|sample| sample.index <= executed)
             .is_some()
         {}
-        let is_due = |last: &TimedIndexSample| committed > last.index && now - last.at >= SAMPLE_INTERVAL;
+        let is_due =
+            |last: &TimestampedOperationIndex| committed > last.index && now - last.at >= SAMPLE_INTERVAL;
         if self.commits.back().is_none_or(is_due) {
-            self.commits.push_back(TimedIndexSample {
+            self.commits.push_back(TimestampedOperationIndex {
                 index: committed,
                 at: now,
             });

@@ -15,19 +15,21 @@ const TARGET: &str = "raftlog_server::lines";
 
 /// The name of a member in log lines: its node number, or its member ID if the configuration does not list it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MemberName {
+pub(crate) enum MemberDisplayName {
     Node(NodeNumber),
     Member(MemberId),
 }
 
 /// The name of a member according to `configuration`.
-pub(crate) fn member_name(configuration: &MembershipConfig, member: MemberId) -> MemberName {
+pub(crate) fn member_name(configuration: &MembershipConfig, member: MemberId) -> MemberDisplayName {
     configuration
         .member(member)
-        .map_or(MemberName::Member(member), |member| MemberName::Node(member.node))
+        .map_or(MemberDisplayName::Member(member), |member| {
+            MemberDisplayName::Node(member.node)
+        })
 }
 
-impl MemberName {
+impl MemberDisplayName {
     fn node(self) -> Option<NodeNumber> {
         match self {
             Self::Node(node) => Some(node),
@@ -36,7 +38,7 @@ impl MemberName {
     }
 }
 
-impl fmt::Display for MemberName {
+impl fmt::Display for MemberDisplayName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(node) => node.fmt(f),
@@ -48,9 +50,9 @@ impl fmt::Display for MemberName {
 /// The lines that are printed for each request. Each kind has its own rate limit.
 #[derive(Debug, Clone)]
 pub(crate) struct RateLimitedRequestLogs {
-    pub(crate) submit: RateLimitedLogger<SubmitLogLine>,
-    pub(crate) forward: RateLimitedLogger<ForwardLogLine>,
-    pub(crate) replicate: RateLimitedLogger<ReplicatorFeedLogLine>,
+    pub(crate) submit: RateLimitedLogger<SubmitReceivedLogLine>,
+    pub(crate) forward: RateLimitedLogger<ForwardToLeaderLogLine>,
+    pub(crate) replicate: RateLimitedLogger<SendToReplicatorLogLine>,
 }
 
 impl RateLimitedRequestLogs {
@@ -72,14 +74,14 @@ impl RateLimitedRequestLogs {
 
 /// A client has called this node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SubmitLogLine {
+pub(crate) struct SubmitReceivedLogLine {
     pub(crate) node: NodeNumber,
     pub(crate) method: &'static str,
 }
 
-impl RateLimitedLogLine for SubmitLogLine {}
+impl RateLimitedLogLine for SubmitReceivedLogLine {}
 
-impl fmt::Display for SubmitLogLine {
+impl fmt::Display for SubmitReceivedLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -91,18 +93,18 @@ impl fmt::Display for SubmitLogLine {
 
 /// This node forwards a request to the leader.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ForwardLogLine {
+pub(crate) struct ForwardToLeaderLogLine {
     pub(crate) node: NodeNumber,
     pub(crate) leader: NodeNumber,
 }
 
-impl RateLimitedLogLine for ForwardLogLine {
+impl RateLimitedLogLine for ForwardToLeaderLogLine {
     fn peer(&self) -> Option<NodeNumber> {
         Some(self.leader)
     }
 }
 
-impl fmt::Display for ForwardLogLine {
+impl fmt::Display for ForwardToLeaderLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -114,14 +116,14 @@ impl fmt::Display for ForwardLogLine {
 
 /// This node sends operations or a commit index to its replicator.
 #[derive(Debug, Clone)]
-pub(crate) struct ReplicatorFeedLogLine {
+pub(crate) struct SendToReplicatorLogLine {
     pub(crate) node: NodeNumber,
     pub(crate) replicator: std::sync::Arc<str>,
 }
 
-impl RateLimitedLogLine for ReplicatorFeedLogLine {}
+impl RateLimitedLogLine for SendToReplicatorLogLine {}
 
-impl fmt::Display for ReplicatorFeedLogLine {
+impl fmt::Display for SendToReplicatorLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -132,7 +134,7 @@ impl fmt::Display for ReplicatorFeedLogLine {
 }
 
 /// In the journal, heartbeats have the level debug, because they would displace the lines of all services of the host.
-fn heartbeat(peer: MemberName, term: Term, line: fmt::Arguments<'_>) {
+fn heartbeat(peer: MemberDisplayName, term: Term, line: fmt::Arguments<'_>) {
     static DESTINATION: LazyLock<LogDestination> = LazyLock::new(|| LogDestination::of(std::io::stdout()));
     match *DESTINATION {
         LogDestination::Journal => {
@@ -143,7 +145,7 @@ fn heartbeat(peer: MemberName, term: Term, line: fmt::Arguments<'_>) {
 }
 
 /// This node sends a heartbeat as leader.
-pub(crate) fn sends_heartbeat(leader: NodeNumber, to: MemberName, term: Term) {
+pub(crate) fn sends_heartbeat(leader: NodeNumber, to: MemberDisplayName, term: Term) {
     heartbeat(
         to,
         term,
@@ -152,7 +154,7 @@ pub(crate) fn sends_heartbeat(leader: NodeNumber, to: MemberName, term: Term) {
 }
 
 /// This node receives a heartbeat.
-pub(crate) fn runs_append_entries(node: NodeNumber, by: MemberName, term: Term) {
+pub(crate) fn runs_append_entries(node: NodeNumber, by: MemberDisplayName, term: Term) {
     heartbeat(
         by,
         term,
@@ -161,17 +163,17 @@ pub(crate) fn runs_append_entries(node: NodeNumber, by: MemberName, term: Term) 
 }
 
 /// This node receives the offer of a leader's snapshot.
-pub(crate) fn runs_install_snapshot(node: NodeNumber, by: MemberName, term: Term) {
+pub(crate) fn runs_install_snapshot(node: NodeNumber, by: MemberDisplayName, term: Term) {
     tracing::info!(target: TARGET, peer = by.node(), term = term.0, "Node {node} runs RPC InstallSnapshot called by Node {by}");
 }
 
 /// This node requests a vote as candidate.
-pub(crate) fn sends_request_vote(node: NodeNumber, to: MemberName, term: Term) {
+pub(crate) fn sends_request_vote(node: NodeNumber, to: MemberDisplayName, term: Term) {
     tracing::info!(target: TARGET, peer = to.node(), term = term.0, "Node {node} sends RPC RequestVote to Node {to}");
 }
 
 /// This node receives a request for its vote.
-pub(crate) fn runs_request_vote(node: NodeNumber, by: MemberName, term: Term) {
+pub(crate) fn runs_request_vote(node: NodeNumber, by: MemberDisplayName, term: Term) {
     tracing::info!(target: TARGET, peer = by.node(), term = term.0, "Node {node} runs RPC RequestVote called by Node {by}");
 }
 
@@ -186,9 +188,9 @@ mod tests {
 
     /// Collects the target of every event.
     #[derive(Default)]
-    struct LogTargetCollector(Mutex<Vec<String>>);
+    struct TracingTargetCollector(Mutex<Vec<String>>);
 
-    impl Subscriber for LogTargetCollector {
+    impl Subscriber for TracingTargetCollector {
         fn enabled(&self, _: &Metadata<'_>) -> bool {
             true
         }
@@ -212,13 +214,13 @@ mod tests {
 
     #[test]
     fn log_filters_find_lines_about_messages_by_their_module() {
-        let targets = Arc::new(LogTargetCollector::default());
+        let targets = Arc::new(TracingTargetCollector::default());
         tracing::subscriber::with_default(Arc::clone(&targets), || {
-            sends_heartbeat(1, MemberName::Node(2), Term(1));
-            runs_append_entries(2, MemberName::Node(1), Term(1));
-            runs_install_snapshot(2, MemberName::Node(1), Term(1));
-            sends_request_vote(1, MemberName::Node(2), Term(1));
-            runs_request_vote(2, MemberName::Node(1), Term(1));
+            sends_heartbeat(1, MemberDisplayName::Node(2), Term(1));
+            runs_append_entries(2, MemberDisplayName::Node(1), Term(1));
+            runs_install_snapshot(2, MemberDisplayName::Node(1), Term(1));
+            sends_request_vote(1, MemberDisplayName::Node(2), Term(1));
+            runs_request_vote(2, MemberDisplayName::Node(1), Term(1));
         });
         assert_eq!(*targets.0.lock().unwrap(), ["raftlog_server::lines"; 5]);
     }
@@ -227,7 +229,7 @@ mod tests {
     fn lines_have_the_documented_text() {
         for (line, expected) in [
             (
-                SubmitLogLine {
+                SubmitReceivedLogLine {
                     node: 1,
                     method: "SubmitClientRequest",
                 }
@@ -235,20 +237,20 @@ mod tests {
                 "Node 1 runs RPC SubmitClientRequest called by a client.",
             ),
             (
-                ForwardLogLine { node: 1, leader: 2 }.to_string(),
+                ForwardToLeaderLogLine { node: 1, leader: 2 }.to_string(),
                 "Node 1 forwards client req to Leader 2",
             ),
             (
-                ReplicatorFeedLogLine {
+                SendToReplicatorLogLine {
                     node: 1,
                     replicator: "q4node1".into(),
                 }
                 .to_string(),
                 "Node 1 sends RPC ReplicateLog to Node q4node1",
             ),
-            (MemberName::Node(3).to_string(), "3"),
+            (MemberDisplayName::Node(3).to_string(), "3"),
             (
-                MemberName::Member(MemberId::new(0xab).unwrap()).to_string(),
+                MemberDisplayName::Member(MemberId::new(0xab).unwrap()).to_string(),
                 "00000000000000ab",
             ),
         ] {

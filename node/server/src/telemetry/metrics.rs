@@ -45,7 +45,7 @@ pub(crate) struct DiskOpLabel {
 
 /// Label `by`: lease or round.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct ReadMethodLabel {
+pub(crate) struct LinearizableReadMethodLabel {
     pub(crate) by: &'static str,
 }
 
@@ -160,7 +160,7 @@ raftlog_metrics::declare! {
         /// Times that this node learned of a new leader
         leader_changes: Counter = "raftlog_node_leader_changes",
         /// Linearizable reads answered as leader, by lease or after a round to a majority; concurrent reads that share a read index count once
-        reads: Family<ReadMethodLabel, Counter> = "raftlog_node_reads",
+        reads: Family<LinearizableReadMethodLabel, Counter> = "raftlog_node_reads",
         /// Client sessions in the cluster
         sessions: UnsignedGauge = "raftlog_node_sessions",
         /// Approximate memory that client sessions take on this node
@@ -393,7 +393,7 @@ impl NodeMetrics {
         self.observe_followers(before, now);
         self.observe_snapshot_failures(before, now);
         for (by, count) in [("lease", now.reads.by_lease), ("round", now.reads.by_round)] {
-            let counter = self.reads.get_or_create(&ReadMethodLabel { by });
+            let counter = self.reads.get_or_create(&LinearizableReadMethodLabel { by });
             counter.inc_by(count.saturating_sub(counter.get()));
         }
         for (counter, count) in [

@@ -15,9 +15,9 @@ const SUBJECTS_MAX: usize = 10;
 
 /// The recent warnings, with their times. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct PrefixConditionWarnings(Arc<Mutex<Vec<(String, MonotonicTime)>>>);
+pub(crate) struct PrefixConditionWarningLimiter(Arc<Mutex<Vec<(String, MonotonicTime)>>>);
 
-impl PrefixConditionWarnings {
+impl PrefixConditionWarningLimiter {
     /// Logs a warning for those of these valid conditions that need one.
     pub(crate) fn check(&self, conditions: &[AppendCondition]) {
         for AppendCondition { subject, .. } in conditions {
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn warnings_are_limited_and_return_later() {
-        let warnings = PrefixConditionWarnings::default();
+        let warnings = PrefixConditionWarningLimiter::default();
         assert!(warnings.admit(MonotonicTime(0), "a/"));
         assert!(!warnings.admit(MonotonicTime(1), "a/"));
         let named = (0..100).filter(|number| warnings.admit(MonotonicTime(1), &format!("{number}/")));

@@ -41,7 +41,7 @@ use crate::wire;
 use raftlog_core::NodeCoreStatus;
 
 /// Serves the health, metrics and status endpoints of a node.
-pub(crate) struct NodeProbe {
+pub(crate) struct NodeMonitoringEndpoints {
     pub(crate) config: Arc<NodeServerConfig>,
     pub(crate) core: NodeCoreHandle,
     pub(crate) lifecycle: ShutdownTokens,
@@ -50,7 +50,7 @@ pub(crate) struct NodeProbe {
     pub(crate) guard: AccessGuard,
 }
 
-impl NodeProbe {
+impl NodeMonitoringEndpoints {
     /// The status for this client, or else for an anonymous one.
     pub(crate) fn status_for(&self, client: Option<&CallerIdentity>) -> Value {
         let is_hidden = self.guard.hides_operations_from(client);
@@ -75,7 +75,7 @@ impl NodeProbe {
     }
 }
 
-impl HealthProbe for NodeProbe {
+impl HealthProbe for NodeMonitoringEndpoints {
     fn ready(&self) -> ProbeResult {
         readiness(
             &self.published(self.guard.hides_operations_from(None)),

@@ -1,7 +1,7 @@
 //! Entries of the log.
 
 use raftlog_application::entry::{
-    CLIENT_ID_BYTES_MAX, LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation, SessionStamp,
+    CLIENT_ID_BYTES_MAX, ClientSessionSequence, LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation,
 };
 use raftlog_proto::v1::{self, entry::Kind};
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
@@ -110,7 +110,7 @@ pub(super) fn check_lengths(data: usize, client_id: usize) -> Result<(), Malform
 
 fn operation_from_wire(operation: v1::Operation) -> Result<PlainOperation, MalformedMessageError> {
     check_lengths(operation.data.len(), operation.client_id.len())?;
-    let session = (!operation.client_id.is_empty()).then(|| SessionStamp {
+    let session = (!operation.client_id.is_empty()).then(|| ClientSessionSequence {
         client_id: operation.client_id.into(),
         sequence: operation.sequence,
         acknowledged_through: operation.acknowledged_through,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use raftlog_application::entry::{LogEntry, Payload, PlainOperation, SessionStamp, packed};
+use raftlog_application::entry::{ClientSessionSequence, LogEntry, Payload, PlainOperation, packed};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
@@ -151,7 +151,7 @@ pub(super) fn decode(
             let id = str::from_utf8(id).map_err(|_| MalformedMessageError("operation: client_id"))?;
             last_id = (!id.is_empty()).then(|| id.into());
         }
-        let session = last_id.clone().map(|client_id| SessionStamp {
+        let session = last_id.clone().map(|client_id| ClientSessionSequence {
             client_id,
             sequence,
             acknowledged_through,
@@ -208,7 +208,7 @@ mod tests {
 
     fn entries(term: Term) -> Vec<LogEntry> {
         let entry = |(log_index, client_id): (u64, &str)| {
-            let session = (!client_id.is_empty()).then(|| SessionStamp {
+            let session = (!client_id.is_empty()).then(|| ClientSessionSequence {
                 client_id: client_id.into(),
                 sequence: log_index * 2,
                 acknowledged_through: 3,

@@ -453,7 +453,7 @@ mod tests {
     use prost::Message as _;
     use raftlog_application::attributes::{self, SubmitterIdentity};
     use raftlog_application::entry::{
-        LogEntry, Payload, PlainOperation, SessionStamp, Submission, SubmissionOperations,
+        ClientSessionSequence, LogEntry, Payload, PlainOperation, Submission, SubmissionOperations,
     };
     use raftlog_raft::membership::{MembershipConfig, RaftMember};
 
@@ -499,16 +499,18 @@ mod tests {
 
     fn payload() -> impl Strategy<Value = Payload> {
         let session = proptest::option::of(("[a-z~]{1,9}", any::<u64>(), any::<u64>())).prop_map(|session| {
-            session.map(|(client_id, sequence, acknowledged_through)| SessionStamp {
-                client_id: client_id.into(),
-                sequence,
-                acknowledged_through,
-            })
+            session.map(
+                |(client_id, sequence, acknowledged_through)| ClientSessionSequence {
+                    client_id: client_id.into(),
+                    sequence,
+                    acknowledged_through,
+                },
+            )
         });
         let operation = (proptest::collection::vec(any::<u8>(), 1..64), session);
         let submission =
             (operation.clone(), "[a-z]{0,3}", 1..4_usize).prop_map(|((data, session), text, count)| {
-                let envelope = attributes::OperationEnvelope::new(&text, []).unwrap();
+                let envelope = attributes::EncodedSubjectAndHeaders::new(&text, []).unwrap();
                 let operations = SubmissionOperations::new(&vec![(envelope, data.into()); count]).unwrap();
                 let submitter = SubmitterIdentity::new(text.into()).unwrap();
                 Payload::Submission(Submission {

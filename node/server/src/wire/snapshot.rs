@@ -13,8 +13,8 @@ use super::member::{configuration_from_wire, configuration_to_wire};
 use super::raft::term;
 use super::{MalformedMessageError, header};
 use raftlog_core::{
-    HistoryOffer, HistoryStart, InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, SnapshotId,
-    SnapshotPart,
+    HistoryOffer, InstallSnapshot, InstallSnapshotResponse, InstallSnapshotStatus, RetainedHistoryStart,
+    SnapshotId, SnapshotPart,
 };
 
 /// Maximum bytes of data in a message.
@@ -86,7 +86,7 @@ fn history_to_wire(offer: &HistoryOffer) -> v1::HistoryOffer {
 
 fn history_from_wire(offer: v1::HistoryOffer) -> Result<Box<HistoryOffer>, MalformedMessageError> {
     Ok(Box::new(HistoryOffer {
-        start: HistoryStart {
+        start: RetainedHistoryStart {
             entry: LogIndex(offer.after_log_index),
             position: offer.after.ok_or(MalformedMessageError("history: after"))?.into(),
         },

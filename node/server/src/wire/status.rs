@@ -12,7 +12,7 @@ use super::raft::level_to_wire;
 use crate::config::NodeServerConfig;
 use crate::handle::NodeCoreHandle;
 use crate::telemetry::readiness;
-use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole, PeerFormationState};
+use raftlog_core::{HistoryState, NodeCoreStatus, NodeRole, PeerBootstrapState};
 
 /// Converts a status, and adds the values that the core does not have: names, addresses, readiness, timings and the space of the volume.
 pub(crate) fn status_to_wire(
@@ -196,20 +196,20 @@ fn role_to_wire(role: NodeRole) -> v1::Role {
 }
 
 /// The part of a peer's status that formation needs.
-pub(crate) fn peer_report(status: v1::NodeStatus) -> Result<PeerFormationState, MalformedMessageError> {
+pub(crate) fn peer_report(status: v1::NodeStatus) -> Result<PeerBootstrapState, MalformedMessageError> {
     let member_id = MemberId::new(status.member_id).ok_or(MalformedMessageError("status: member_id"))?;
     let Some(cluster_id) = ClusterId::new(status.cluster_id) else {
         if status.was_removed {
-            return Ok(PeerFormationState::WasRemoved);
+            return Ok(PeerBootstrapState::WasRemoved);
         }
-        return Ok(PeerFormationState::Unformed {
+        return Ok(PeerBootstrapState::Unformed {
             member_id,
             peer_address: status.peer_address,
             client_address: status.client_address,
         });
     };
     let configuration = configuration_from_wire(status.configuration.unwrap_or_default())?;
-    Ok(PeerFormationState::Formed {
+    Ok(PeerBootstrapState::Formed {
         cluster_id,
         member_ids: configuration.members().iter().map(|member| member.id).collect(),
         bootstrap: members_from_wire(status.bootstrap.unwrap_or_default().members)?,
@@ -229,7 +229,7 @@ mod tests {
             ..Default::default()
         };
         let member_id = MemberId::new(7).unwrap();
-        let expected = PeerFormationState::Unformed {
+        let expected = PeerBootstrapState::Unformed {
             member_id,
             peer_address: "p:1".into(),
             client_address: "c:1".into(),
@@ -239,7 +239,7 @@ mod tests {
             was_removed: true,
             ..unformed.clone()
         };
-        assert_eq!(peer_report(removed), Ok(PeerFormationState::WasRemoved));
+        assert_eq!(peer_report(removed), Ok(PeerBootstrapState::WasRemoved));
         let member = v1::Member {
             member_id: 7,
             node: 1,
@@ -258,7 +258,7 @@ mod tests {
             bootstrap: Some(configuration),
             ..unformed.clone()
         };
-        let Ok(PeerFormationState::Formed {
+        let Ok(PeerBootstrapState::Formed {
             cluster_id,
             member_ids,
             bootstrap,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_storage::{DiskBackend, FileDisk, Wal, WalAppend, WalOptions, WalReplayItem};
+use raftlog_storage::{DiskBackend, FileSystemDiskBackend, Wal, WalAppend, WalOptions, WalReplayItem};
 
 const ROUNDS: u64 = 2000;
 
@@ -76,7 +76,7 @@ fn entry(log_index: u64, bytes: usize) -> LogEntry {
 }
 
 fn measure_appends(directory: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
-    let mut disk = FileDisk::open(directory)?;
+    let mut disk = FileSystemDiskBackend::open(directory)?;
     let (mut wal, _) = Wal::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
     drive(&mut wal, &mut disk)?;
     let mut times = Vec::new();
@@ -98,7 +98,7 @@ fn measure_appends(directory: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
 }
 
 fn measure_open(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
-    let mut disk = FileDisk::open(directory)?;
+    let mut disk = FileSystemDiskBackend::open(directory)?;
     let (mut wal, _) = Wal::<LogEntry>::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
     let start = Instant::now();
     while wal.disk_bytes() < bytes {
@@ -137,7 +137,7 @@ fn resident() -> String {
     line.map_or_else(|| "unknown".to_owned(), |value| value.trim().to_owned())
 }
 
-fn drive(wal: &mut Wal<LogEntry>, disk: &mut FileDisk) -> Result<(), Box<dyn Error>> {
+fn drive(wal: &mut Wal<LogEntry>, disk: &mut FileSystemDiskBackend) -> Result<(), Box<dyn Error>> {
     while let Some((id, op)) = wal.next_op() {
         let result = disk.execute(&op);
         wal.complete(id, result)?;

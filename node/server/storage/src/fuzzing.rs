@@ -6,7 +6,7 @@ use raftlog_raft::ids::LogIndex;
 
 use crate::disk::{DataFileName, SECTOR_BYTES};
 use crate::snapshots;
-use crate::wal::format::{BatchChainLink, FsyncedLengths, SegmentHeader, SegmentId, encode_batch};
+use crate::wal::format::{FsyncedSegmentLengths, SegmentHeader, WalBatchChainId, WalSegmentId, encode_batch};
 
 pub use snapshots::fuzzing::snapshot_file;
 
@@ -34,17 +34,17 @@ pub fn segment(owner: u64, payloads: &[Bytes]) -> Vec<u8> {
         sequence: SEQUENCE,
         capacity: 64 << 20,
     };
-    let segment_id = SegmentId {
+    let segment_id = WalSegmentId {
         owner,
         sequence: SEQUENCE,
     };
-    let fsynced = FsyncedLengths {
+    let fsynced = FsyncedSegmentLengths {
         segment_bytes: SECTOR_BYTES,
         last_segment: SEQUENCE,
         last_segment_bytes: SECTOR_BYTES,
     };
     let mut bytes = head.encode().to_vec();
-    let mut link = BatchChainLink::default();
+    let mut link = WalBatchChainId::default();
     for payload in payloads {
         let framed = encode_batch(segment_id, link, fsynced, std::slice::from_ref(payload));
         bytes.extend_from_slice(&framed.bytes);

@@ -1,14 +1,14 @@
 //! The write-ahead log of nodes and replicators, and their snapshots ([`snapshots`]). The log is a pure core: it
-//! returns [`DiskIoOp`]s for a [`DiskBackend`], and takes their results. Only [`FileDisk`] accesses real files.
+//! returns [`DiskIoOp`]s for a [`DiskBackend`], and takes their results. Only [`FileSystemDiskBackend`] accesses real files.
 //!
 //! ```
 //! use raftlog_application::entry::{LogEntry, Payload};
 //! use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-//! use raftlog_storage::{WalAppend, DiskBackend, FileDisk, WalReplayItem, Wal, WalEvent, WalOptions};
+//! use raftlog_storage::{WalAppend, DiskBackend, FileSystemDiskBackend, WalReplayItem, Wal, WalEvent, WalOptions};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let directory = tempfile::tempdir()?;
-//! let mut disk = FileDisk::open(directory.path())?;
+//! let mut disk = FileSystemDiskBackend::open(directory.path())?;
 //! let (mut wal, _) = Wal::<LogEntry>::open(&mut disk, WalOptions::new(7), &mut |_| Ok(()))?;
 //!
 //! let entry = LogEntry { log_index: LogIndex(1), term: Term(1), operation_index: OperationIndex(0), running_hash: 0, payload: Payload::Noop };
@@ -220,7 +220,7 @@
 //! A log that is never compacted would take ever longer to open. [`Wal::checkpoint`] gives the index up to which the
 //! caller needs no records for that. From time to time, `checkpoint` is replaced with everything that reading these
 //! records would find out, and opening begins at a batch shortly before the next record. The skipped records can be read
-//! as usual. [`Wal::verify_in_background`] checks their batches while the log is in use, by reads that a [`DiskScanner`] executes
+//! as usual. [`Wal::verify_in_background`] checks their batches while the log is in use, by reads that a [`BackgroundDiskReader`] executes
 //! at a limited rate. In a long log, the file `verified` lets the next start continue with them. It is removed at the end.
 //!
 //! The checkpoint only saves time. It is ignored if it is corrupt, or if the log was compacted since. Versions that do not
@@ -260,8 +260,9 @@ pub use quarantine as aside;
 #[cfg(any(test, feature = "simulation"))]
 pub use disk::simulated;
 pub use disk::{
-    DataFileName, DirectoryLock, DiskBackend, DiskCallbacks, DiskCompletion, DiskError, DiskErrorKind,
-    DiskIoOp, DiskOpOutcome, DiskScanner, DiskThread, FileDisk, FileInfo, LOCK_FILE, LOCK_WAIT_MAX,
+    BackgroundDiskReader, DataFileName, DirectoryLock, DiskBackend, DiskCallbacks, DiskCompletion, DiskError,
+    DiskErrorKind, DiskIoOp, DiskOpOutcome, DiskThread, FileInfo, FileSystemDiskBackend, LOCK_FILE,
+    LOCK_WAIT_MAX,
 };
 pub use error::{FatalStorageError, FilesLostError, StorageOpenError, WalContentRejection};
 pub use record::WalRecord;

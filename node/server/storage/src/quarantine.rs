@@ -57,7 +57,7 @@ pub fn holds_removed(directory: &Path) -> io::Result<bool> {
 /// Why a directory may have data that no erasure reaches.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the texts describe the variants")]
-pub enum QuarantineCheckError {
+pub enum QuarantinedDataCheckError {
     #[error("{}/{COMPLETE}* has files from before a removal or recovery: delete that directory, if you can lose what only it has", .0.display())]
     Found(PathBuf),
     #[error("cannot list {}: {}; check the volume", .0.display(), .1)]
@@ -65,11 +65,11 @@ pub enum QuarantineCheckError {
 }
 
 /// Checks that no files were moved aside in this directory.
-pub fn check_none(directory: &Path) -> Result<(), QuarantineCheckError> {
+pub fn check_none(directory: &Path) -> Result<(), QuarantinedDataCheckError> {
     match holds_removed(directory) {
         Ok(false) => Ok(()),
-        Ok(true) => Err(QuarantineCheckError::Found(directory.to_owned())),
-        Err(error) => Err(QuarantineCheckError::Unknown(directory.to_owned(), error)),
+        Ok(true) => Err(QuarantinedDataCheckError::Found(directory.to_owned())),
+        Err(error) => Err(QuarantinedDataCheckError::Unknown(directory.to_owned(), error)),
     }
 }
 

@@ -1,9 +1,11 @@
 //! The seeds with submissions and attributes.
 
 use prost::Message as _;
-use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
-use raftlog_application::entry::{LogEntry, Payload, SessionStamp, Submission, SubmissionOperations};
-use raftlog_application::keys::{IdempotencyKeyStamp, KeyDigest};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
+use raftlog_application::entry::{
+    ClientSessionSequence, LogEntry, Payload, Submission, SubmissionOperations,
+};
+use raftlog_application::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_archive::object::{ArchiveObjectFormat, ArchivePosition};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
@@ -55,7 +57,7 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
 
 /// The raise of the level, a plain operation in a session, and two operations with a key.
 fn log() -> (Vec<LogEntry>, ReplicatedState) {
-    let submission = |operations: &[(OperationEnvelope, &'static str)], submitter: &'static str| {
+    let submission = |operations: &[(EncodedSubjectAndHeaders, &'static str)], submitter: &'static str| {
         let operations: Vec<_> = operations
             .iter()
             .map(|(envelope, data)| (envelope.clone(), (*data).into()))
@@ -66,21 +68,21 @@ fn log() -> (Vec<LogEntry>, ReplicatedState) {
             UnixMicros(1_800_000_000_000_000),
         )
     };
-    let envelope = |subject| OperationEnvelope::new(subject, [("type", "paid")]).expect("it is valid");
+    let envelope = |subject| EncodedSubjectAndHeaders::new(subject, [("type", "paid")]).expect("it is valid");
     let payloads = [
         Payload::FeatureLevel(FeatureLevel::ATTRIBUTES),
         Payload::Submission(Submission {
-            session: Some(SessionStamp {
+            session: Some(ClientSessionSequence {
                 client_id: "client".into(),
                 sequence: 1,
                 acknowledged_through: 0,
             }),
-            ..submission(&[(OperationEnvelope::default(), "plain")], "")
+            ..submission(&[(EncodedSubjectAndHeaders::default(), "plain")], "")
         }),
         Payload::Submission(Submission {
-            key: Some(Box::new(IdempotencyKeyStamp {
-                key: KeyDigest([1, 2]),
-                content: KeyDigest([3, 4]),
+            key: Some(Box::new(IdempotencyKeyFingerprint {
+                key: IdempotencyDigest([1, 2]),
+                content: IdempotencyDigest([3, 4]),
             })),
             ..submission(
                 &[(envelope("orders/1"), "one"), (envelope("orders/2"), "two")],

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::ReplicatedTableDelta;
+use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_consumers::Request;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::consumers_control::Event;
@@ -138,8 +138,8 @@ fn declared() -> Vec<u8> {
 }
 
 /// The table that [`declared`] leaves.
-fn table() -> ReplicatedTableDelta {
-    ReplicatedTableDelta(consumers::run(&declared()).groups_after("").collect())
+fn table() -> ReplicatedKvTableDelta {
+    ReplicatedKvTableDelta(consumers::run(&declared()).groups_after("").collect())
 }
 
 /// The next leader gets that table. The owner drops the parked operation, a worker finishes the other, and leadership is transferred.
@@ -181,7 +181,7 @@ fn loaded() -> Vec<u8> {
 }
 
 /// The chunks that load a table value by value.
-pub(super) fn single_values(table: ReplicatedTableDelta) -> Vec<FuzzInputChunk> {
+pub(super) fn single_values(table: ReplicatedKvTableDelta) -> Vec<FuzzInputChunk> {
     let values = table.0.into_iter().flat_map(|change| change.values);
     let values = values.map(|(key, value)| {
         let length = u8::try_from(key.len()).expect("the key is short");

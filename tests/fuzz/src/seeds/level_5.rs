@@ -1,6 +1,6 @@
 //! The seeds with chunks of history, with named workers, and with the leases, waits and updates that they leave in the table of consumers.
 
-use raftlog_application::table::ReplicatedTableDelta;
+use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::segment;
 use raftlog_consumers::Request;
@@ -95,7 +95,7 @@ fn handed_over() -> Vec<u8> {
 
 /// The next leader gets that table. The owner ends the lease by force, drops the operation that waits, and narrows the filter.
 fn inherited() -> Vec<u8> {
-    let table = ReplicatedTableDelta(consumers::run(&handed_over()).groups_after("").collect());
+    let table = ReplicatedKvTableDelta(consumers::run(&handed_over()).groups_after("").collect());
     let calls = [
         Request::Queues(v1::ListQueuesRequest {
             name: NAME.into(),

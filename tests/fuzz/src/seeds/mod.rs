@@ -106,7 +106,7 @@ fn log_and_replicated_state() -> (Vec<LogEntry>, ReplicatedState) {
     let mut replicated_state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member(1)]));
     let operation = raftlog_application::entry::PlainOperation {
         data: "operation-1".into(),
-        session: Some(raftlog_application::entry::SessionStamp {
+        session: Some(raftlog_application::entry::ClientSessionSequence {
             client_id: "client".into(),
             sequence: 1,
             acknowledged_through: 0,
@@ -368,7 +368,7 @@ fn wire_entry(entry: LogEntry) -> v1::Entry {
         Payload::Operation(operation) => {
             let stamp = operation
                 .session
-                .unwrap_or(raftlog_application::entry::SessionStamp {
+                .unwrap_or(raftlog_application::entry::ClientSessionSequence {
                     client_id: "".into(),
                     sequence: 0,
                     acknowledged_through: 0,

@@ -7,7 +7,7 @@ use processes::volume::{self, TestVolume};
 use processes::wait::eventually;
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
-use raftlog_storage::{DataFileName, DiskBackend as _, DiskIoOp, DiskOpOutcome, FileDisk};
+use raftlog_storage::{DataFileName, DiskBackend as _, DiskIoOp, DiskOpOutcome, FileSystemDiskBackend};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -348,7 +348,7 @@ fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
     const NEW: DataFileName = DataFileName::named("new");
     let volume = TestVolume::mount_file_system("btrfs", 256);
     let directory = volume.path().join("data");
-    let mut disk = FileDisk::open(&directory).expect("it can be opened");
+    let mut disk = FileSystemDiskBackend::open(&directory).expect("it can be opened");
     let content: Vec<u8> = (0..1_u32 << 20).flat_map(u32::to_le_bytes).collect();
     // As an earlier version has created it.
     std::fs::write(directory.join(OLD.to_string()), &content).expect("there is room");

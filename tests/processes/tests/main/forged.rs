@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 use raftlog_storage::identity::DataDirectoryIdentity;
-use raftlog_storage::{DiskBackend, FileDisk, Wal, WalAppend, WalOptions, WalRecord, WalReplayItem};
+use raftlog_storage::{
+    DiskBackend, FileSystemDiskBackend, Wal, WalAppend, WalOptions, WalRecord, WalReplayItem,
+};
 use std::fs;
 use std::path::Path;
 
 /// Replaces the records and the last state in the log of a stopped process.
 pub(crate) fn rewrite<R: WalRecord>(directory: &Path, change: impl FnOnce(&mut Vec<R>, &mut Bytes)) {
-    let mut disk = FileDisk::open(directory).expect("the directory is not in use");
+    let mut disk = FileSystemDiskBackend::open(directory).expect("the directory is not in use");
     let identity = DataDirectoryIdentity::load(&mut disk)
         .expect("the identity can be read")
         .expect("there is an identity");
@@ -33,7 +35,7 @@ pub(crate) fn rewrite<R: WalRecord>(directory: &Path, change: impl FnOnce(&mut V
             fs::remove_file(file.path()).expect("a segment can be removed");
         }
     }
-    let mut disk = FileDisk::open(directory).expect("no process uses the directory");
+    let mut disk = FileSystemDiskBackend::open(directory).expect("no process uses the directory");
     let (mut wal, _) = Wal::open(&mut disk, options, &mut |_| Ok(())).expect("an empty log can be opened");
     wal.append(WalAppend {
         truncate_from: None,

@@ -1,7 +1,7 @@
 //! A node whose log differs from that of the majority stops by itself, and rejoins by `raftctl member replace`.
 
 use processes::cluster::{TestCluster, TestClusterConfig};
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::entry::{LogEntry, Payload, SubmissionOperations};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::OperationIndex;
@@ -21,7 +21,8 @@ fn forge(directory: &Path, index: u64) -> u64 {
                 (entry.operation_index == OperationIndex(index), &mut payload)
             {
                 submission.operations =
-                    SubmissionOperations::new(&[(OperationEnvelope::default(), "forged".into())]).unwrap();
+                    SubmissionOperations::new(&[(EncodedSubjectAndHeaders::default(), "forged".into())])
+                        .unwrap();
             }
             *entry = replicated_state.next_entry(entry.log_index, entry.term, payload);
             replicated_state.apply(entry);

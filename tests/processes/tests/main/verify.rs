@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::{Buf, Bytes};
 use processes::cluster::{TestCluster, TestClusterConfig};
 use processes::wait::eventually;
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::entry::running_hash;
 use raftlog_history::OperationRecord;
 use raftlog_raft::ids::OperationIndex;
@@ -139,7 +139,7 @@ async fn verify_reports_the_first_different_operation() {
     // The running hash does not cover a subject.
     cluster.replicator(3).terminate().await;
     forge(cluster.replicator(3).directory(), 9, |record| {
-        record.0.attributes.as_mut().unwrap().envelope = OperationEnvelope::new("forged", []).unwrap();
+        record.0.attributes.as_mut().unwrap().envelope = EncodedSubjectAndHeaders::new("forged", []).unwrap();
     });
     cluster.replicator(3).start();
     let different = eventually("the other subject to be found", async || {

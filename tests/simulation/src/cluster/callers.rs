@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::entry::{PlainOperation, SessionStamp};
+use raftlog_application::entry::{ClientSessionSequence, PlainOperation};
 use raftlog_client::pure::{Queue, Sequences, Ticket};
 use raftlog_core::{CommittedProposal, ProposalRejection};
 use raftlog_planted::Bug;
@@ -152,7 +152,7 @@ impl SimCluster {
     fn send_call(&mut self, data: Bytes, sequence: u64, to: NodeNumber) {
         let verdict = self.calls.sent(&data);
         self.record_check(verdict);
-        let session = Some(SessionStamp {
+        let session = Some(ClientSessionSequence {
             client_id: "shared".into(),
             sequence,
             acknowledged_through: self.callers.sequences.acknowledged_through(),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::ContentHash;
+use raftlog_application::entry::SubmissionContentHash;
 use raftlog_core::{NodeInput, RequestId, SubjectLookupId, SubjectLookupResponse};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 
@@ -94,7 +94,7 @@ impl SimCluster {
             .operation(first)
             .filter(|_| is_held && id.is_multiple_of(2));
         let hash = held.map(|operation| {
-            let mut hash = ContentHash::default();
+            let mut hash = SubmissionContentHash::default();
             match self.invariants.submissions.at(first) {
                 Some(submission) => {
                     for (envelope, data) in submission.operations.iter() {

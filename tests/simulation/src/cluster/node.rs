@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaMessage, ReplicaMessageBody};
 use raftlog_core::{
-    FeedCloseReason, NodeInput, NodeLogNotice, NodeOutput, PeerFormationState, Proposal, ReplicatorEvent,
-    RequestId, StateMachineQuery,
+    NodeDiagnosticNotice, NodeInput, NodeOutput, PeerBootstrapState, Proposal, ReplicatorStreamCloseReason,
+    ReplicatorStreamEvent, RequestId, StateMachineQuery,
 };
 use raftlog_raft::effect::{ElectionCause, RaftNotice};
 use raftlog_raft::feature::FeatureLevel;
@@ -457,7 +457,7 @@ impl SimCluster {
         };
         let status = process.node.status(now);
         let report = match (status.cluster_id, &status.bootstrap) {
-            (Some(cluster_id), Some(bootstrap)) => PeerFormationState::Formed {
+            (Some(cluster_id), Some(bootstrap)) => PeerBootstrapState::Formed {
                 cluster_id,
                 member_ids: status
                     .configuration
@@ -467,8 +467,8 @@ impl SimCluster {
                     .collect(),
                 bootstrap: bootstrap.members().to_vec(),
             },
-            _ if status.was_removed => PeerFormationState::WasRemoved,
-            _ => PeerFormationState::Unformed {
+            _ if status.was_removed => PeerBootstrapState::WasRemoved,
+            _ => PeerBootstrapState::Unformed {
                 member_id: status.member_id,
                 peer_address: address(number),
                 client_address: address(number),
@@ -477,19 +477,21 @@ impl SimCluster {
         self.transmit(number, by, Some(life), SimEvent::StatusResponse(number, report));
     }
 
-    fn end_replicator_stream(&mut self, number: NodeNumber, end: &FeedCloseReason) {
+    fn end_replicator_stream(&mut self, number: NodeNumber, end: &ReplicatorStreamCloseReason) {
         match end {
-            FeedCloseReason::Restart { .. } => {
+            ReplicatorStreamCloseReason::Restart { .. } => {
                 self.count(CoveragePoint::StartedOver);
                 self.close_stream(number);
             }
-            FeedCloseReason::Close { .. } if self.pods[&number].forged.is_some() => self.close_stream(number),
-            FeedCloseReason::Close { .. } if self.has_outdated_replicator(number) => {
+            ReplicatorStreamCloseReason::Close { .. } if self.pods[&number].forged.is_some() => {
+                self.close_stream(number)
+            }
+            ReplicatorStreamCloseReason::Close { .. } if self.has_outdated_replicator(number) => {
                 self.count(CoveragePoint::ReplicatorTooOld);
                 self.close_stream(number);
                 self.upgrade_soon(number);
             }
-            FeedCloseReason::Close { why } => {
+            ReplicatorStreamCloseReason::Close { why } => {
                 let what = format!("node {number} closes the stream to its replicator: {why}");
                 self.record_check(violation("node and replicator agree", what));
             }
@@ -522,7 +524,7 @@ impl SimCluster {
     }
 
     /// Soon tells a node that the stream to its replicator has taken a message.
-    fn report_taken(&mut self, number: NodeNumber, event: ReplicatorEvent) {
+    fn report_taken(&mut self, number: NodeNumber, event: ReplicatorStreamEvent) {
         let at = self.soon(Duration::from_millis(1));
         let pod = self.pod(number);
         pod.stream.to_node.push_back(event);
@@ -564,9 +566,9 @@ impl SimCluster {
                 ReplicatorStartAction::BeginAfter(_) => CoveragePoint::CopyBeginsLater,
             }),
             ToReplicator::TakeSnapshot { .. } => self.count(CoveragePoint::SnapshotOrdered),
-            ToReplicator::Restore { .. } => self.report_taken(number, ReplicatorEvent::RestoreTaken),
+            ToReplicator::Restore { .. } => self.report_taken(number, ReplicatorStreamEvent::RestoreTaken),
             ToReplicator::Consumers(ConsumersControl::Load(_)) => {
-                self.report_taken(number, ReplicatorEvent::LoadTaken);
+                self.report_taken(number, ReplicatorStreamEvent::LoadTaken);
             }
             ToReplicator::Leading(leading) => {
                 if leading.leads.is_some() && leading.execute_after > OperationIndex(0) {
@@ -593,15 +595,15 @@ impl SimCluster {
         }
     }
 
-    fn handle_notice(&mut self, number: NodeNumber, notice: &NodeLogNotice) {
+    fn handle_notice(&mut self, number: NodeNumber, notice: &NodeDiagnosticNotice) {
         self.trace_line(|| notice.to_string());
         match notice {
-            NodeLogNotice::Formed { cluster, .. } => {
+            NodeDiagnosticNotice::Formed { cluster, .. } => {
                 self.count(CoveragePoint::ClusterFormed);
                 self.check_cluster_id(number, *cluster);
             }
-            NodeLogNotice::SnapshotTaken { .. } => self.count(CoveragePoint::SnapshotTaken),
-            NodeLogNotice::Consensus(RaftNotice::BecameLeader { by, .. }) => {
+            NodeDiagnosticNotice::SnapshotTaken { .. } => self.count(CoveragePoint::SnapshotTaken),
+            NodeDiagnosticNotice::Consensus(RaftNotice::BecameLeader { by, .. }) => {
                 self.count(match by {
                     ElectionCause::Election => CoveragePoint::Elected,
                     ElectionCause::Transfer => CoveragePoint::ElectedByTransfer,
@@ -609,10 +611,10 @@ impl SimCluster {
                 self.check_leases(number);
                 self.leader_elected(number);
             }
-            NodeLogNotice::Consensus(RaftNotice::CampaignStarted { .. }) => {
+            NodeDiagnosticNotice::Consensus(RaftNotice::CampaignStarted { .. }) => {
                 self.count(CoveragePoint::Campaigned);
             }
-            NodeLogNotice::Consensus(RaftNotice::SteppedDown { why, .. }) => {
+            NodeDiagnosticNotice::Consensus(RaftNotice::SteppedDown { why, .. }) => {
                 self.count(CoveragePoint::SteppedDown);
                 if why.contains("disk") {
                     self.count(CoveragePoint::SteppedDownByDisk);
@@ -620,7 +622,7 @@ impl SimCluster {
                     self.count(CoveragePoint::SteppedDownByQuorum);
                 }
             }
-            NodeLogNotice::Consensus(RaftNotice::TransferStarted { why: Some(why), .. }) => {
+            NodeDiagnosticNotice::Consensus(RaftNotice::TransferStarted { why: Some(why), .. }) => {
                 if why.contains("disk") {
                     self.count(CoveragePoint::MadeWayForDisk);
                 } else if why.starts_with("its own replicator") {
@@ -629,17 +631,21 @@ impl SimCluster {
                     self.count(CoveragePoint::LeaderRemoved);
                 }
             }
-            NodeLogNotice::Consensus(RaftNotice::DiskStalled { .. }) => {
+            NodeDiagnosticNotice::Consensus(RaftNotice::DiskStalled { .. }) => {
                 self.count(CoveragePoint::StallNoticed);
             }
-            NodeLogNotice::Consensus(RaftNotice::FeatureLevelRaised { .. }) => self.raised_level(number),
-            NodeLogNotice::Consensus(RaftNotice::FeatureLevelUnsupported { .. }) => {
+            NodeDiagnosticNotice::Consensus(RaftNotice::FeatureLevelRaised { .. }) => {
+                self.raised_level(number)
+            }
+            NodeDiagnosticNotice::Consensus(RaftNotice::FeatureLevelUnsupported { .. }) => {
                 self.count(CoveragePoint::LeftBehind);
                 self.upgrade_soon(number);
             }
             // A new node of the earlier version does not join a cluster of the later version.
-            NodeLogNotice::Warning { what, .. } if self.is_too_old(number, what) => self.upgrade_soon(number),
-            NodeLogNotice::Consensus(RaftNotice::EntriesRejected { .. })
+            NodeDiagnosticNotice::Warning { what, .. } if self.is_too_old(number, what) => {
+                self.upgrade_soon(number)
+            }
+            NodeDiagnosticNotice::Consensus(RaftNotice::EntriesRejected { .. })
                 if self.pods[&number].forged.is_none() =>
             {
                 self.record_check(violation("log matching", notice.to_string()));

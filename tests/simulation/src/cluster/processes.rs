@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::{NodeConfig, NodeCore, NodeInput, ReadIndexCounts, ReplicatorEvent, SnapshotPolicy};
+use raftlog_core::{NodeConfig, NodeCore, NodeInput, ReadIndexCounts, ReplicatorStreamEvent, SnapshotPolicy};
 use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorKind};
 use raftlog_history::LogConfig;
 use raftlog_raft::feature::FeatureLevel;
@@ -349,7 +349,7 @@ impl SimCluster {
             if let Some(process) = &mut pod.node {
                 process
                     .node
-                    .handle(now, NodeInput::Replicator(ReplicatorEvent::Closed));
+                    .handle(now, NodeInput::Replicator(ReplicatorStreamEvent::Closed));
             }
             if let Some(replicator) = &mut pod.replicator {
                 replicator.handle(ReplicatorCoreEvent::NodeClosed { stream });
@@ -399,7 +399,7 @@ impl SimCluster {
         pod.stream.id = Some(stream);
         process
             .node
-            .handle(now, NodeInput::Replicator(ReplicatorEvent::Opened));
+            .handle(now, NodeInput::Replicator(ReplicatorStreamEvent::Opened));
         replicator.handle(ReplicatorCoreEvent::NodeOpened { stream, hello });
     }
 

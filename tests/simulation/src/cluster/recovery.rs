@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorEvent};
+use raftlog_core::{NodeConfig, NodeCore, NodeInput, NodeOutput, OfflineMember, ReplicatorStreamEvent};
 use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{ForkExecutionPolicy, HistoryForkPoint, keep_shared};
 use raftlog_planted::without_bug;
@@ -251,7 +251,7 @@ impl SimRecoveredMember {
 
     fn connect(&mut self) {
         self.node
-            .handle(self.now, NodeInput::Replicator(ReplicatorEvent::Closed));
+            .handle(self.now, NodeInput::Replicator(ReplicatorStreamEvent::Closed));
         self.replicator
             .handle(ReplicatorCoreEvent::NodeClosed { stream: self.stream });
         self.stream = ReplicatorStreamId(self.stream.0 + 1);
@@ -263,7 +263,7 @@ impl SimRecoveredMember {
             protocol_version: PROTOCOL_VERSION,
         };
         self.node
-            .handle(self.now, NodeInput::Replicator(ReplicatorEvent::Opened));
+            .handle(self.now, NodeInput::Replicator(ReplicatorStreamEvent::Opened));
         self.replicator.handle(ReplicatorCoreEvent::NodeOpened {
             stream: self.stream,
             hello,
@@ -342,7 +342,7 @@ impl SimRecoveredMember {
         if stream == self.stream {
             self.node.handle(
                 self.now,
-                NodeInput::Replicator(ReplicatorEvent::Received(message)),
+                NodeInput::Replicator(ReplicatorStreamEvent::Received(message)),
             );
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_core::ReplicatorEvent;
+use raftlog_core::ReplicatorStreamEvent;
 use raftlog_executors::scheduler::SchedulerParkingChange;
 use raftlog_executors::{ExecutionNotice, ExecutorEvent, ExecutorRequest, OperationRun};
 use raftlog_history::{ErasureChunkSearch, LogNotice};
@@ -299,7 +299,9 @@ impl SimCluster {
         let at = self.soon(Duration::from_millis(1));
         let pod = self.pod(number);
         if pod.stream.id == Some(stream) {
-            pod.stream.to_node.push_back(ReplicatorEvent::Received(said));
+            pod.stream
+                .to_node
+                .push_back(ReplicatorStreamEvent::Received(said));
             let target = SimEventTarget::Node(number, Some(pod.node_incarnation));
             self.event_queue.add(at, target, SimEvent::StreamMessage);
         }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::OperationEnvelope;
-use raftlog_application::entry::{SessionStamp, SubmissionOperations};
-use raftlog_application::keys::{IdempotencyKeyStamp, KeyDigest};
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
+use raftlog_application::entry::{ClientSessionSequence, SubmissionOperations};
+use raftlog_application::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection, RequestId};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
@@ -146,7 +146,7 @@ impl SimCluster {
             let reused = earlier.map(|earlier| self.invariants.submissions.get(earlier));
             let key = reused
                 .and_then(|it| it.key)
-                .map_or(KeyDigest([number, 0]), |stamp| stamp.key);
+                .map_or(IdempotencyDigest([number, 0]), |stamp| stamp.key);
             let sequence = reused
                 .and_then(|it| it.session.as_ref())
                 .map_or(sequence, |stamp| stamp.sequence);
@@ -159,14 +159,14 @@ impl SimCluster {
                     deduplication,
                     SimDeduplicationMode::Session | SimDeduplicationMode::LongSession
                 )
-                .then(|| SessionStamp {
+                .then(|| ClientSessionSequence {
                     client_id: format!("writer-{writer}").into(),
                     sequence,
                     acknowledged_through: 0,
                 }),
-                key: (deduplication == SimDeduplicationMode::Keys).then_some(IdempotencyKeyStamp {
+                key: (deduplication == SimDeduplicationMode::Keys).then_some(IdempotencyKeyFingerprint {
                     key,
-                    content: KeyDigest([number, 1]),
+                    content: IdempotencyDigest([number, 1]),
                 }),
                 untraced_content: None,
                 submitter: submitter(writer),
@@ -184,7 +184,7 @@ impl SimCluster {
         };
         let subjects = [self.any_subject(number), self.any_subject(number)];
 
-        let operations: Vec<(OperationEnvelope, Bytes)> = (0..self.random.random_range(1..=most))
+        let operations: Vec<(EncodedSubjectAndHeaders, Bytes)> = (0..self.random.random_range(1..=most))
             .map(|at| {
                 let subject = if self.one_in(8) { "" } else { &subjects[at % 2] };
                 let mut data = format!("w{number}-{at}");
@@ -194,8 +194,8 @@ impl SimCluster {
                     headers[0].1 = &data;
                 }
                 let headers = &headers[self.random.random_range(0..=headers.len())..];
-                let envelope =
-                    OperationEnvelope::new(subject, headers.iter().copied()).expect("the texts are valid");
+                let envelope = EncodedSubjectAndHeaders::new(subject, headers.iter().copied())
+                    .expect("the texts are valid");
                 (envelope, data.into())
             })
             .collect();

@@ -34,7 +34,7 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta};
+use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_consumers::{ConsumerRejection, Response};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -63,8 +63,8 @@ struct SimClockReading {
 #[derive(Debug)]
 struct SentCheckpoint {
     number: u64,
-    before: ReplicatedTable,
-    changes: Arc<ReplicatedTableDelta>,
+    before: ReplicatedKvTable,
+    changes: Arc<ReplicatedKvTableDelta>,
 }
 
 /// Everything about consumers that outlives a replicator.
@@ -77,7 +77,7 @@ pub(crate) struct ConsumerSimWorld {
     pub(crate) coverage: SimCoverage,
     pub(crate) prints_trace: bool,
     /// The empty table, and the table after each committed checkpoint.
-    tables: Vec<ReplicatedTable>,
+    tables: Vec<ReplicatedKvTable>,
     /// The checkpoints since the last that was committed.
     sent: Vec<SentCheckpoint>,
     last_sent: u64,
@@ -95,7 +95,7 @@ impl ConsumerSimWorld {
             service: None,
             coverage: SimCoverage::default(),
             prints_trace: false,
-            tables: vec![ReplicatedTable::default()],
+            tables: vec![ReplicatedKvTable::default()],
             sent: Vec::new(),
             last_sent: 0,
             committed: BTreeSet::new(),
@@ -104,17 +104,17 @@ impl ConsumerSimWorld {
     }
 
     /// The committed table.
-    pub(crate) fn table(&self) -> &ReplicatedTable {
+    pub(crate) fn table(&self) -> &ReplicatedKvTable {
         &self.tables[self.tables.len() - 1]
     }
 
     /// The table after this many checkpoints.
-    pub(crate) fn table_at(&self, revision: u64) -> Option<&ReplicatedTable> {
+    pub(crate) fn table_at(&self, revision: u64) -> Option<&ReplicatedKvTable> {
         self.tables.get(usize::try_from(revision).ok()?)
     }
 
     /// Returns the number of the checkpoint.
-    fn send(&mut self, before: ReplicatedTable, changes: Arc<ReplicatedTableDelta>) -> u64 {
+    fn send(&mut self, before: ReplicatedKvTable, changes: Arc<ReplicatedKvTableDelta>) -> u64 {
         self.last_sent += 1;
         let number = self.last_sent;
         self.sent.push(SentCheckpoint {
@@ -126,7 +126,7 @@ impl ConsumerSimWorld {
     }
 
     /// Records the next checkpoint that the cluster has committed.
-    pub(crate) fn commit(&mut self, changes: &ReplicatedTableDelta) -> InvariantResult {
+    pub(crate) fn commit(&mut self, changes: &ReplicatedKvTableDelta) -> InvariantResult {
         let mut table = self.table().clone();
         let sent = self.sent.drain(..);
         let numbers: Vec<_> = sent
@@ -187,7 +187,7 @@ impl ConsumerSimWorld {
     }
 }
 
-fn decode(table: &ReplicatedTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, InvariantViolation> {
+fn decode(table: &ReplicatedKvTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, InvariantViolation> {
     stored::decode(table).map_err(|error| InvariantViolation {
         invariant: "the table of consumers is valid",
         what: format!("{error}: {table:?}"),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::ReplicatedTable;
+use raftlog_application::table::ReplicatedKvTable;
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{
     CHECKPOINT_INTERVAL, ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits,
@@ -67,7 +67,7 @@ enum HandoverModelPhase {
 #[derive(Debug, Default)]
 struct ConsumerEpochModel {
     /// The table after all checkpoints that were sent.
-    table: ReplicatedTable,
+    table: ReplicatedKvTable,
     models: BTreeMap<Arc<str>, ConsumerModel>,
     is_full: bool,
     /// The highest first index that a read has reported.
@@ -84,7 +84,7 @@ struct ConsumerEpochModel {
 pub(crate) struct CheckedConsumerCore {
     core: ConsumerCore,
     limits: ConsumerLimits,
-    loaded: ReplicatedTable,
+    loaded: ReplicatedKvTable,
     epoch: ConsumerEpochModel,
     /// The node's latest report of the log time, and when it came. `None` below feature level 5.
     log_time: Option<(UnixMicros, MonotonicTime)>,
@@ -100,7 +100,7 @@ impl CheckedConsumerCore {
         Self {
             core: ConsumerCore::new(limits, world.clients.random.random()),
             limits,
-            loaded: ReplicatedTable::default(),
+            loaded: ReplicatedKvTable::default(),
             epoch: ConsumerEpochModel::default(),
             log_time: None,
             calls: BTreeMap::new(),

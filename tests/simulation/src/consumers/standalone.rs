@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::ReplicatedTableDelta;
+use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_consumers::{
     ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
 };
@@ -396,7 +396,7 @@ impl ConsumerSimRun {
                 if self.is_managed() {
                     self.skew = self.world.clients.span(SKEW_MILLISECONDS_MAX);
                 }
-                let all = ReplicatedTableDelta(self.world.table().groups_after("").collect());
+                let all = ReplicatedKvTableDelta(self.world.table().groups_after("").collect());
                 self.control(ConsumersControl::Load(Arc::new(all)))?;
                 self.send_log_time()?;
                 self.control(ConsumersControl::Begin(epoch))?;

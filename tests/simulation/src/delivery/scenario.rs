@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_executors::scheduler::{BatchLimit, ExecutorRetryPolicy, OnFailure, SchedulerConfig};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
@@ -133,7 +133,7 @@ fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(LogOperation, O
         let (subject, poison) = one_of(random, subjects);
         for _ in 0..random.random_range(1..=burst_max) {
             let attributes = OperationAttributes {
-                envelope: OperationEnvelope::new(subject, []).expect("the subject is valid"),
+                envelope: EncodedSubjectAndHeaders::new(subject, []).expect("the subject is valid"),
                 ..OperationAttributes::default()
             };
             let operation = LogOperation {

@@ -6,9 +6,9 @@ use std::{
     path::Path,
 };
 
-use raftlog_core::HistoryStart;
+use raftlog_core::RetainedHistoryStart;
 use raftlog_process::hostname::{hostname, node_number};
-use raftlog_storage::{FileDisk, LOCK_FILE, identity::DataDirectoryIdentity};
+use raftlog_storage::{FileSystemDiskBackend, LOCK_FILE, identity::DataDirectoryIdentity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -109,14 +109,16 @@ pub(super) fn report(result: &Value) {
 
 /// Returns false if the directory belongs to a node. A restore writes the identity last.
 fn clear_incomplete(directory: &Path, replicator: Option<&Path>) -> Result<bool, CliError> {
-    let mut disk = FileDisk::open(directory).map_err(CliError::failed)?;
+    let mut disk = FileSystemDiskBackend::open(directory).map_err(CliError::failed)?;
     let identity = DataDirectoryIdentity::load(&mut disk).map_err(CliError::failed)?;
     if identity.is_some() {
         return Ok(false);
     }
     // Only the node's directory shows that a restore has written to the other, so it is emptied last.
     if let Some(replicator) = replicator
-        && HistoryStart::load(&mut disk).map_err(CliError::failed)?.is_some()
+        && RetainedHistoryStart::load(&mut disk)
+            .map_err(CliError::failed)?
+            .is_some()
     {
         clear_unused_replicator(replicator)?;
     }
@@ -126,7 +128,7 @@ fn clear_incomplete(directory: &Path, replicator: Option<&Path>) -> Result<bool,
 
 /// Fails if the replicator has ever connected to a node: then no interrupted restore has left these directories.
 fn clear_unused_replicator(directory: &Path) -> Result<(), CliError> {
-    let mut disk = FileDisk::open(directory).map_err(CliError::failed)?;
+    let mut disk = FileSystemDiskBackend::open(directory).map_err(CliError::failed)?;
     let identity = DataDirectoryIdentity::load(&mut disk).map_err(CliError::failed)?;
     if identity.is_some_and(|identity| identity.paired.is_some()) {
         return Err(CliError::failed(format!(
@@ -181,7 +183,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let node = directory.path().join("node");
         let replicator = directory.path().join("replicator");
-        let write = |path: &Path, op| drop(FileDisk::open(path).unwrap().execute(&op).unwrap());
+        let write = |path: &Path, op| drop(FileSystemDiskBackend::open(path).unwrap().execute(&op).unwrap());
         let is_kept = || replicator.join("identity").exists();
         let mut identity =
             DataDirectoryIdentity::new(ServerBinaryKind::Replicator, 1, MemberId::new(7).unwrap());
@@ -189,13 +191,13 @@ mod tests {
         assert!(clear_incomplete(&node, Some(&replicator)).unwrap());
         assert!(is_kept());
 
-        write(&node, HistoryStart::default().store());
+        write(&node, RetainedHistoryStart::default().store());
         assert!(clear_incomplete(&node, Some(&replicator)).unwrap());
         assert!(!is_kept());
 
         identity.paired = MemberId::new(8);
         write(&replicator, identity.store());
-        write(&node, HistoryStart::default().store());
+        write(&node, RetainedHistoryStart::default().store());
         assert!(clear_incomplete(&node, Some(&replicator)).is_err());
         assert!(is_kept());
     }
@@ -210,7 +212,10 @@ mod tests {
         assert!(!path.join("rest").exists());
 
         let identity = DataDirectoryIdentity::new(ServerBinaryKind::Node, 1, MemberId::new(7).unwrap());
-        FileDisk::open(&path).unwrap().execute(&identity.store()).unwrap();
+        FileSystemDiskBackend::open(&path)
+            .unwrap()
+            .execute(&identity.store())
+            .unwrap();
         fs::write(path.join("rest"), "x").unwrap();
         assert!(!clear_incomplete(&path, None).unwrap());
         assert!(path.join("rest").exists());

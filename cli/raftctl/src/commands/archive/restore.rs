@@ -12,7 +12,7 @@ use raftlog_archive::{
 
 use raftlog_raft::{ids::MemberId, membership::RaftMember};
 
-use raftlog_storage::FileDisk;
+use raftlog_storage::FileSystemDiskBackend;
 use serde::Serialize;
 
 use super::{
@@ -247,8 +247,8 @@ async fn write(
     node: RaftMember,
 ) -> Result<RestoredNodeIdentity, CliError> {
     let open = |path| {
-        FileDisk::open(path)
-            .map(FileDisk::allocating)
+        FileSystemDiskBackend::open(path)
+            .map(FileSystemDiskBackend::allocating)
             .map_err(CliError::failed)
     };
     let mut disk = open(directory)?;

@@ -7,7 +7,7 @@ mod render;
 use std::{collections::BTreeMap, io::Write as _};
 
 use raftlog_client::Client;
-use raftlog_http_api::{ConsumerJson, QueueJson};
+use raftlog_http_api::{ConsumerJson, ConsumerQueueJson};
 use raftlog_proto::v1::{Consumer, ListQueuesRequest, QueueState, RetryQueuesRequest};
 use serde::Serialize;
 
@@ -42,7 +42,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ConsumerArgs) -> Re
                 ..ListQueuesRequest::default()
             };
             let all = queues::list(&client, request).await?;
-            let json: Vec<_> = all.iter().map(QueueJson::of).collect();
+            let json: Vec<_> = all.iter().map(ConsumerQueueJson::of).collect();
             let indexes: Vec<String> = all.iter().map(|queue| queue.index.to_string()).collect();
             let none = match (state, failing) {
                 (None, false) => "No queue is open",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use raftlog_application::attributes::{
-    HEADERS_BYTES_MAX, HEADERS_MAX, LEGACY_HEADERS_MAX, OperationEnvelope, check_subject,
+    EncodedSubjectAndHeaders, HEADERS_BYTES_MAX, HEADERS_MAX, LEGACY_HEADERS_MAX, check_subject,
 };
 use raftlog_client::NewOperation;
 use raftlog_proto::OPERATION_BYTES_MAX;
@@ -77,8 +77,8 @@ impl ImportSequencer {
             .headers
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        let envelope =
-            OperationEnvelope::new(&printed.subject, headers).with_context(|| invalid_field(&printed))?;
+        let envelope = EncodedSubjectAndHeaders::new(&printed.subject, headers)
+            .with_context(|| invalid_field(&printed))?;
         ensure!(
             !printed.data.is_empty(),
             "`data` is empty, and an operation needs at least 1 byte"
@@ -131,7 +131,8 @@ fn invalid_field(printed: &JsonLineOperation) -> String {
         return quoted("subject");
     }
     let mut headers = printed.headers.iter();
-    match headers.find(|(name, value)| OperationEnvelope::new("", [(name.as_str(), value.as_str())]).is_err())
+    match headers
+        .find(|(name, value)| EncodedSubjectAndHeaders::new("", [(name.as_str(), value.as_str())]).is_err())
     {
         Some((name, _)) => quoted(&format!("headers.{name}")),
         None => quoted("headers"),

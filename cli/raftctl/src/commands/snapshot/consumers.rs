@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::ReplicatedTableDelta;
+use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_consumers::stored::{self, StoredConsumer};
-use raftlog_core::SavedSnapshot;
+use raftlog_core::VerifiedSnapshotBackup;
 use raftlog_raft::ids::LogIndex;
 
 /// The replicated state `encoded` of a snapshot at the entry `last`, with the positions of the `caught_up` consumers at its last operation.
@@ -20,7 +20,7 @@ pub(super) fn with_positions_at_end(encoded: &Bytes, last: LogIndex, caught_up: 
         };
         state
             .table
-            .apply(&ReplicatedTableDelta(vec![after.change(name, Some(before))]));
+            .apply(&ReplicatedKvTableDelta(vec![after.change(name, Some(before))]));
     }
     let mut changed = Vec::with_capacity(encoded.len());
     state.encode(&mut changed);
@@ -28,7 +28,7 @@ pub(super) fn with_positions_at_end(encoded: &Bytes, last: LogIndex, caught_up: 
 }
 
 /// Names the consumers that will stall in a cluster that is restored from this snapshot.
-pub(super) fn warn_of_stalls(saved: &SavedSnapshot) {
+pub(super) fn warn_of_stalls(saved: &VerifiedSnapshotBackup) {
     let last = saved.position.index;
     for (name, consumer) in stored::decode(&saved.table).unwrap_or_default() {
         let first = consumer.first_needed();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use raftlog_core::SavedSnapshot;
+use raftlog_core::VerifiedSnapshotBackup;
 use raftlog_executors::STATE_HEADER_BYTES;
 use raftlog_raft::membership::RaftMember;
 use serde::Serialize;
@@ -66,13 +66,17 @@ struct SnapshotParentClusterView {
 }
 
 /// Prints the content of a file that was read and checked.
-pub(super) fn print(common: &CommandContext, file: &Path, saved: &SavedSnapshot) -> Result<(), CliError> {
+pub(super) fn print(
+    common: &CommandContext,
+    file: &Path,
+    saved: &VerifiedSnapshotBackup,
+) -> Result<(), CliError> {
     let view = SnapshotInspectReport::new(file, saved);
     BufferedStdout::stdout().result(common.output, &view, || view.text(), || view.index.to_string())
 }
 
 impl SnapshotInspectReport {
-    fn new(file: &Path, saved: &SavedSnapshot) -> Self {
+    fn new(file: &Path, saved: &VerifiedSnapshotBackup) -> Self {
         let members = saved.configuration.members();
         Self {
             file: file.display().to_string(),

@@ -13,7 +13,7 @@ use std::{
 
 use clap::Subcommand;
 
-use raftlog_core::SavedSnapshot;
+use raftlog_core::VerifiedSnapshotBackup;
 
 use crate::{
     settings::{common::CommandContext, flags::duration},
@@ -63,10 +63,10 @@ pub(crate) async fn run(common: &CommandContext, command: SnapshotCommand) -> Re
 }
 
 /// Reads and checks a whole snapshot file.
-fn open(file: &Path) -> Result<SavedSnapshot, CliError> {
+fn open(file: &Path) -> Result<VerifiedSnapshotBackup, CliError> {
     let length = file.metadata().map_or(0, |metadata| metadata.len());
     let exclusion = transfer_bar("checking", length);
-    let opened = SavedSnapshot::open(file, &mut |bytes| exclusion.set_position(bytes));
+    let opened = VerifiedSnapshotBackup::open(file, &mut |bytes| exclusion.set_position(bytes));
     exclusion.finish_and_clear();
     opened.map_err(CliError::failed)
 }

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use raftlog_client::Endpoint;
-use raftlog_core::SavedSnapshot;
+use raftlog_core::VerifiedSnapshotBackup;
 use raftlog_raft::membership::RaftMember;
 
-use raftlog_storage::FileDisk;
+use raftlog_storage::FileSystemDiskBackend;
 
 use super::{consumers, open};
 use crate::{
@@ -71,7 +71,7 @@ pub(super) fn restore(common: &CommandContext, arguments: &SnapshotRestoreArgs) 
         directory.prompt(common.output, "what will be lost", CliError::failed)?;
     }
     let address = node.client_address.clone();
-    let written = FileDisk::open(directory.path)
+    let written = FileSystemDiskBackend::open(directory.path)
         .map_err(CliError::failed)
         .and_then(|mut disk| {
             saved
@@ -96,9 +96,9 @@ pub(super) fn restore(common: &CommandContext, arguments: &SnapshotRestoreArgs) 
 }
 
 /// Describes the content of the snapshot, the loss, and the steps to confirm.
-fn plan(arguments: &SnapshotRestoreArgs, saved: &SavedSnapshot, node: &RaftMember) -> String {
+fn plan(arguments: &SnapshotRestoreArgs, saved: &VerifiedSnapshotBackup, node: &RaftMember) -> String {
     let SnapshotRestoreArgs { file, data_dir, .. } = arguments;
-    let SavedSnapshot {
+    let VerifiedSnapshotBackup {
         cluster,
         position,
         last,

@@ -5,7 +5,7 @@ mod causes;
 mod tests;
 
 use raftlog_health::ObservedConsumer;
-use raftlog_http_api::SubjectProgressJson;
+use raftlog_http_api::ConsumerSubjectProgressJson;
 use raftlog_proto::v1::{SubjectProgress, SubjectState};
 use serde::Serialize;
 
@@ -32,7 +32,7 @@ impl SubjectProgressReport {
     pub(crate) fn of(observed: &ObservedConsumer, subject: &str) -> Self {
         let queue = observed.consumer.queue.clone().unwrap_or_default();
         Self {
-            state: SubjectProgressJson::of(&queue).state,
+            state: ConsumerSubjectProgressJson::of(&queue).state,
             summary: summary(&queue),
             causes: causes::find(observed, &queue, subject),
             error: queue.error,

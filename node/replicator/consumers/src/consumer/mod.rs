@@ -12,7 +12,7 @@ pub(crate) mod views;
 
 use std::sync::Arc;
 
-use raftlog_application::table::TableGroupChange;
+use raftlog_application::table::KvTableGroupChange;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
@@ -180,7 +180,7 @@ impl Consumer {
         now: MonotonicTime,
         bytes_left: usize,
         context: &ConsumerContext,
-    ) -> Option<TableGroupChange> {
+    ) -> Option<KvTableGroupChange> {
         let current = StoredConsumerView::of(self).to_stored(context);
         self.checkpoints
             .take_change(now, &self.name, current, bytes_left, &mut self.backlog)

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use raftlog_application::codec::LogDecodeError;
 use raftlog_application::table::{
-    CHANGES_BYTES_MAX, ReplicatedTable, ReplicatedTableDelta, TableGroup, TableGroupChange,
+    CHANGES_BYTES_MAX, KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup,
 };
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
@@ -103,7 +103,7 @@ impl ConsumerEpoch {
     pub(crate) fn begin(
         now: MonotonicTime,
         number: u64,
-        table: &ReplicatedTable,
+        table: &ReplicatedKvTable,
         context: &mut ConsumerContext,
     ) -> Result<Self, LogDecodeError> {
         let consumers = stored::decode(table)?.into_iter();
@@ -341,10 +341,10 @@ impl ConsumerEpoch {
     /// longest ago. The change of one consumer is never split.
     fn checkpoint(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         let deleted = std::mem::take(&mut self.deleted);
-        let mut changes = ReplicatedTableDelta(
+        let mut changes = ReplicatedKvTableDelta(
             deleted
                 .iter()
-                .map(|name| TableGroupChange::replacing(name, &TableGroup::new()))
+                .map(|name| KvTableGroupChange::replacing(name, &TableGroup::new()))
                 .collect(),
         );
         let mut bytes = changes.bytes();
@@ -363,7 +363,7 @@ impl ConsumerEpoch {
                 // Its change does not fit.
                 break;
             }
-            bytes += change.as_ref().map_or(0, TableGroupChange::bytes);
+            bytes += change.as_ref().map_or(0, KvTableGroupChange::bytes);
             changes.0.extend(change);
         }
         self.wants_checkpoint = self.consumers.values().any(Consumer::may_have_changed);

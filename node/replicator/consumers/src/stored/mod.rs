@@ -28,7 +28,7 @@ use prost::Message as _;
 use raftlog_application::attributes::check_subject;
 use raftlog_application::codec::LogDecodeError;
 use raftlog_application::table::{
-    CHANGES_BYTES_MAX, GROUPS_MAX, ReplicatedTable, TableGroup, TableGroupChange,
+    CHANGES_BYTES_MAX, GROUPS_MAX, KvTableGroupChange, ReplicatedKvTable, TableGroup,
 };
 use raftlog_planted::plant;
 use raftlog_proto::v1;
@@ -76,7 +76,7 @@ pub struct StoredConsumer {
 }
 
 /// The consumers of a table, by name.
-pub fn decode(table: &ReplicatedTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, LogDecodeError> {
+pub fn decode(table: &ReplicatedKvTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, LogDecodeError> {
     let consumers = table.groups().map(|(name, group)| {
         check_name(name).map_err(|_| LogDecodeError::Field("name of a consumer"))?;
         Ok((Arc::clone(name), StoredConsumer::decode(group)?))
@@ -85,7 +85,7 @@ pub fn decode(table: &ReplicatedTable) -> Result<BTreeMap<Arc<str>, StoredConsum
 }
 
 /// Checks that the table is no larger than checkpoints can make it: each consumer has to fit into one checkpoint.
-pub(crate) fn check_size(table: &ReplicatedTable) -> Result<(), LogDecodeError> {
+pub(crate) fn check_size(table: &ReplicatedKvTable) -> Result<(), LogDecodeError> {
     let fits = |group: &TableGroup| {
         let sizes = group
             .iter()
@@ -139,7 +139,7 @@ impl StoredConsumer {
     }
 
     /// Returns the change of the table that turns `before` into this consumer. Without `before`, the change replaces the whole group.
-    pub fn change(&self, name: &Arc<str>, before: Option<&Self>) -> TableGroupChange {
+    pub fn change(&self, name: &Arc<str>, before: Option<&Self>) -> KvTableGroupChange {
         let mut values = BTreeMap::new();
         if before.is_none_or(|before| before.settings != self.settings) {
             let mut settings = self.settings.to_wire();
@@ -204,7 +204,7 @@ impl StoredConsumer {
                 values.insert(key(LEASE, subject), Some(lease.encode()));
             }
         }
-        let change = TableGroupChange {
+        let change = KvTableGroupChange {
             name: Arc::clone(name),
             clears: before.is_none(),
             values,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta, TableGroupChange};
+use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
@@ -53,7 +53,7 @@ pub(crate) struct ConsumerFixture {
     by_subject: BTreeMap<String, Vec<u64>>,
     /// The oldest operation that is kept.
     pub(crate) first: u64,
-    table: ReplicatedTable,
+    table: ReplicatedKvTable,
     /// Whether the node commits checkpoints.
     pub(crate) commits: bool,
     uncommitted: Option<ConsumerStateDeltaCheckpoint>,
@@ -159,7 +159,7 @@ impl ConsumerFixture {
             log: Vec::new(),
             by_subject: BTreeMap::new(),
             first: 1,
-            table: ReplicatedTable::default(),
+            table: ReplicatedKvTable::default(),
             commits: true,
             uncommitted: None,
             checkpoints: Vec::new(),
@@ -216,10 +216,12 @@ impl ConsumerFixture {
         }
         let groups = self.table.groups();
         let parts: Vec<_> = groups
-            .map(|(name, group)| TableGroupChange::replacing(name, group))
+            .map(|(name, group)| KvTableGroupChange::replacing(name, group))
             .collect();
         for part in parts {
-            self.control(ConsumersControl::Load(Arc::new(ReplicatedTableDelta(vec![part]))));
+            self.control(ConsumersControl::Load(Arc::new(ReplicatedKvTableDelta(vec![
+                part,
+            ]))));
         }
         self.control(ConsumersControl::Begin(self.now.0));
     }

@@ -5,7 +5,7 @@
 //! has recorded, so that each operation is applied to its state exactly once. An executor without its own
 //! state is always connected, and continues after the recorded executed index.
 
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_history::{DiskReadPurpose, LogReadView};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -101,7 +101,7 @@ impl ExecutorAttachment {
     pub(super) fn check(
         &mut self,
         ours: ClusterId,
-        parent: Option<ParentCluster>,
+        parent: Option<RecoverySourceCluster>,
         is_node_connected: bool,
         effects: &mut dyn ExecutionEffectSink,
     ) -> bool {

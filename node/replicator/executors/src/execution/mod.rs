@@ -14,7 +14,7 @@ mod submission_end;
 use std::ops::Range;
 
 use anyhow::bail;
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_history::{DiskReadPurpose, LogReadView, ReplicatorLog};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
@@ -318,7 +318,7 @@ impl ExecutionCore {
     pub fn check_state(
         &mut self,
         ours: ClusterId,
-        parent: Option<ParentCluster>,
+        parent: Option<RecoverySourceCluster>,
         is_node_connected: bool,
         effects: &mut dyn ExecutionEffectSink,
     ) -> bool {

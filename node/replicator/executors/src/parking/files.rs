@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
-use raftlog_application::parked::ParkedSet;
+use raftlog_application::parked::ParkedOperationSet;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{
@@ -104,7 +104,7 @@ impl ParkingFiles {
     pub(super) fn open(
         disk: &mut dyn DiskBackend,
         mut visit: impl FnMut(&LogOperation, ParkedFailureRecord),
-    ) -> Result<(Self, Option<(ParkingManifest, ParkedSet)>), StorageOpenError> {
+    ) -> Result<(Self, Option<(ParkingManifest, ParkedOperationSet)>), StorageOpenError> {
         let directory = disk.directory();
         let corrupt = |file: DataFileName, offset, problem: anyhow::Error| StorageOpenError::Corrupt {
             file: format!("{directory}/{file}"),
@@ -268,7 +268,7 @@ impl ParkingFiles {
     /// Makes `set` durable, with all copies so far. Returns whether it is; otherwise call it again once the files are idle.
     pub(super) fn save(
         &mut self,
-        set: &ParkedSet,
+        set: &ParkedOperationSet,
         on_leader: bool,
         holds_parked: bool,
         effects: &mut dyn ExecutionEffectSink,

@@ -10,7 +10,7 @@
 
 use anyhow::{Context as _, anyhow, bail};
 use bytes::{Buf as _, BufMut as _, Bytes};
-use raftlog_application::parked::ParkedSet;
+use raftlog_application::parked::ParkedOperationSet;
 use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
@@ -89,7 +89,7 @@ pub(super) struct ParkingManifest {
 
 impl ParkingManifest {
     /// A frame with `version u8, flags u8, file_bytes u64` and the set.
-    pub(super) fn encode(&self, set: &ParkedSet) -> Bytes {
+    pub(super) fn encode(&self, set: &ParkedOperationSet) -> Bytes {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let mut out = Vec::new();
         put_frame(&mut out, |out| {
@@ -106,7 +106,7 @@ impl ParkingManifest {
     }
 
     /// Decodes a whole file. The error is a phrase.
-    pub(super) fn decode(mut file: Bytes) -> anyhow::Result<(Self, ParkedSet)> {
+    pub(super) fn decode(mut file: Bytes) -> anyhow::Result<(Self, ParkedOperationSet)> {
         let frame = take_frame(&mut file)?.filter(|_| file.is_empty());
         let mut from = body(&frame.context("it has the wrong length")?);
         let short = |_| anyhow!("it is cut short");
@@ -126,16 +126,16 @@ impl ParkingManifest {
 }
 
 /// Appends a frame with the set.
-pub(super) fn encode_set(set: &ParkedSet, out: &mut Vec<u8>) {
+pub(super) fn encode_set(set: &ParkedOperationSet, out: &mut Vec<u8>) {
     put_frame(out, |out| set.encode(out));
 }
 
-pub(super) fn decode_set(frame: &Bytes) -> anyhow::Result<ParkedSet> {
+pub(super) fn decode_set(frame: &Bytes) -> anyhow::Result<ParkedOperationSet> {
     whole_set(body(frame))
 }
 
-fn whole_set(mut from: Bytes) -> anyhow::Result<ParkedSet> {
-    let set = ParkedSet::decode(&mut from).map_err(|error| anyhow!("its parked set is {error}"))?;
+fn whole_set(mut from: Bytes) -> anyhow::Result<ParkedOperationSet> {
+    let set = ParkedOperationSet::decode(&mut from).map_err(|error| anyhow!("its parked set is {error}"))?;
     if from.is_empty() {
         Ok(set)
     } else {
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn every_changed_or_missing_byte_is_noticed() {
-        let mut set = ParkedSet::default();
+        let mut set = ParkedOperationSet::default();
         set.set(OperationIndex(7), Some(ParkedOperationState::GivenUp));
         let manifest = ParkingManifest {
             on_leader: true,

@@ -32,7 +32,7 @@ mod view;
 use std::sync::Arc;
 
 use anyhow::bail;
-use raftlog_application::parked::{ParkedOperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_history::{LogReadView, ReplicatorDurableState};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -66,7 +66,7 @@ pub struct ParkingCore {
     config: ExecutionConfig,
     store: ParkingStore,
     /// The set that the next epoch starts from.
-    settled: Arc<ParkedSet>,
+    settled: Arc<ParkedOperationSet>,
     /// The mark that `settled` belongs to. It never decreases.
     through: OperationIndex,
     /// The mark may move up to here: `settled` was saved when `through` had this value.
@@ -95,14 +95,14 @@ pub struct ParkingCore {
 struct ParkingEpoch {
     /// `None` if every replicator executes.
     term: Option<Term>,
-    set: Arc<ParkedSet>,
+    set: Arc<ParkedOperationSet>,
     /// The set that clients are shown: `set` without the drops and skips of `undecided`.
-    visible: ParkedSet,
+    visible: ParkedOperationSet,
     /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
     undecided: Vec<(DurabilityWait, Vec<(OperationIndex, ParkedOperationState)>)>,
     /// The stream and the node's number for the epoch, if the node takes reports.
     reports_to: Option<(ReplicatorStreamId, u64)>,
-    reported: Option<Arc<ParkedSet>>,
+    reported: Option<Arc<ParkedOperationSet>>,
     /// The value that the executor was last told.
     may_park: bool,
 }
@@ -123,7 +123,7 @@ struct NodeParkingUpdates {
 struct ParkingSaveState {
     through: OperationIndex,
     /// The set of the epoch and the executed position, until the epoch ends.
-    epoch: Option<(Arc<ParkedSet>, OperationPosition)>,
+    epoch: Option<(Arc<ParkedOperationSet>, OperationPosition)>,
 }
 
 impl ParkingCore {
@@ -416,7 +416,7 @@ impl ParkingCore {
         self.epoch = Some(ParkingEpoch {
             term,
             set: Arc::clone(&set),
-            visible: ParkedSet::clone(&set),
+            visible: ParkedOperationSet::clone(&set),
             undecided: Vec::new(),
             reports_to: node.and_then(|node| Some((node.stream, node.parking.as_ref()?.epoch))),
             reported: None,
@@ -438,7 +438,7 @@ impl ParkingCore {
     }
 
     /// Sends the node a set of this epoch whose copies are on disk, unless it has that set.
-    fn report(&mut self, set: Arc<ParkedSet>, effects: &mut dyn ExecutionEffectSink) {
+    fn report(&mut self, set: Arc<ParkedOperationSet>, effects: &mut dyn ExecutionEffectSink) {
         if let Some(ParkingEpoch {
             reports_to: Some((stream, epoch)),
             reported,

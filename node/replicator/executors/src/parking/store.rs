@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
-use raftlog_application::parked::{ParkedSet, STATE_WITH_PARKED};
+use raftlog_application::parked::{ParkedOperationSet, STATE_WITH_PARKED};
 use raftlog_history::{DiskReadPurpose, LogReadView};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
@@ -56,7 +56,7 @@ impl ParkedOperationDetails {
 enum ParkingStoreJob {
     /// Copies the `missing` operations from the log, and then writes the errors and the manifest.
     Save {
-        set: Arc<ParkedSet>,
+        set: Arc<ParkedOperationSet>,
         /// The operations whose copies are needed afterwards.
         needed: BTreeSet<OperationIndex>,
         missing: VecDeque<OperationIndex>,
@@ -75,7 +75,7 @@ enum ParkingStoreJob {
 struct IncomingParkingSnapshot {
     position: OperationIndex,
     has_header: bool,
-    set: Option<ParkedSet>,
+    set: Option<ParkedOperationSet>,
     /// The beginning of the next frame.
     rest: Bytes,
     unwritten: ParkedOperationFrames,
@@ -87,7 +87,7 @@ pub(super) struct ParkingStore {
     config: ExecutionConfig,
     files: ParkingFiles,
     /// The set of the last save, or of a snapshot. The current file has the copies for it.
-    set: Arc<ParkedSet>,
+    set: Arc<ParkedOperationSet>,
     /// The details of every operation that has a copy or is about to get one.
     pub(super) details: BTreeMap<OperationIndex, ParkedOperationDetails>,
     job: Option<ParkingStoreJob>,
@@ -142,7 +142,7 @@ impl ParkingStore {
         Ok((store, manifest))
     }
 
-    pub(super) fn set(&self) -> &Arc<ParkedSet> {
+    pub(super) fn set(&self) -> &Arc<ParkedOperationSet> {
         &self.set
     }
 
@@ -181,7 +181,11 @@ impl ParkingStore {
     }
 
     /// Begins to make `set` durable, with copies of the operations that are parked in it or in `uncommitted`.
-    pub(super) fn begin_save(&mut self, set: Arc<ParkedSet>, uncommitted: Option<&ParkedSet>) {
+    pub(super) fn begin_save(
+        &mut self,
+        set: Arc<ParkedOperationSet>,
+        uncommitted: Option<&ParkedOperationSet>,
+    ) {
         let parked = [Some(&*set), uncommitted].into_iter().flatten();
         let parked = parked.flat_map(|set| set.parked_from(OperationIndex(0)));
         let needed: BTreeSet<_> = parked.map(|(index, _)| index).collect();
@@ -211,7 +215,7 @@ impl ParkingStore {
     }
 
     /// The executor no longer waits for operations that have left `set`: they may never get a copy.
-    pub(super) fn limit_load_to(&mut self, set: &ParkedSet) {
+    pub(super) fn limit_load_to(&mut self, set: &ParkedOperationSet) {
         if let Some((unread, _)) = &mut self.load {
             unread.retain(|&index| set.is_parked(index));
         }
@@ -370,7 +374,7 @@ impl ParkingStore {
     }
 
     /// Forgets the details of operations that have no copy, and are not about to get one.
-    pub(super) fn forget_details(&mut self, uncommitted: Option<&ParkedSet>) {
+    pub(super) fn forget_details(&mut self, uncommitted: Option<&ParkedOperationSet>) {
         let files = &self.files;
         self.details
             .retain(|&index, _| files.has(index) || uncommitted.is_some_and(|set| set.is_parked(index)));

@@ -1,6 +1,6 @@
 //! The view of the parked set that clients, administrators and the status get.
 
-use raftlog_application::parked::{ParkedOperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_proto::v1::ExecutionOutcome;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::NotExecutedReason;
@@ -52,7 +52,7 @@ impl ParkedCounts {
     /// set.
     pub(super) fn apply_change(
         &mut self,
-        set: &mut ParkedSet,
+        set: &mut ParkedOperationSet,
         index: OperationIndex,
         after: Option<ParkedOperationState>,
         weight: u64,
@@ -70,7 +70,7 @@ impl ParkedCounts {
         };
     }
 
-    fn without_sums(set: &ParkedSet) -> Self {
+    fn without_sums(set: &ParkedOperationSet) -> Self {
         let first = set.parked_from(OperationIndex(0)).next();
         Self {
             operations: set.parked_count() as u64,
@@ -110,7 +110,7 @@ pub(super) fn operation_state(state: ParkedState) -> ParkedOperationState {
 
 impl ParkingCore {
     /// The most recent set that this replicator knows, without drops and skips that are not durable.
-    fn latest(&self) -> &ParkedSet {
+    fn latest(&self) -> &ParkedOperationSet {
         self.epoch.as_ref().map_or(&self.settled, |epoch| &epoch.visible)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_delivery::{DeliveryAttemptOutcomes, DeliveryFailure, DeliverySuccess};
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::LogOperation;
@@ -55,7 +55,7 @@ impl SchedulerFixture {
             running_hash: 0,
             data: "op".into(),
             attributes: Some(OperationAttributes {
-                envelope: OperationEnvelope::new(
+                envelope: EncodedSubjectAndHeaders::new(
                     subject.to_ascii_lowercase().to_string().trim_matches('-'),
                     [],
                 )

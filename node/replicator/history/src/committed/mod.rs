@@ -4,7 +4,7 @@ mod error;
 
 use std::fmt::Debug;
 
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use tokio::sync::watch;
@@ -58,7 +58,7 @@ pub struct LogOrigin {
     /// The cluster, once it is known.
     pub cluster: Option<ClusterId>,
     /// The cluster from which it was recovered.
-    pub parent: Option<ParentCluster>,
+    pub parent: Option<RecoverySourceCluster>,
     /// The node has reported the parent, or that there is none.
     pub is_known: bool,
 }

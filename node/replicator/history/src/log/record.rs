@@ -33,7 +33,7 @@ impl WalRecord for OperationRecord {
 #[cfg(test)]
 mod tests {
     use raftlog_application::attributes::OperationAttributes;
-    use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
+    use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
     use raftlog_raft::ids::Term;
     use raftlog_time::UnixMicros;
 
@@ -56,7 +56,7 @@ mod tests {
         assert_eq!(OperationRecord::decode(bytes.into()).as_ref(), Ok(&record));
 
         let attributes = OperationAttributes {
-            envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).unwrap(),
+            envelope: EncodedSubjectAndHeaders::new("orders/42", [("type", "paid")]).unwrap(),
             time: UnixMicros(5),
             submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
             continues: true,

@@ -320,7 +320,7 @@ fn check_continuity(operation: &LogOperation, timed: TimedPosition) -> anyhow::R
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
+    use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
     use raftlog_raft::ids::Term;
     use raftlog_time::UnixMicros;
 
@@ -499,7 +499,7 @@ mod tests {
         data: &'static str,
     ) -> LogOperation {
         let mut attributes = OperationAttributes {
-            envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).unwrap(),
+            envelope: EncodedSubjectAndHeaders::new("orders/42", [("type", "paid")]).unwrap(),
             time: UnixMicros(time),
             submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
             continues,

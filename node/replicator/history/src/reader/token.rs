@@ -260,7 +260,7 @@ async fn look_up(log: &dyn CommittedLog, index: OperationIndex) -> Result<Resume
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::replicated_state::ParentCluster;
+    use raftlog_application::replicated_state::RecoverySourceCluster;
     use raftlog_application::restored::id_after_erasure;
     use raftlog_proto::error::reason_of;
     use raftlog_proto::reason;
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn only_an_erasure_ends_the_tokens_without_a_hash() {
-        let parent = ParentCluster {
+        let parent = RecoverySourceCluster {
             cluster: token().cluster,
             operation_index: token().index,
             running_hash: 1,
@@ -343,7 +343,7 @@ mod tests {
             result.map_err(|rejected| reason_of(&rejected.into()).unwrap_or_default())
         };
         let parent = |cluster, index| {
-            ClusterId::new(cluster).map(|cluster| ParentCluster {
+            ClusterId::new(cluster).map(|cluster| RecoverySourceCluster {
                 cluster,
                 operation_index: index,
                 running_hash: 1,

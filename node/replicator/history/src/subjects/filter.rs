@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_application::attributes::{InvalidEnvelope, check_subject};
+use raftlog_application::attributes::{InvalidSubjectOrHeaders, check_subject};
 use raftlog_proto::FILTERS_MAX;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use thiserror::Error;
@@ -18,7 +18,7 @@ pub enum InvalidFilter {
     Empty,
     /// No subject can have this text.
     #[error("a subject or prefix is invalid: {0}")]
-    Text(#[from] InvalidEnvelope),
+    Text(#[from] InvalidSubjectOrHeaders),
 }
 
 /// A subject, or a prefix of subjects.

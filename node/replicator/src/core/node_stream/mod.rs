@@ -6,7 +6,7 @@ mod incoming;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_executors::{ExecutorRequest, ExecutorSnapshotState};
 use raftlog_history::ReplicatorLog;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
@@ -27,7 +27,7 @@ use incoming::{IncomingSnapshot, SnapshotRecipient};
 pub(super) struct NodeLink {
     stream: Option<NodeStream>,
     /// The cluster that the last node's cluster was recovered from, if any.
-    parent: Option<ParentCluster>,
+    parent: Option<RecoverySourceCluster>,
     /// Why the last node was rejected; absent while a stream is open.
     rejected: Option<NodeStreamRejection>,
     /// The commit index of the node when this process first met it, which makes the replicator ready. It never
@@ -91,7 +91,7 @@ impl NodeLink {
         self.stream.as_ref().map(|stream| (stream.cluster, stream.member))
     }
 
-    pub(super) fn parent(&self) -> Option<ParentCluster> {
+    pub(super) fn parent(&self) -> Option<RecoverySourceCluster> {
         self.parent
     }
 

@@ -8,7 +8,7 @@ use raftlog_storage::{DataFileName, DiskIoOp};
 use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
 use crate::core::{
-    LogOperation, ParentCluster, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
+    LogOperation, RecoverySourceCluster, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
 };
 
 /// Commits an erasure of the operation with this index, and turns that into a tombstone in `log`.
@@ -95,7 +95,7 @@ fn a_history_with_the_same_hashes_does_not_join_a_restore_with_other_stubs() {
     let log = events("order", 10);
     let mut fixture = sealed(&log, 1);
     fixture.restart_after_kill();
-    let parent = ParentCluster {
+    let parent = RecoverySourceCluster {
         cluster: cluster(1),
         operation_index: log[9].index,
         running_hash: log[9].running_hash,

@@ -10,9 +10,9 @@ use raftlog_time::UnixMicros;
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
-    ExecutorSnapshotDescriptor, LogOperation, OperationPosition, OutgoingExecutorSnapshot, ParentCluster,
-    ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
-    ReplicatorStreamId, ToReplicator,
+    ExecutorSnapshotDescriptor, LogOperation, OperationPosition, OutgoingExecutorSnapshot,
+    RecoverySourceCluster, ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent,
+    ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 fn state_machine() -> ReplicatorCoreConfig {
@@ -255,7 +255,7 @@ fn operations_at_a_disconnected_state_machine_count_as_not_executed() {
 
 #[test]
 fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
-    let parent = |index| ParentCluster {
+    let parent = |index| RecoverySourceCluster {
         cluster: cluster(2),
         operation_index: index,
         running_hash: 5,
@@ -300,7 +300,7 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
 #[test]
 fn executor_learns_of_a_recovered_cluster_before_its_operations() {
     let ours = log(&[1, 1, 2, 2]);
-    let parent = ParentCluster {
+    let parent = RecoverySourceCluster {
         cluster: cluster(1),
         operation_index: OperationIndex(2),
         running_hash: ours[1].running_hash,

@@ -6,7 +6,7 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
-    LogOperation, NodeStreamRejection, OperationPosition, ParentCluster, ReplicatorCoreEffect,
+    LogOperation, NodeStreamRejection, OperationPosition, RecoverySourceCluster, ReplicatorCoreEffect,
     ReplicatorCoreEvent, ReplicatorCoreStatus, ReplicatorNotice, ReplicatorPosition, ReplicatorStartAction,
     ReplicatorStreamId, ReplicatorTraceLine, ToReplicator,
 };
@@ -261,7 +261,7 @@ fn other_clusters_and_nodes_are_refused() {
 #[test]
 fn recovered_cluster_accepts_only_the_log_of_its_parent() {
     let ours = log(&[1, 1, 2]);
-    let parent = |index: usize, cluster| ParentCluster {
+    let parent = |index: usize, cluster| RecoverySourceCluster {
         cluster,
         operation_index: ours[index - 1].index,
         running_hash: ours[index - 1].running_hash,
@@ -272,7 +272,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
         (
             "another history",
             2,
-            ParentCluster {
+            RecoverySourceCluster {
                 running_hash: 7,
                 ..parent(2, cluster(1))
             },
@@ -329,7 +329,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
 #[test]
 fn only_the_own_node_of_a_recovered_cluster_causes_a_quarantine() {
     let ours = log(&[1, 1, 2]);
-    let parent = ParentCluster {
+    let parent = RecoverySourceCluster {
         cluster: cluster(1),
         operation_index: OperationIndex(2),
         running_hash: ours[1].running_hash,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::parked::{ParkedOperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_executors::scheduler::{
     ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection, ParkedState, ParkedStatus,
     SchedulerParkingChange, SchedulerReport,
@@ -93,7 +93,7 @@ fn mark(
     parked: Option<&[u64]>,
 ) {
     let set = parked.map(|indexes| {
-        let mut set = ParkedSet::default();
+        let mut set = ParkedOperationSet::default();
         for &index in indexes {
             set.set(OperationIndex(index), Some(ParkedOperationState::GivenUp));
         }

@@ -11,14 +11,15 @@ use raftlog_history::{
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{
-    DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileDisk, quarantine,
+    DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileSystemDiskBackend,
+    quarantine,
 };
 
 use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, kept, sealed};
 use super::snapshots::fetch;
 use crate::core::{
-    LogOperation, ParentCluster, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
+    LogOperation, RecoverySourceCluster, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
     ToReplicator,
 };
 
@@ -56,7 +57,7 @@ fn continue_after(fixture: &mut ReplicatorFixture, fork: HistoryForkPoint) -> Sh
 fn only_a_sealed_history_is_kept_and_never_after_an_erasure() {
     let log = events("order", 15);
     let asked = |mut fixture: ReplicatorFixture, recovered: ClusterId| {
-        let parent = ParentCluster {
+        let parent = RecoverySourceCluster {
             cluster: cluster(1),
             operation_index: log[13].index,
             running_hash: log[13].running_hash,
@@ -249,7 +250,7 @@ fn start_completes_an_interrupted_fork_and_links_the_chunks() {
             Some((aside.clone(), SharedHistoryOutcome::Through(log[24].index))),
             None,
         ] {
-            let mut disk = FileDisk::open(directory).unwrap();
+            let mut disk = FileSystemDiskBackend::open(directory).unwrap();
             fork::move_aside(directory).unwrap();
             assert_eq!(
                 fork::complete(directory, &mut disk, ForkExecutionPolicy::Repeated).unwrap(),
@@ -258,7 +259,7 @@ fn start_completes_an_interrupted_fork_and_links_the_chunks() {
         }
         assert_eq!(fs::metadata(directory.join(&first)).unwrap().nlink(), 2);
         for (path, last) in [(directory, 25), (&aside, 35)] {
-            let mut disk = FileDisk::open(path).unwrap();
+            let mut disk = FileSystemDiskBackend::open(path).unwrap();
             let mut history = OfflineHistory::open(&mut disk).unwrap().unwrap();
             assert_eq!(history.commit(), OperationIndex(last));
             assert_eq!(history.damaged_chunks().unwrap(), []);

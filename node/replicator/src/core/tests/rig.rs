@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes, SubmitterIdentity};
 use raftlog_application::entry::running_hash;
 use raftlog_executors::{ExecutorEvent, ExecutorRequest};
 use raftlog_history::LogConfig;
@@ -16,9 +16,9 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
 
 use crate::core::{
-    LogOperation, NodeHandshake, OperationPosition, ParentCluster, ReplicatorCore, ReplicatorCoreConfig,
-    ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId,
-    ToReplicator,
+    LogOperation, NodeHandshake, OperationPosition, RecoverySourceCluster, ReplicatorCore,
+    ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorProgress,
+    ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 pub(super) const NODE: u32 = 1;
@@ -76,7 +76,7 @@ pub(super) fn follows_in_submission(
     data: impl Into<Bytes>,
 ) -> LogOperation {
     let mut attributes = OperationAttributes {
-        envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).unwrap(),
+        envelope: EncodedSubjectAndHeaders::new("orders/42", [("type", "paid")]).unwrap(),
         time: UnixMicros(time),
         submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
         continues,
@@ -321,7 +321,7 @@ impl ReplicatorFixture {
         cluster: ClusterId,
         member: MemberId,
         node: u32,
-        parent: Option<ParentCluster>,
+        parent: Option<RecoverySourceCluster>,
     ) -> ReplicatorStreamId {
         let stream = self.next_stream();
         let hello = NodeHandshake {

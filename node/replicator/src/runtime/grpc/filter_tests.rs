@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http_body::Body as _;
 use prost::Message;
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::{MemtableLimits, SubjectIndex};
 use raftlog_proto::v1::operation_log_server::OperationLog as _;
@@ -55,7 +55,7 @@ fn operation(index: u64, subject: &str) -> LogOperation {
         running_hash: index,
         data: "x".into(),
         attributes: Some(OperationAttributes {
-            envelope: OperationEnvelope::new(subject, []).unwrap(),
+            envelope: EncodedSubjectAndHeaders::new(subject, []).unwrap(),
             hash: index,
             ..OperationAttributes::default()
         }),

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_executors::AwaitedResults;
 use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::CommittedLog;
@@ -299,11 +299,11 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<HashOperationsRequest>,
     ) -> Result<Response<HashOperationsResponse>, Status> {
-        let hashed_part: fn(&OperationEnvelope) -> OperationEnvelope =
+        let hashed_part: fn(&EncodedSubjectAndHeaders) -> EncodedSubjectAndHeaders =
             if request.metadata().contains_key(ACCEPTS_UNTRACED_HASHES) {
-                OperationEnvelope::untraced
+                EncodedSubjectAndHeaders::untraced
             } else {
-                OperationEnvelope::clone
+                EncodedSubjectAndHeaders::clone
             };
         let HashOperationsRequest { cluster_id, indexes } = request.into_inner();
         if indexes.len() > HASHED_OPERATIONS_MAX {

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::consumer_start::At;
@@ -81,7 +81,7 @@ impl ConsumerLeaderFixture {
     pub(super) async fn commit(&mut self, subjects: &[&str]) {
         let fed = self.log.0.len();
         for subject in subjects {
-            let envelope = OperationEnvelope::new(subject, []).unwrap();
+            let envelope = EncodedSubjectAndHeaders::new(subject, []).unwrap();
             self.log.submit(&envelope, &[Bytes::from(vec![b'x'; 256])]);
         }
         self.node.feed(&self.log.0[fed..], self.log.0.len() as u64).await;

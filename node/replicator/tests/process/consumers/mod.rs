@@ -2,7 +2,7 @@
 
 mod leader;
 
-use raftlog_application::table::{ReplicatedTableDelta, TableGroup, TableGroupChange};
+use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
 use raftlog_proto::v1::consumer_start::At;
@@ -195,8 +195,8 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
     let group = TableGroup::from([("k".into(), "v".into())]);
     let part = |numbers: std::ops::Range<u32>| {
         let mut encoded = Vec::new();
-        let groups = numbers.map(|number| TableGroupChange::replacing(&number.to_string().into(), &group));
-        ReplicatedTableDelta(groups.collect()).encode(&mut encoded);
+        let groups = numbers.map(|number| KvTableGroupChange::replacing(&number.to_string().into(), &group));
+        ReplicatedKvTableDelta(groups.collect()).encode(&mut encoded);
         Event::Load(encoded.into())
     };
     for _ in 0..2 {

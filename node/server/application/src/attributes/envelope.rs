@@ -21,13 +21,13 @@ const LENGTH_BYTES: usize = size_of::<u16>();
 const TEXTS_PER_HEADER: usize = 2;
 /// The size of a header's encoding without its texts.
 const HEADER_LENGTHS_BYTES: usize = TEXTS_PER_HEADER * LENGTH_BYTES;
-/// The longest encoding of an [`OperationEnvelope`].
+/// The longest encoding of an [`EncodedSubjectAndHeaders`].
 pub const ENVELOPE_BYTES_MAX: usize =
     LENGTH_BYTES + SUBJECT_BYTES_MAX + HEADER_LENGTHS_BYTES * HEADERS_MAX + HEADERS_BYTES_MAX;
 
 /// Why a subject or headers are rejected. The texts leave out what the client sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum InvalidEnvelope {
+pub enum InvalidSubjectOrHeaders {
     /// The subject is too long, or has a control character.
     #[error("a subject has at most 256 bytes, and no control characters")]
     Subject,
@@ -46,9 +46,9 @@ pub enum InvalidEnvelope {
 }
 
 /// Checks the length and the characters of a subject, or of a prefix of subjects.
-pub fn check_subject(subject: &str) -> Result<(), InvalidEnvelope> {
+pub fn check_subject(subject: &str) -> Result<(), InvalidSubjectOrHeaders> {
     if subject.len() > SUBJECT_BYTES_MAX || has_control(subject) {
-        return Err(InvalidEnvelope::Subject);
+        return Err(InvalidSubjectOrHeaders::Subject);
     }
     Ok(())
 }
@@ -65,14 +65,14 @@ fn has_control(text: &str) -> bool {
 /// is empty. Otherwise it has the subject, and then name and value of each header in ascending order of the names. Each text follows its
 /// length (u16, little-endian).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct OperationEnvelope(Option<Bytes>);
+pub struct EncodedSubjectAndHeaders(Option<Bytes>);
 
-impl OperationEnvelope {
+impl EncodedSubjectAndHeaders {
     /// Checks and encodes a subject, which may be empty, and headers in ascending order of their names.
     pub fn new<'a>(
         subject: &str,
         headers: impl IntoIterator<Item = (&'a str, &'a str), IntoIter: Clone>,
-    ) -> Result<Self, InvalidEnvelope> {
+    ) -> Result<Self, InvalidSubjectOrHeaders> {
         let headers = headers.into_iter();
         check_subject(subject)?;
         let (count, bytes) = check_headers(headers.clone())?;
@@ -108,7 +108,7 @@ impl OperationEnvelope {
         if from.is_empty() { Ok(()) } else { Err(INVALID) }
     }
 
-    /// Takes an encoding that has passed [`OperationEnvelope::check`].
+    /// Takes an encoding that has passed [`EncodedSubjectAndHeaders::check`].
     pub(crate) fn from_checked(from: Bytes) -> Self {
         Self(Some(from).filter(|from| !from.is_empty()))
     }
@@ -118,7 +118,7 @@ impl OperationEnvelope {
         next_text(&mut self.as_bytes()).unwrap_or_default()
     }
 
-    /// Like a comparison with [`OperationEnvelope::subject`], without its second check of the text.
+    /// Like a comparison with [`EncodedSubjectAndHeaders::subject`], without its second check of the text.
     #[inline]
     pub fn has_subject(&self, subject: &str) -> bool {
         Self::subject_of(self.as_bytes()) == subject.as_bytes()
@@ -153,7 +153,7 @@ impl OperationEnvelope {
         Self::new(self.subject(), others).expect("a part of a valid envelope is valid")
     }
 
-    /// Whether an encoding has a header that [`OperationEnvelope::untraced`] removes.
+    /// Whether an encoding has a header that [`EncodedSubjectAndHeaders::untraced`] removes.
     pub(crate) fn is_traced(mut encoded: &[u8]) -> bool {
         let texts = std::iter::from_fn(|| next_bytes(&mut encoded));
         let mut names = texts.skip(1).step_by(TEXTS_PER_HEADER);
@@ -190,7 +190,7 @@ impl OperationEnvelope {
 /// Checks headers. Returns their number, and the bytes of names and values.
 fn check_headers<'a>(
     headers: impl Iterator<Item = (&'a str, &'a str)>,
-) -> Result<(usize, usize), InvalidEnvelope> {
+) -> Result<(usize, usize), InvalidSubjectOrHeaders> {
     let mut count = 0;
     let mut bytes = 0;
     let mut previous = "";
@@ -198,20 +198,20 @@ fn check_headers<'a>(
         count += 1;
         bytes += name.len() + value.len();
         if count > HEADERS_MAX || bytes > HEADERS_BYTES_MAX {
-            return Err(InvalidEnvelope::HeadersSize);
+            return Err(InvalidSubjectOrHeaders::HeadersSize);
         }
         if name.is_empty()
             || !name
                 .bytes()
                 .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
         {
-            return Err(InvalidEnvelope::HeaderName);
+            return Err(InvalidSubjectOrHeaders::HeaderName);
         }
         if has_control(value) {
-            return Err(InvalidEnvelope::HeaderValue);
+            return Err(InvalidSubjectOrHeaders::HeaderValue);
         }
         if name <= previous {
-            return Err(InvalidEnvelope::HeaderOrder);
+            return Err(InvalidSubjectOrHeaders::HeaderOrder);
         }
         previous = name;
     }
@@ -250,8 +250,8 @@ mod tests {
             ("bestellung/ä", &[("a-1", "ü"), ("b", "two words")]),
         ];
         for (subject, headers) in cases {
-            let envelope = OperationEnvelope::new(subject, headers.iter().copied()).unwrap();
-            let decoded = OperationEnvelope::decode(envelope.clone().into_bytes()).unwrap();
+            let envelope = EncodedSubjectAndHeaders::new(subject, headers.iter().copied()).unwrap();
+            let decoded = EncodedSubjectAndHeaders::decode(envelope.clone().into_bytes()).unwrap();
             assert_eq!(decoded, envelope);
             assert_eq!(
                 (decoded.subject(), &decoded.headers().collect::<Vec<_>>()[..]),
@@ -265,26 +265,32 @@ mod tests {
     #[test]
     fn each_limit_is_kept_to_the_byte() {
         let new = |subject: &str, headers: &[(&str, &str)]| {
-            OperationEnvelope::new(subject, headers.iter().copied()).err()
+            EncodedSubjectAndHeaders::new(subject, headers.iter().copied()).err()
         };
         let names: Vec<String> = (10..43).map(|number| number.to_string()).collect();
         let many: Vec<(&str, &str)> = names.iter().map(|name| (&**name, "")).collect();
         for (rejection, expected) in [
             (new(&"s".repeat(256), &many[..32]), None),
-            (new(&"s".repeat(257), &[]), Some(InvalidEnvelope::Subject)),
-            (new("a\u{85}", &[]), Some(InvalidEnvelope::Subject)),
-            (new("", &many), Some(InvalidEnvelope::HeadersSize)),
+            (new(&"s".repeat(257), &[]), Some(InvalidSubjectOrHeaders::Subject)),
+            (new("a\u{85}", &[]), Some(InvalidSubjectOrHeaders::Subject)),
+            (new("", &many), Some(InvalidSubjectOrHeaders::HeadersSize)),
             (new("", &[("a", &"v".repeat(4095))]), None),
             (
                 new("", &[("a", &"v".repeat(4096))]),
-                Some(InvalidEnvelope::HeadersSize),
+                Some(InvalidSubjectOrHeaders::HeadersSize),
             ),
-            (new("", &[("", "v")]), Some(InvalidEnvelope::HeaderName)),
-            (new("", &[("Type", "v")]), Some(InvalidEnvelope::HeaderName)),
-            (new("", &[("a", "\n")]), Some(InvalidEnvelope::HeaderValue)),
+            (new("", &[("", "v")]), Some(InvalidSubjectOrHeaders::HeaderName)),
+            (
+                new("", &[("Type", "v")]),
+                Some(InvalidSubjectOrHeaders::HeaderName),
+            ),
+            (
+                new("", &[("a", "\n")]),
+                Some(InvalidSubjectOrHeaders::HeaderValue),
+            ),
             (
                 new("", &[("a", ""), ("a", "")]),
-                Some(InvalidEnvelope::HeaderOrder),
+                Some(InvalidSubjectOrHeaders::HeaderOrder),
             ),
         ] {
             assert_eq!(rejection, expected);
@@ -301,7 +307,7 @@ mod tests {
             b"\x01\0a\0",
         ] {
             assert!(
-                OperationEnvelope::decode(Bytes::from_static(bytes)).is_err(),
+                EncodedSubjectAndHeaders::decode(Bytes::from_static(bytes)).is_err(),
                 "{bytes:?}"
             );
         }

@@ -10,8 +10,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::codec::{LogDecodeError, get_bytes, get_flag, get_u64, put_bytes};
 
 pub use envelope::{
-    ENVELOPE_BYTES_MAX, HEADERS_BYTES_MAX, HEADERS_MAX, InvalidEnvelope, LEGACY_HEADERS_MAX,
-    OperationEnvelope, SUBJECT_BYTES_MAX, check_subject,
+    ENVELOPE_BYTES_MAX, EncodedSubjectAndHeaders, HEADERS_BYTES_MAX, HEADERS_MAX, InvalidSubjectOrHeaders,
+    LEGACY_HEADERS_MAX, SUBJECT_BYTES_MAX, check_subject,
 };
 
 /// The longest submitter, in bytes: the longest name in a certificate, after `uri:`.
@@ -71,7 +71,7 @@ impl SubmitterIdentity {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OperationAttributes {
     /// Subject and headers.
-    pub envelope: OperationEnvelope,
+    pub envelope: EncodedSubjectAndHeaders,
     /// Never below the time of the previous operation.
     pub time: UnixMicros,
     /// The client that submitted the operation.
@@ -116,13 +116,13 @@ impl OperationAttributes {
             time: UnixMicros(get_u64(from)?),
             continues: get_flag(from, "end of a submission")?,
             submitter: SubmitterIdentity::new(get_bytes(from)?)?,
-            envelope: OperationEnvelope::decode(get_bytes(from)?)?,
+            envelope: EncodedSubjectAndHeaders::decode(get_bytes(from)?)?,
         })
     }
 }
 
 /// The attributes hash after one more operation: XXH3-64 over `time u64, continues u8, length of the submitter u16` (little-endian), the
-/// submitter and the encoded [`OperationEnvelope`], seeded with the previous hash. It is 0 exactly before the first operation with attributes: 1
+/// submitter and the encoded [`EncodedSubjectAndHeaders`], seeded with the previous hash. It is 0 exactly before the first operation with attributes: 1
 /// stands for a result of 0.
 pub fn attributes_hash(
     previous: u64,

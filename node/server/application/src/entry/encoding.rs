@@ -7,9 +7,9 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{MembershipConfig, OldVoter, RaftMember};
 
-use super::{LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation, SessionStamp, Submission};
+use super::{ClientSessionSequence, LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation, Submission};
 use crate::codec::{LogDecodeError, get_flag, get_text, get_u8, get_u16, get_u32, get_u64, put_text};
-use crate::parked::ParkedSetDelta;
+use crate::parked::ParkedOperationSetDelta;
 use crate::table;
 
 const KIND_NOOP: u8 = 1;
@@ -126,10 +126,10 @@ impl LogEntry {
             },
             KIND_PARKING => Payload::Parking {
                 executed_through: OperationIndex(get_u64(from)?),
-                changes: Arc::new(ParkedSetDelta::decode(from)?),
+                changes: Arc::new(ParkedOperationSetDelta::decode(from)?),
             },
             KIND_CONSUMER_CHECKPOINT => {
-                Payload::ConsumerCheckpoint(Arc::new(table::ReplicatedTableDelta::decode(from)?))
+                Payload::ConsumerCheckpoint(Arc::new(table::ReplicatedKvTableDelta::decode(from)?))
             }
             KIND_RECOVERED => Payload::Recovered {
                 parent: ClusterId::new(get_u64(from)?).ok_or(LogDecodeError::Field("parent"))?,
@@ -170,7 +170,7 @@ fn decode_operation(from: &mut Bytes) -> Result<PlainOperation, LogDecodeError> 
     let session = if client_id.is_empty() {
         None
     } else {
-        Some(SessionStamp {
+        Some(ClientSessionSequence {
             client_id: client_id.into(),
             sequence: get_u64(from)?,
             acknowledged_through: get_u64(from)?,
@@ -259,7 +259,7 @@ mod tests {
             client_address: "demo-0.demo-peers:5001".into(),
             voter: true,
         };
-        let stamp = SessionStamp {
+        let stamp = ClientSessionSequence {
             client_id: "c".into(),
             sequence: 3,
             acknowledged_through: 2,

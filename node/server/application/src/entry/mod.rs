@@ -10,15 +10,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::log::{self, ControlPayload, LogBase};
+use raftlog_raft::log::{self, ControlPayload, LastCompactedEntryInfo};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 
-use crate::keys::IdempotencyKeyStamp;
-use crate::parked::ParkedSetDelta;
+use crate::keys::IdempotencyKeyFingerprint;
+use crate::parked::ParkedOperationSetDelta;
 use crate::table;
 
-pub use operations::{ContentHash, InvalidOperations, OPERATIONS_MAX, SubmissionOperations};
+pub use operations::{
+    InvalidSubmissionOperations, OPERATIONS_MAX, SubmissionContentHash, SubmissionOperations,
+};
 pub use submission::{ChainedHashes, Submission, running_hash};
 
 /// The longest operation, in bytes.
@@ -70,10 +72,10 @@ pub enum Payload {
         /// Operation index.
         executed_through: OperationIndex,
         /// They may concern operations after the mark.
-        changes: Arc<ParkedSetDelta>,
+        changes: Arc<ParkedOperationSetDelta>,
     },
     /// A checkpoint of consumers, from feature level 4 on.
-    ConsumerCheckpoint(Arc<table::ReplicatedTableDelta>),
+    ConsumerCheckpoint(Arc<table::ReplicatedKvTableDelta>),
     /// After a quorum was lost permanently, one member has started a new cluster from the entries that it held. The new
     /// cluster begins here, with this configuration, without sessions, and without the leases and waits of consumers.
     Recovered {
@@ -93,12 +95,12 @@ pub struct PlainOperation {
     /// 1 byte to [`OPERATION_BYTES_MAX`].
     pub data: Bytes,
     /// `None` if the client uses no session.
-    pub session: Option<SessionStamp>,
+    pub session: Option<ClientSessionSequence>,
 }
 
 /// An operation's position in its session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SessionStamp {
+pub struct ClientSessionSequence {
     /// 1 to [`CLIENT_ID_BYTES_MAX`] bytes.
     pub client_id: Arc<str>,
     /// The client's number for the operation.
@@ -182,7 +184,7 @@ impl LogEntry {
                         + submission
                             .key
                             .as_ref()
-                            .map_or(0, |_| size_of::<IdempotencyKeyStamp>())
+                            .map_or(0, |_| size_of::<IdempotencyKeyFingerprint>())
                         + submitter
                         + further * (PER_OPERATION + submitter)
                 }
@@ -215,7 +217,7 @@ impl LogEntry {
     }
 
     /// The position of its operations in their session.
-    pub fn session(&self) -> Option<&SessionStamp> {
+    pub fn session(&self) -> Option<&ClientSessionSequence> {
         match &self.payload {
             Payload::Operation(PlainOperation { session, .. })
             | Payload::Submission(Submission { session, .. }) => session.as_ref(),
@@ -262,8 +264,8 @@ impl From<ControlPayload> for Payload {
 impl log::RaftEntry for LogEntry {
     type Payload = Payload;
 
-    fn end(&self) -> LogBase {
-        LogBase {
+    fn end(&self) -> LastCompactedEntryInfo {
+        LastCompactedEntryInfo {
             position: LogPosition {
                 index: self.log_index,
                 term: self.term,
@@ -297,7 +299,7 @@ impl log::RaftEntry for LogEntry {
         }
     }
 
-    fn is_intact(&self, before: &LogBase, previous: Option<&Self>) -> bool {
+    fn is_intact(&self, before: &LastCompactedEntryInfo, previous: Option<&Self>) -> bool {
         // The attributes hash before the entry is known only from a submission.
         let previous = previous.and_then(|previous| previous.payload.submission());
         let attributes = previous.map(|previous| previous.attributes_hash);

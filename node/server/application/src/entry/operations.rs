@@ -5,7 +5,7 @@ use thiserror::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::OPERATION_BYTES_MAX;
-use crate::attributes::OperationEnvelope;
+use crate::attributes::EncodedSubjectAndHeaders;
 use crate::codec::{LogDecodeError, put_bytes};
 
 /// Maximum number of operations in a submission.
@@ -16,7 +16,7 @@ const LENGTHS_BYTES: usize = size_of::<u16>() + size_of::<u32>();
 
 /// Why operations cannot be a submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum InvalidOperations {
+pub enum InvalidSubmissionOperations {
     /// There are none, or too many.
     #[error("a submission has 1 to 1,024 operations")]
     Count,
@@ -49,7 +49,9 @@ impl SubmissionOperations {
     }
 
     /// Checks the limits of a submission, and encodes its operations.
-    pub fn new(operations: &[(OperationEnvelope, Bytes)]) -> Result<Self, InvalidOperations> {
+    pub fn new(
+        operations: &[(EncodedSubjectAndHeaders, Bytes)],
+    ) -> Result<Self, InvalidSubmissionOperations> {
         let sizes = operations
             .iter()
             .map(|(envelope, data)| (envelope.text_bytes(), data.len()));
@@ -90,9 +92,9 @@ impl SubmissionOperations {
         let mut envelopes = Ok(());
         let sizes = std::iter::from_fn(|| next_packed(&mut rest)).map(|(envelope, data)| {
             if envelopes.is_ok() {
-                envelopes = OperationEnvelope::check(envelope);
+                envelopes = EncodedSubjectAndHeaders::check(envelope);
             }
-            (OperationEnvelope::text_bytes_of(envelope), data.len())
+            (EncodedSubjectAndHeaders::text_bytes_of(envelope), data.len())
         });
         let count = check_sizes(sizes);
         envelopes?;
@@ -118,11 +120,11 @@ impl SubmissionOperations {
     }
 
     /// The envelope and the data of each. They share the buffer.
-    pub fn iter(&self) -> impl Iterator<Item = (OperationEnvelope, Bytes)> {
+    pub fn iter(&self) -> impl Iterator<Item = (EncodedSubjectAndHeaders, Bytes)> {
         self.parts().map(|(envelope, data)| match self.packed {
-            0 => (OperationEnvelope::default(), self.body.clone()),
+            0 => (EncodedSubjectAndHeaders::default(), self.body.clone()),
             _ => (
-                OperationEnvelope::from_checked(self.body.slice_ref(envelope)),
+                EncodedSubjectAndHeaders::from_checked(self.body.slice_ref(envelope)),
                 self.body.slice_ref(data),
             ),
         })
@@ -144,18 +146,18 @@ impl SubmissionOperations {
         self.packed == 0
     }
 
-    /// Whether any of them [has many headers](OperationEnvelope::has_many_headers).
+    /// Whether any of them [has many headers](EncodedSubjectAndHeaders::has_many_headers).
     pub(crate) fn has_many_headers(&self) -> bool {
         self.parts()
-            .any(|(envelope, _)| OperationEnvelope::has_many_headers_in(envelope))
+            .any(|(envelope, _)| EncodedSubjectAndHeaders::has_many_headers_in(envelope))
     }
 
-    /// The same operations [without their trace contexts](OperationEnvelope::untraced); `None` if they have none.
+    /// The same operations [without their trace contexts](EncodedSubjectAndHeaders::untraced); `None` if they have none.
     pub fn untraced(&self) -> Option<Self> {
         if self.is_plain()
             || !self
                 .parts()
-                .any(|(envelope, _)| OperationEnvelope::is_traced(envelope))
+                .any(|(envelope, _)| EncodedSubjectAndHeaders::is_traced(envelope))
         {
             return None;
         }
@@ -169,31 +171,31 @@ impl SubmissionOperations {
             || self.untraced().as_ref().unwrap_or(self) == first.untraced().as_ref().unwrap_or(first)
     }
 
-    /// Their [`ContentHash`].
+    /// Their [`SubmissionContentHash`].
     pub(crate) fn content_hash(&self) -> u64 {
-        self.parts().collect::<ContentHash>().get()
+        self.parts().collect::<SubmissionContentHash>().get()
     }
 }
 
 /// Takes the bytes of each operation's texts and data, and returns the number of operations.
-fn check_sizes(sizes: impl Iterator<Item = (usize, usize)>) -> Result<u16, InvalidOperations> {
+fn check_sizes(sizes: impl Iterator<Item = (usize, usize)>) -> Result<u16, InvalidSubmissionOperations> {
     let mut count = 0_u16;
     let mut bytes = 0_usize;
     for (texts, data) in sizes {
         count += 1;
         bytes = bytes.saturating_add(texts).saturating_add(data);
         if usize::from(count) > OPERATIONS_MAX {
-            return Err(InvalidOperations::Count);
+            return Err(InvalidSubmissionOperations::Count);
         }
         if data == 0 {
-            return Err(InvalidOperations::Empty);
+            return Err(InvalidSubmissionOperations::Empty);
         }
         if bytes > OPERATION_BYTES_MAX {
-            return Err(InvalidOperations::Size);
+            return Err(InvalidSubmissionOperations::Size);
         }
     }
     if count == 0 {
-        Err(InvalidOperations::Count)
+        Err(InvalidSubmissionOperations::Count)
     } else {
         Ok(count)
     }
@@ -212,9 +214,9 @@ fn next_packed<'a>(from: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
 /// The hash by which a node compares a submission with a copy that only its replicator has. For a plain operation it is XXH3-64 of the
 /// data, as replicators of feature level 1 compute it.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct ContentHash(Option<u64>);
+pub struct SubmissionContentHash(Option<u64>);
 
-impl ContentHash {
+impl SubmissionContentHash {
     /// Adds the next operation of the submission, with its encoded envelope.
     pub fn push(&mut self, envelope: &[u8], data: &[u8]) {
         let hash = self
@@ -233,7 +235,7 @@ impl ContentHash {
     }
 }
 
-impl<'a> FromIterator<(&'a [u8], &'a [u8])> for ContentHash {
+impl<'a> FromIterator<(&'a [u8], &'a [u8])> for SubmissionContentHash {
     /// Takes the encoded envelope and the data of each operation.
     fn from_iter<I: IntoIterator<Item = (&'a [u8], &'a [u8])>>(operations: I) -> Self {
         let mut hash = Self::default();

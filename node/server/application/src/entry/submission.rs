@@ -7,10 +7,10 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::UnixMicros;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
-use super::{CLIENT_ID_BYTES_MAX, SessionStamp, SubmissionOperations};
+use super::{CLIENT_ID_BYTES_MAX, ClientSessionSequence, SubmissionOperations};
 use crate::attributes::{SubmitterIdentity, attributes_hash};
 use crate::codec::{LogDecodeError, get_bytes, get_u8, get_u16, get_u64, put_bytes, put_text};
-use crate::keys::IdempotencyKeyStamp;
+use crate::keys::IdempotencyKeyFingerprint;
 
 const HAS_SESSION: u8 = 1;
 const HAS_KEY: u8 = 2;
@@ -52,9 +52,9 @@ pub struct Submission {
     /// Their data, subjects and headers.
     pub operations: SubmissionOperations,
     /// The session remembers the index of the first operation.
-    pub session: Option<SessionStamp>,
+    pub session: Option<ClientSessionSequence>,
     /// The idempotency key.
-    pub key: Option<Box<IdempotencyKeyStamp>>,
+    pub key: Option<Box<IdempotencyKeyFingerprint>>,
     /// The client that submitted the operations.
     pub submitter: SubmitterIdentity,
     /// Never below the time of the previous submission.
@@ -156,7 +156,7 @@ impl Submission {
             .then(|| decode_session(from, likely_id))
             .transpose()?;
         let key = has(HAS_KEY)
-            .then(|| IdempotencyKeyStamp::decode(from).map(Box::new))
+            .then(|| IdempotencyKeyFingerprint::decode(from).map(Box::new))
             .transpose()?;
         let submitter = if has(HAS_SUBMITTER) {
             SubmitterIdentity::new(get_bytes(from)?)?
@@ -185,7 +185,10 @@ impl Submission {
     }
 }
 
-fn decode_session(from: &mut Bytes, likely_id: Option<&Arc<str>>) -> Result<SessionStamp, LogDecodeError> {
+fn decode_session(
+    from: &mut Bytes,
+    likely_id: Option<&Arc<str>>,
+) -> Result<ClientSessionSequence, LogDecodeError> {
     let length = usize::from(get_u16(from)?);
     let id = from.get(..length).ok_or(LogDecodeError::Truncated)?;
     let client_id = match likely_id {
@@ -198,7 +201,7 @@ fn decode_session(from: &mut Bytes, likely_id: Option<&Arc<str>>) -> Result<Sess
         }
     };
     bytes::Buf::advance(from, length);
-    Ok(SessionStamp {
+    Ok(ClientSessionSequence {
         client_id,
         sequence: get_u64(from)?,
         acknowledged_through: get_u64(from)?,

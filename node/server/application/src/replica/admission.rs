@@ -7,32 +7,32 @@ use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::conditions::CompletedSubjectLookup;
-use super::duplicates::FirstCopyComparison;
-use super::waiting::PermanentRejection;
+use super::duplicates::RetryContentComparison;
+use super::waiting::PermanentProposalRejection;
 use super::{ProposalStreamState, RaftReplica};
 use crate::entry::{
-    CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, Payload, PlainOperation, SessionStamp, Submission,
+    CLIENT_ID_BYTES_MAX, ClientSessionSequence, OPERATION_BYTES_MAX, Payload, PlainOperation, Submission,
     SubmissionOperations,
 };
-use crate::keys::{IdempotencyKeyStamp, IdempotencyKeyUse, KeyDigest};
+use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint, IdempotencyKeyRecord};
 use crate::proposal::{Proposal, ProposalBatch, ProposalRejection, ProposalStreamId};
 use crate::session::owner::{self, ForeignSessionError, OWNER_BYTES_MAX};
-use crate::session::{self, SequenceStatus};
+use crate::session::{self, SessionSequenceStatus};
 
 /// Sessions that may be opened before the first operation while log space is short: one of them will submit it.
 const SESSIONS_BEFORE_OPERATIONS: usize = 64;
 
 /// The decision about a proposal that is not rejected at once.
-enum AdmissionDecision {
+enum ProposalAdmissionDecision {
     Append,
     /// The proposal has the sequence of that operation.
-    DuplicateSequence(OperationIndex, FirstCopyComparison),
+    DuplicateSequence(OperationIndex, RetryContentComparison),
     /// The proposal has the key and the content of that submission.
-    DuplicateKey(IdempotencyKeyUse),
+    DuplicateKey(IdempotencyKeyRecord),
     /// The proposal has the key of that submission, and only their operations can show whether more than a trace context differs.
-    PossibleDuplicateKey(IdempotencyKeyUse),
+    PossibleDuplicateKey(IdempotencyKeyRecord),
     /// A retry would be rejected too. The response waits until that is certain, as the module `waiting` describes.
-    RejectPermanently(PermanentRejection),
+    RejectPermanently(PermanentProposalRejection),
 }
 
 impl RaftReplica {
@@ -94,22 +94,22 @@ impl RaftReplica {
                 .check_leader(stream)
                 .and_then(|()| self.admit(now, time, &mut proposal, searched))
             {
-                Ok(AdmissionDecision::Append) => {
+                Ok(ProposalAdmissionDecision::Append) => {
                     let payload = self.payload(proposal, time);
                     let at = self.raft.append(payload);
                     self.record_subjects(at);
                     self.respond_after_commit(id, at);
                 }
-                Ok(AdmissionDecision::DuplicateSequence(first, copy)) => {
+                Ok(ProposalAdmissionDecision::DuplicateSequence(first, copy)) => {
                     self.handle_duplicate(proposal, stream, first, copy);
                 }
-                Ok(AdmissionDecision::DuplicateKey(used)) => {
+                Ok(ProposalAdmissionDecision::DuplicateKey(used)) => {
                     self.respond_to_duplicate(id, used.first, |committed| committed.time = used.time);
                 }
-                Ok(AdmissionDecision::PossibleDuplicateKey(used)) => {
+                Ok(ProposalAdmissionDecision::PossibleDuplicateKey(used)) => {
                     self.compare_with_key_use(now, proposal, stream, used);
                 }
-                Ok(AdmissionDecision::RejectPermanently(rejected)) => {
+                Ok(ProposalAdmissionDecision::RejectPermanently(rejected)) => {
                     has_final_rejection = true;
                     self.reject_permanently(now, id, rejected);
                 }
@@ -148,9 +148,9 @@ impl RaftReplica {
     /// Below feature level 5, a version that hashes all headers may lead next, and has to recognize an identical retry.
     fn stored_stamp(
         &self,
-        mut stamp: IdempotencyKeyStamp,
-        untraced_content: Option<KeyDigest>,
-    ) -> IdempotencyKeyStamp {
+        mut stamp: IdempotencyKeyFingerprint,
+        untraced_content: Option<IdempotencyDigest>,
+    ) -> IdempotencyKeyFingerprint {
         if let Some(content) = untraced_content
             && self.state().feature_level >= FeatureLevel::UNTRACED_KEYS
         {
@@ -191,14 +191,14 @@ impl RaftReplica {
     }
 
     /// Decides about a proposal, and gives it the session ID that its entry has to carry. `time` is the time that its operations would get.
-    /// An `Err` is sent to the client at once, whereas `AdmissionDecision::RejectPermanently` may have to wait.
+    /// An `Err` is sent to the client at once, whereas `ProposalAdmissionDecision::RejectPermanently` may have to wait.
     fn admit(
         &self,
         now: MonotonicTime,
         time: UnixMicros,
         proposal: &mut Proposal,
         searched: Option<&CompletedSubjectLookup>,
-    ) -> Result<AdmissionDecision, ProposalRejection> {
+    ) -> Result<ProposalAdmissionDecision, ProposalRejection> {
         let state = self.state();
         let Some(operations) = &proposal.operations else {
             self.check_space(now)?;
@@ -208,7 +208,7 @@ impl RaftReplica {
             if is_first_needed && state.sessions.len() >= SESSIONS_BEFORE_OPERATIONS {
                 return Err(ProposalRejection::LogFull);
             }
-            return Ok(AdmissionDecision::Append);
+            return Ok(ProposalAdmissionDecision::Append);
         };
         if operations.is_plain() && !(1..=OPERATION_BYTES_MAX).contains(&operations.as_bytes().len()) {
             return Err(ProposalRejection::InvalidOperation(
@@ -219,7 +219,7 @@ impl RaftReplica {
         if state.feature_level < FeatureLevel::MORE_HEADERS && operations.has_many_headers() {
             return Err(self.level_rejection(now, FeatureLevel::MORE_HEADERS));
         }
-        plant!(ConditionBeforeDuplicate if let Some(rejected) = self.check_conditions(&proposal.conditions, searched)?, return Ok(AdmissionDecision::RejectPermanently(rejected)));
+        plant!(ConditionBeforeDuplicate if let Some(rejected) = self.check_conditions(&proposal.conditions, searched)?, return Ok(ProposalAdmissionDecision::RejectPermanently(rejected)));
         if let Some(stamp) = &mut proposal.session
             && let Some(admission) = self.find_sequence(now, stamp, operations)?
         {
@@ -234,7 +234,7 @@ impl RaftReplica {
             return Ok(self.admit_used_key(used, stamp, proposal.untraced_content));
         }
         if let Some(rejected) = self.check_conditions(&proposal.conditions, searched)? {
-            return Ok(AdmissionDecision::RejectPermanently(rejected));
+            return Ok(ProposalAdmissionDecision::RejectPermanently(rejected));
         }
         let lacks_space_for_key = proposal.key.is_some() && !state.keys.has_space(time, state.keys_max());
         plant!(YoungKeyEvicted, let lacks_space_for_key = false);
@@ -242,22 +242,22 @@ impl RaftReplica {
             return Err(ProposalRejection::KeysFull);
         }
         self.check_space(now)?;
-        Ok(AdmissionDecision::Append)
+        Ok(ProposalAdmissionDecision::Append)
     }
 
     /// Decides about a proposal whose key is in use. The stored hash covers trace contexts if it is from below feature level 5.
     fn admit_used_key(
         &self,
-        used: IdempotencyKeyUse,
-        stamp: IdempotencyKeyStamp,
-        untraced_content: Option<KeyDigest>,
-    ) -> AdmissionDecision {
+        used: IdempotencyKeyRecord,
+        stamp: IdempotencyKeyFingerprint,
+        untraced_content: Option<IdempotencyDigest>,
+    ) -> ProposalAdmissionDecision {
         if used.stamp == stamp || untraced_content == Some(used.stamp.content) {
-            AdmissionDecision::DuplicateKey(used)
+            ProposalAdmissionDecision::DuplicateKey(used)
         } else if untraced_content.is_some() || self.state().feature_level < FeatureLevel::UNTRACED_KEYS {
-            AdmissionDecision::PossibleDuplicateKey(used)
+            ProposalAdmissionDecision::PossibleDuplicateKey(used)
         } else {
-            AdmissionDecision::RejectPermanently(PermanentRejection::key_reused(used.first))
+            ProposalAdmissionDecision::RejectPermanently(PermanentProposalRejection::key_reused(used.first))
         }
     }
 
@@ -274,24 +274,28 @@ impl RaftReplica {
     fn find_sequence(
         &self,
         now: MonotonicTime,
-        stamp: &mut SessionStamp,
+        stamp: &mut ClientSessionSequence,
         operations: &SubmissionOperations,
-    ) -> Result<Option<AdmissionDecision>, ProposalRejection> {
+    ) -> Result<Option<ProposalAdmissionDecision>, ProposalRejection> {
         match self.check_session(stamp)? {
-            SequenceStatus::New => Ok(None),
-            SequenceStatus::Duplicate(first) => {
+            SessionSequenceStatus::New => Ok(None),
+            SessionSequenceStatus::Duplicate(first) => {
                 plant!(DedupeAtApply, return Ok(None));
                 let copy = self.compare_with_first(first, stamp, operations)?;
-                Ok(Some(AdmissionDecision::DuplicateSequence(first, copy)))
+                Ok(Some(ProposalAdmissionDecision::DuplicateSequence(first, copy)))
             }
-            SequenceStatus::Forgotten => Err(ProposalRejection::SequenceForgotten),
-            SequenceStatus::Expired => Err(self.unknown_session_rejection(now, stamp)),
+            SessionSequenceStatus::Forgotten => Err(ProposalRejection::SequenceForgotten),
+            SessionSequenceStatus::Expired => Err(self.unknown_session_rejection(now, stamp)),
         }
     }
 
     /// The rejection for an unknown session. It has expired, unless a newer leader may have opened it and this leader
     /// has not noticed yet that it was deposed, which a lease rules out.
-    fn unknown_session_rejection(&self, now: MonotonicTime, stamp: &SessionStamp) -> ProposalRejection {
+    fn unknown_session_rejection(
+        &self,
+        now: MonotonicTime,
+        stamp: &ClientSessionSequence,
+    ) -> ProposalRejection {
         let opened = session::opened_in(&stamp.client_id);
         if opened.is_some_and(|term| term > self.term()) && !self.has_lease(now) {
             return ProposalRejection::NotAppended(
@@ -302,7 +306,10 @@ impl RaftReplica {
     }
 
     /// Looks the operation up in its session, and gives it the session ID that its entry has to carry.
-    fn check_session(&self, stamp: &mut SessionStamp) -> Result<SequenceStatus, ProposalRejection> {
+    fn check_session(
+        &self,
+        stamp: &mut ClientSessionSequence,
+    ) -> Result<SessionSequenceStatus, ProposalRejection> {
         let (name, owner) = owner::split(&stamp.client_id);
         if name.is_empty() || name.len() > CLIENT_ID_BYTES_MAX || owner.map_or(0, str::len) > OWNER_BYTES_MAX
         {
@@ -328,8 +335,8 @@ impl RaftReplica {
         // The operation may be from before the session had an owner.
         Ok(match (self.log().state().sequence_status(stamp), unowned) {
             (
-                SequenceStatus::New | SequenceStatus::Forgotten,
-                SequenceStatus::Duplicate(_) | SequenceStatus::Forgotten,
+                SessionSequenceStatus::New | SessionSequenceStatus::Forgotten,
+                SessionSequenceStatus::Duplicate(_) | SessionSequenceStatus::Forgotten,
             ) => unowned,
             (owned, _) => owned,
         })

@@ -9,7 +9,7 @@ use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
 use crate::entry::Payload;
-use crate::table::ReplicatedTableDelta;
+use crate::table::ReplicatedKvTableDelta;
 
 impl RaftReplica {
     /// The term in which this leader may append a checkpoint now. The table at the end of its log is then the committed table, and
@@ -23,7 +23,7 @@ impl RaftReplica {
 
     /// Appends changes that the table accepts, unless this leader has to wait. Returns whether it did. Checkpoints get no more space
     /// than operations of clients.
-    pub fn append_checkpoint(&mut self, now: MonotonicTime, changes: &Arc<ReplicatedTableDelta>) -> bool {
+    pub fn append_checkpoint(&mut self, now: MonotonicTime, changes: &Arc<ReplicatedKvTableDelta>) -> bool {
         self.raft.expire(now);
         if self.checkpoints_in().is_none() || self.pause_reason().is_some() || self.check_space(now).is_err()
         {

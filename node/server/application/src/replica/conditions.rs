@@ -9,11 +9,11 @@ use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
-use super::waiting::PermanentRejection;
+use super::waiting::PermanentProposalRejection;
 use crate::proposal::{
     AppendCondition, ProposalBatch, ProposalEffect, ProposalRejection, SubjectLookupId, SubjectLookupResponse,
 };
-use crate::subjects::SubjectTable;
+use crate::subjects::SubjectLastIndexCache;
 
 /// Maximum number of requests that wait for a lookup. Clients retry further requests.
 const LOOKUPS_MAX: usize = 4_096;
@@ -22,9 +22,9 @@ const ATTEMPTS_MAX: u8 = 3;
 
 /// The part of a leader's state that decides conditions.
 #[derive(Debug, Default)]
-pub(super) struct ConditionCheckState {
+pub(super) struct AppendConditionCheckState {
     /// The table is built for the first condition of the term, so that clusters without conditions have none.
-    table: Option<SubjectTable>,
+    table: Option<SubjectLastIndexCache>,
     lookups: BTreeMap<SubjectLookupId, PendingSubjectLookup>,
 }
 
@@ -56,7 +56,7 @@ enum LastSubjectChange {
     Unknown,
 }
 
-impl ConditionCheckState {
+impl AppendConditionCheckState {
     /// The submissions that wait for a lookup.
     pub(super) fn into_waiting(self) -> impl Iterator<Item = RequestId> {
         let proposals = self
@@ -71,7 +71,10 @@ impl RaftReplica {
     /// Approximate number of subjects in this leader's table, and the number of requests that wait for a lookup.
     pub fn condition_counts(&self) -> (usize, usize) {
         let lookups = self.application().conditions.lookups.len();
-        (self.subject_table().map_or(0, SubjectTable::len), lookups)
+        (
+            self.subject_table().map_or(0, SubjectLastIndexCache::len),
+            lookups,
+        )
     }
 
     /// The number of the lookup that was begun last.
@@ -89,7 +92,7 @@ impl RaftReplica {
                 .iter()
                 .any(|proposal| !proposal.conditions.is_empty())
         {
-            *table = Some(SubjectTable::of(log));
+            *table = Some(SubjectLastIndexCache::of(log));
         }
         if let Some(table) = table {
             table.evict(log, self.subjects_max);
@@ -158,7 +161,10 @@ impl RaftReplica {
                 unchanged_since,
             })
             .collect();
-        let through = self.subject_table().map(SubjectTable::floor).unwrap_or_default();
+        let through = self
+            .subject_table()
+            .map(SubjectLastIndexCache::floor)
+            .unwrap_or_default();
         if self.lookups().len() >= LOOKUPS_MAX {
             return self.decide(now, request, None);
         }
@@ -192,9 +198,9 @@ impl RaftReplica {
         &self,
         conditions: &[AppendCondition],
         searched: Option<&CompletedSubjectLookup>,
-    ) -> Result<Option<PermanentRejection>, ProposalRejection> {
+    ) -> Result<Option<PermanentProposalRejection>, ProposalRejection> {
         let rejected = |rejection| {
-            Some(PermanentRejection {
+            Some(PermanentProposalRejection {
                 rejection,
                 depends_on: OperationIndex(0),
             })
@@ -217,7 +223,7 @@ impl RaftReplica {
                         subject: condition.subject.clone(),
                         index,
                     };
-                    return Ok(Some(PermanentRejection {
+                    return Ok(Some(PermanentProposalRejection {
                         rejection,
                         depends_on: index,
                     }));
@@ -277,7 +283,7 @@ impl RaftReplica {
         }
     }
 
-    fn subject_table(&self) -> Option<&SubjectTable> {
+    fn subject_table(&self) -> Option<&SubjectLastIndexCache> {
         self.application().conditions.table.as_ref()
     }
 

@@ -10,9 +10,9 @@ use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
 use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
-use super::waiting::PermanentRejection;
-use crate::entry::{LogEntry, SessionStamp, SubmissionOperations};
-use crate::keys::IdempotencyKeyUse;
+use super::waiting::PermanentProposalRejection;
+use crate::entry::{ClientSessionSequence, LogEntry, SubmissionOperations};
+use crate::keys::IdempotencyKeyRecord;
 use crate::proposal::{Proposal, ProposalBatch, ProposalEffect, ProposalRejection, ProposalStreamId};
 use crate::session;
 
@@ -24,29 +24,29 @@ const COMPACTED_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 pub(super) struct PendingDuplicateChecks {
     /// The operations that wait for the disk, with their data.
-    on_disk: BTreeMap<RequestId, (DuplicateCheck, SubmissionOperations)>,
+    on_disk: BTreeMap<RequestId, (DuplicateProposalCheck, SubmissionOperations)>,
     /// The operations that wait for the replicator, with their hashes with and without trace contexts. A replicator of 0.3.0 responds with
     /// the first kind.
-    compacted: BTreeMap<RequestId, (DuplicateCheck, [u64; 2])>,
+    compacted: BTreeMap<RequestId, (DuplicateProposalCheck, [u64; 2])>,
     /// The later proposals of each stream with such an operation, in order. A stream waits exactly while it has a queue here, even an empty
     /// one.
     pub(super) held_back: BTreeMap<ProposalStreamId, VecDeque<Proposal>>,
 }
 
 #[derive(Debug)]
-struct DuplicateCheck {
+struct DuplicateProposalCheck {
     /// The leader's term: in a later term, another operation may have replaced the first copy.
     term: Term,
     stream: Option<ProposalStreamId>,
     /// The operation that was appended under the sequence or the key.
     first: OperationIndex,
     /// The use of the key; `None` in a session.
-    key: Option<IdempotencyKeyUse>,
+    key: Option<IdempotencyKeyRecord>,
 }
 
 /// How the operation that a session has appended under a sequence compares with a retry.
 #[derive(Clone, Copy)]
-pub(super) enum FirstCopyComparison {
+pub(super) enum RetryContentComparison {
     Equal,
     /// The client only asks for the index of the committed operation, whatever its data are.
     NotCompared,
@@ -61,30 +61,30 @@ impl RaftReplica {
     pub(super) fn compare_with_first(
         &self,
         first: OperationIndex,
-        stamp: &SessionStamp,
+        stamp: &ClientSessionSequence,
         operations: &SubmissionOperations,
-    ) -> Result<FirstCopyComparison, ProposalRejection> {
+    ) -> Result<RetryContentComparison, ProposalRejection> {
         // Clients look for their last sequence with requests that are never appended, whatever their operation is.
         let only_asks = session::acknowledges_own_sequence(stamp);
         // A snapshot does not contain the operations that it covers.
         let Some(at) = self.log().log_index_of(first) else {
             return if only_asks {
-                Ok(FirstCopyComparison::NotCompared)
+                Ok(RetryContentComparison::NotCompared)
             } else if self.duplicates.compacted.len() >= COMPACTED_MAX {
                 Err(ProposalRejection::Backpressure)
             } else {
-                Ok(FirstCopyComparison::Compacted)
+                Ok(RetryContentComparison::Compacted)
             };
         };
         match self.log().entry(at) {
-            Some(entry) if entry.has_operations(operations) => Ok(FirstCopyComparison::Equal),
-            _ if only_asks && at <= self.commit() => Ok(FirstCopyComparison::NotCompared),
+            Some(entry) if entry.has_operations(operations) => Ok(RetryContentComparison::Equal),
+            _ if only_asks && at <= self.commit() => Ok(RetryContentComparison::NotCompared),
             _ if only_asks => Err(ProposalRejection::NotAppended(
                 "the operation with its sequence is not committed yet",
             )),
             Some(_) => Err(self.sequence_reused(first, at)),
             None if self.duplicates.on_disk.len() >= ON_DISK_MAX => Err(ProposalRejection::Backpressure),
-            None => Ok(FirstCopyComparison::OnDisk(at)),
+            None => Ok(RetryContentComparison::OnDisk(at)),
         }
     }
 
@@ -103,22 +103,22 @@ impl RaftReplica {
         proposal: Proposal,
         stream: Option<ProposalStreamId>,
         first: OperationIndex,
-        copy: FirstCopyComparison,
+        copy: RetryContentComparison,
     ) {
         let id = proposal.id;
         let term = self.term();
         let operations = proposal.operations.expect("only operations have a sequence");
-        let repeat = DuplicateCheck {
+        let repeat = DuplicateProposalCheck {
             term,
             stream,
             first,
             key: None,
         };
         match copy {
-            FirstCopyComparison::Equal => return self.respond_to_duplicate(id, first, |_| {}),
-            FirstCopyComparison::NotCompared => return self.respond_not_compared(id, first),
-            FirstCopyComparison::OnDisk(at) => self.request_entry(id, repeat, operations, at),
-            FirstCopyComparison::Compacted => self.request_hash(id, repeat, &operations),
+            RetryContentComparison::Equal => return self.respond_to_duplicate(id, first, |_| {}),
+            RetryContentComparison::NotCompared => return self.respond_not_compared(id, first),
+            RetryContentComparison::OnDisk(at) => self.request_entry(id, repeat, operations, at),
+            RetryContentComparison::Compacted => self.request_hash(id, repeat, &operations),
         }
         self.duplicates
             .held_back
@@ -131,11 +131,11 @@ impl RaftReplica {
         now: MonotonicTime,
         proposal: Proposal,
         stream: Option<ProposalStreamId>,
-        used: IdempotencyKeyUse,
+        used: IdempotencyKeyRecord,
     ) {
         let id = proposal.id;
         let operations = proposal.operations.expect("only operations have a key");
-        let repeat = DuplicateCheck {
+        let repeat = DuplicateProposalCheck {
             term: self.term(),
             stream: None,
             first: used.first,
@@ -160,7 +160,7 @@ impl RaftReplica {
     fn request_entry(
         &mut self,
         id: RequestId,
-        repeat: DuplicateCheck,
+        repeat: DuplicateProposalCheck,
         operations: SubmissionOperations,
         at: LogIndex,
     ) {
@@ -168,7 +168,12 @@ impl RaftReplica {
         self.raft.emit(ProposalEffect::ReadFirstCopy { id, at });
     }
 
-    fn request_hash(&mut self, id: RequestId, repeat: DuplicateCheck, operations: &SubmissionOperations) {
+    fn request_hash(
+        &mut self,
+        id: RequestId,
+        repeat: DuplicateProposalCheck,
+        operations: &SubmissionOperations,
+    ) {
         self.raft.emit(ProposalEffect::HashFirstCopy {
             id,
             first: repeat.first,
@@ -211,10 +216,10 @@ impl RaftReplica {
         &mut self,
         now: MonotonicTime,
         id: RequestId,
-        repeat: &DuplicateCheck,
+        repeat: &DuplicateProposalCheck,
         is_same: Option<bool>,
     ) {
-        let DuplicateCheck {
+        let DuplicateProposalCheck {
             term,
             stream,
             first,
@@ -232,7 +237,7 @@ impl RaftReplica {
             }
             // Without the first copy, the different hashes of the content decide.
             (Some(_), _) => {
-                self.reject_permanently(now, id, PermanentRejection::key_reused(first));
+                self.reject_permanently(now, id, PermanentProposalRejection::key_reused(first));
                 self.raft.report_confirmation();
             }
             (None, None) => self.respond_not_compared(id, first),

@@ -6,7 +6,7 @@
 use raftlog_raft::durability::PersistTicket;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::membership::change::MembershipChange;
 use raftlog_raft::message::{LogPosition, RunningHashAtEntry};
 use raftlog_raft::{SnapshotConflict, SnapshotInstallOutcome};
@@ -97,12 +97,12 @@ impl RaftReplica {
 /// Snapshots.
 impl RaftReplica {
     /// Compacts the log, which a snapshot on disk covers up to `base`.
-    pub fn compact_to(&mut self, base: LogBase) {
+    pub fn compact_to(&mut self, base: LastCompactedEntryInfo) {
         self.raft.compact_to(base);
     }
 
     /// Reports after which entry a whole log begins on disk.
-    pub fn set_history_start(&mut self, start: LogBase) {
+    pub fn set_history_start(&mut self, start: LastCompactedEntryInfo) {
         self.raft.set_history_start(start);
     }
 

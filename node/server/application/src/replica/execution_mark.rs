@@ -9,7 +9,7 @@ use raftlog_time::MonotonicTime;
 
 use super::RaftReplica;
 use crate::entry::Payload;
-use crate::parked::ParkedSet;
+use crate::parked::ParkedOperationSet;
 
 impl RaftReplica {
     /// The term in which this leader's replicator may execute. `None` until the leader has committed an entry of its
@@ -47,7 +47,12 @@ impl RaftReplica {
     /// Like [`RaftReplica::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
     /// replicated set, a mark is appended even without progress. Returns whether the log has the set now, committed or not. So the result
     /// may be true although nothing was appended.
-    pub fn mark_parking(&mut self, now: MonotonicTime, through: OperationIndex, set: &ParkedSet) -> bool {
+    pub fn mark_parking(
+        &mut self,
+        now: MonotonicTime,
+        through: OperationIndex,
+        set: &ParkedOperationSet,
+    ) -> bool {
         self.raft.expire(now);
         let state = self.state();
         let committed = self.log().committed_operations();

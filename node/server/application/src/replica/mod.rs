@@ -24,16 +24,16 @@ use raftlog_raft::{Raft, RaftApplication, RaftConfig};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
-use crate::clock::ClusterClocks;
+use crate::clock::ClusterWallClockTracker;
 use crate::consensus::{ReplicaEffect, ReplicaLog, ReplicaMessage, WallClock};
 use crate::entry::LogEntry;
 use crate::log_state::ReplicaLogState;
 use crate::proposal::{ProposalEffect, ProposalStreamId, SubjectLookupId};
 use crate::replicated_state::ReplicatedState;
-use conditions::ConditionCheckState;
+use conditions::AppendConditionCheckState;
 use duplicates::PendingDuplicateChecks;
-use ticks::TimerTickState;
-pub use ticks::{TICK_SUBJECT, TimerWakeOutcome};
+use ticks::StateMachineTimerState;
+pub use ticks::{StateMachineWakeOutcome, TICK_SUBJECT};
 use waiting::PendingProposalResponses;
 
 /// The default of [`RaftReplica::set_subjects_max`].
@@ -46,7 +46,7 @@ pub struct RaftReplica {
     /// The open streams of proposals that have reached this member.
     pub(crate) streams: BTreeMap<ProposalStreamId, ProposalStreamState>,
     duplicates: PendingDuplicateChecks,
-    ticks: TimerTickState,
+    ticks: StateMachineTimerState,
     /// The last lookup of subjects, in any term.
     last_lookup: SubjectLookupId,
     subjects_max: usize,
@@ -64,10 +64,10 @@ pub(crate) enum ProposalStreamState {
 /// The part of a [`RaftReplica`] that consensus calls back.
 #[derive(Debug, Default)]
 pub struct ConsensusCallbacks {
-    clocks: ClusterClocks,
+    clocks: ClusterWallClockTracker,
     /// This and `conditions` are empty unless this member leads.
     waiting: PendingProposalResponses,
-    conditions: ConditionCheckState,
+    conditions: AppendConditionCheckState,
 }
 
 impl RaftApplication for ConsensusCallbacks {
@@ -135,7 +135,7 @@ impl RaftReplica {
             ),
             streams: BTreeMap::new(),
             duplicates: PendingDuplicateChecks::default(),
-            ticks: TimerTickState::default(),
+            ticks: StateMachineTimerState::default(),
             last_lookup: 0,
             subjects_max: SUBJECTS_MAX,
         }

@@ -9,7 +9,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::RaftReplica;
-use crate::attributes::{OperationEnvelope, SubmitterIdentity};
+use crate::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
 use crate::entry::{Payload, Submission, SubmissionOperations};
 
 /// The subject of a tick. Clients cannot submit it.
@@ -20,7 +20,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct TimerTickState {
+pub(super) struct StateMachineTimerState {
     /// No tick is appended before this time.
     not_before: MonotonicTime,
     /// Ticks that this member has appended since its start.
@@ -29,7 +29,7 @@ pub(super) struct TimerTickState {
 
 /// The result of [`RaftReplica::wake_state_machine`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TimerWakeOutcome {
+pub enum StateMachineWakeOutcome {
     /// A tick was appended.
     Appended,
     /// Call again at this time, or when anything has changed.
@@ -46,7 +46,7 @@ impl RaftReplica {
         now: MonotonicTime,
         wake_at: UnixMicros,
         applied: OperationIndex,
-    ) -> TimerWakeOutcome {
+    ) -> StateMachineWakeOutcome {
         self.raft.expire(now);
         let state = self.state();
         // The log has reached the deadline, and the state machine will learn that from an operation that it has yet to apply.
@@ -57,19 +57,19 @@ impl RaftReplica {
         let may_append =
             self.assigns_log_time() && self.pause_reason().is_none() && self.check_space(now).is_ok();
         if is_on_its_way || !may_append {
-            return TimerWakeOutcome::Later(MonotonicTime::NEVER);
+            return StateMachineWakeOutcome::Later(MonotonicTime::NEVER);
         }
         let time = self.next_time(now);
         let due = (now + (wake_at - time).min(WAIT_MAX)).max(self.ticks.not_before);
         if now < due {
-            return TimerWakeOutcome::Later(due);
+            return StateMachineWakeOutcome::Later(due);
         }
         let at = self.raft.append(Payload::Submission(tick(time)));
         self.record_subjects(at);
         self.ticks.appended += 1;
-        plant!(TicksUnlimited, return TimerWakeOutcome::Appended);
+        plant!(TicksUnlimited, return StateMachineWakeOutcome::Appended);
         self.ticks.not_before = now + TICK_INTERVAL;
-        TimerWakeOutcome::Appended
+        StateMachineWakeOutcome::Appended
     }
 
     /// The number of ticks that this member has appended since its start.
@@ -79,7 +79,7 @@ impl RaftReplica {
 }
 
 fn tick(time: UnixMicros) -> Submission {
-    let envelope = OperationEnvelope::new(TICK_SUBJECT, []).expect("the subject is valid");
+    let envelope = EncodedSubjectAndHeaders::new(TICK_SUBJECT, []).expect("the subject is valid");
     let operations = SubmissionOperations::new(&[(envelope, Bytes::from_static(b"tick"))])
         .expect("the operation is valid");
     let submitter = SubmitterIdentity::new(Bytes::from_static(b"member")).expect("the identity is valid");

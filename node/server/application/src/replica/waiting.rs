@@ -26,18 +26,18 @@ pub(super) struct PendingProposalResponses {
     /// The proposals that wait for the commit of an entry, in the order of the log.
     proposals: VecDeque<(LogIndex, RequestId)>,
     /// The permanent rejections, each with the round that a quorum has to acknowledge; [`NO_ROUND`] if a lease has confirmed the leader.
-    rejections: Vec<(RequestId, PermanentRejection, u64)>,
+    rejections: Vec<(RequestId, PermanentProposalRejection, u64)>,
 }
 
 /// A rejection that a retry would not change.
 #[derive(Debug)]
-pub(super) struct PermanentRejection {
+pub(super) struct PermanentProposalRejection {
     pub(super) rejection: ProposalRejection,
     /// The rejection holds once this operation is committed. It is 0 if the rejection depends on no operation.
     pub(super) depends_on: OperationIndex,
 }
 
-impl PermanentRejection {
+impl PermanentProposalRejection {
     /// The key was used for other operations, which begin at `first`.
     pub(super) fn key_reused(first: OperationIndex) -> Self {
         Self {
@@ -152,7 +152,7 @@ impl RaftReplica {
         &mut self,
         now: MonotonicTime,
         id: RequestId,
-        rejected: PermanentRejection,
+        rejected: PermanentProposalRejection,
     ) {
         let has_lease = self.has_lease(now);
         let is_certain = has_lease && rejected.depends_on <= self.log().committed_operations();

@@ -7,16 +7,16 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
 use raftlog_time::UnixMicros;
 
-use super::{ParentCluster, ReplicatedState};
+use super::{RecoverySourceCluster, ReplicatedState};
 use crate::codec::{LogDecodeError, get_flag, get_u8, get_u32, get_u64};
 use crate::entry::OPERATIONS_MAX;
 use crate::entry::encoding::{
     decode_configuration, decode_joint_configuration, encode_configuration, encode_old_voters,
 };
 use crate::keys::IdempotencyKeyTable;
-use crate::parked::ParkedSet;
+use crate::parked::ParkedOperationSet;
 use crate::session::{SessionResponseFormat, SessionTable};
-use crate::table::{GROUPS_MAX, ReplicatedTable};
+use crate::table::{GROUPS_MAX, ReplicatedKvTable};
 
 /// This is added to the feature level in the first byte if there are groups in the table, or outputs. Version 0.2.0 decodes level 4 before
 /// it rejects the level, so it would call their fields corrupt. It rejects higher levels at once.
@@ -27,7 +27,7 @@ const OPERATION_INDEX_MAX: u64 = u64::MAX / 2;
 
 /// Progress of an encoding in pieces. The replicated state must not change meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct StateEncodeProgress {
+pub struct ReplicatedStateEncodeProgress {
     begun: bool,
     /// The groups of the table after this name are still to be encoded.
     groups_after: Option<Arc<str>>,
@@ -38,7 +38,7 @@ pub struct StateEncodeProgress {
     ended: bool,
 }
 
-impl StateEncodeProgress {
+impl ReplicatedStateEncodeProgress {
     /// Whether the encoding is complete.
     pub fn is_complete(&self) -> bool {
         self.ended
@@ -48,7 +48,7 @@ impl StateEncodeProgress {
 impl ReplicatedState {
     /// Appends the next piece of the encoding that [`ReplicatedState::encode`] describes: about `bytes` of groups, keys or
     /// sessions, or all that remain.
-    pub fn encode_piece(&self, encoded: &mut StateEncodeProgress, bytes: usize, out: &mut Vec<u8>) {
+    pub fn encode_piece(&self, encoded: &mut ReplicatedStateEncodeProgress, bytes: usize, out: &mut Vec<u8>) {
         if !encoded.begun {
             encoded.begun = true;
             self.encode_header(out);
@@ -80,14 +80,14 @@ impl ReplicatedState {
     /// 0: none; else `operation_index u64, running_hash u64`), and the sessions. Each feature level has a separate
     /// encoding, which begins with the level: a level that needs more fields adds them here, and a member that does
     /// not support the level never decodes them. Level 3 adds `attributes_from u64, attributes_hash u64, time u64,
-    /// number of keys u32, parked_revision u64` and the [parked set](ParkedSet::encode) after the parent, and the idempotency keys between
+    /// number of keys u32, parked_revision u64` and the [parked set](ParkedOperationSet::encode) after the parent, and the idempotency keys between
     /// the number of sessions and the sessions, whose responses it stores as runs.
     ///
     /// Level 4 adds `table_revision u64` after the parked set, where version 0.2.0 expects a number too. If there are groups or
     /// outputs, the first byte is the level plus 100, `number of groups u8, outputs u64` follow the revision, and the groups come before
     /// the keys. The rehearsed level adds `rehearsed u64` before the limit of sessions.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_piece(&mut StateEncodeProgress::default(), usize::MAX, out);
+        self.encode_piece(&mut ReplicatedStateEncodeProgress::default(), usize::MAX, out);
     }
 
     fn response_format(&self) -> SessionResponseFormat {
@@ -148,7 +148,10 @@ impl ReplicatedState {
     }
 
     /// Decodes everything before the groups, keys and sessions, and their numbers.
-    fn decode_header(from: &mut Bytes, at: LogIndex) -> Result<(Self, RemainingItemCounts), LogDecodeError> {
+    fn decode_header(
+        from: &mut Bytes,
+        at: LogIndex,
+    ) -> Result<(Self, UndecodedStateItemCounts), LogDecodeError> {
         let (feature_level, is_extended) =
             level_of(get_u8(from)?).ok_or(LogDecodeError::Field("feature level"))?;
         if feature_level > FeatureLevel::REHEARSED {
@@ -178,7 +181,7 @@ impl ReplicatedState {
         }
         let parent = match ClusterId::new(get_u64(from)?) {
             None => None,
-            Some(cluster) => Some(ParentCluster {
+            Some(cluster) => Some(RecoverySourceCluster {
                 cluster,
                 operation_index: OperationIndex(get_u64(from)?),
                 running_hash: get_u64(from)?,
@@ -240,7 +243,7 @@ impl ReplicatedState {
             executed_through,
             parked,
             parked_revision,
-            table: ReplicatedTable::default(),
+            table: ReplicatedKvTable::default(),
             table_revision,
             outputs,
             parent,
@@ -252,7 +255,7 @@ impl ReplicatedState {
         }
         Ok((
             replicated_state,
-            RemainingItemCounts {
+            UndecodedStateItemCounts {
                 groups,
                 keys,
                 sessions: count,
@@ -282,9 +285,12 @@ fn decode_extension(from: &mut Bytes, last: OperationIndex) -> Result<(usize, u6
 }
 
 /// Decodes the parked set of a log that ends with the operation `last`, and its revision.
-fn decode_parked(from: &mut Bytes, last: OperationIndex) -> Result<(u64, Arc<ParkedSet>), LogDecodeError> {
+fn decode_parked(
+    from: &mut Bytes,
+    last: OperationIndex,
+) -> Result<(u64, Arc<ParkedOperationSet>), LogDecodeError> {
     let revision = get_u64(from)?;
-    let parked = ParkedSet::decode(from)?;
+    let parked = ParkedOperationSet::decode(from)?;
     if parked.last() > last {
         return Err(LogDecodeError::Field("parked set"));
     }
@@ -293,7 +299,7 @@ fn decode_parked(from: &mut Bytes, last: OperationIndex) -> Result<(u64, Arc<Par
 
 /// The numbers of groups, keys and sessions that are still to be decoded.
 #[derive(Debug, PartialEq, Eq, Default)]
-struct RemainingItemCounts {
+struct UndecodedStateItemCounts {
     groups: usize,
     keys: usize,
     sessions: usize,
@@ -309,7 +315,7 @@ pub struct ReplicatedStateDecoder {
     /// The end of the last piece, which is incomplete without the next.
     rest: Bytes,
     /// The state so far; `None` until everything before the groups, keys and sessions is there.
-    decoded: Result<Option<(ReplicatedState, RemainingItemCounts)>, LogDecodeError>,
+    decoded: Result<Option<(ReplicatedState, UndecodedStateItemCounts)>, LogDecodeError>,
 }
 
 impl ReplicatedStateDecoder {
@@ -360,7 +366,7 @@ impl ReplicatedStateDecoder {
             Ok(None) => self.decoded = Ok(Some(ReplicatedState::decode_header(from, self.at)?)),
             Ok(Some((
                 replicated_state,
-                RemainingItemCounts {
+                UndecodedStateItemCounts {
                     groups: missing @ 1..,
                     ..
                 },
@@ -370,7 +376,7 @@ impl ReplicatedStateDecoder {
             }
             Ok(Some((
                 replicated_state,
-                RemainingItemCounts {
+                UndecodedStateItemCounts {
                     keys: missing @ 1.., ..
                 },
             ))) => {
@@ -380,7 +386,7 @@ impl ReplicatedStateDecoder {
             }
             Ok(Some((
                 replicated_state,
-                RemainingItemCounts {
+                UndecodedStateItemCounts {
                     sessions: missing @ 1..,
                     ..
                 },
@@ -400,7 +406,7 @@ impl ReplicatedStateDecoder {
     /// The replicated state, after the last piece.
     pub fn finish(self) -> Result<ReplicatedState, LogDecodeError> {
         let finished = self.decoded.and_then(|decoded| {
-            match decoded.filter(|(_, missing)| *missing == RemainingItemCounts::default()) {
+            match decoded.filter(|(_, missing)| *missing == UndecodedStateItemCounts::default()) {
                 Some((replicated_state, _)) if self.rest.is_empty() => Ok(replicated_state),
                 Some(_) => Err(LogDecodeError::TrailingBytes(self.rest.len())),
                 None => Err(LogDecodeError::Truncated),

@@ -8,16 +8,16 @@ mod tests;
 
 use std::sync::Arc;
 
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::message::LogPosition;
 use thiserror::Error;
 
 use crate::entry::{ChainedHashes, LogEntry, Payload, Submission};
-use crate::keys::{self, IdempotencyKeyTable, IdempotencyKeyUse, KEYS_PER_SESSION};
-use crate::parked::{ParkedSet, ParkedSetDelta};
+use crate::keys::{self, IdempotencyKeyRecord, IdempotencyKeyTable, KEYS_PER_SESSION};
+use crate::parked::{ParkedOperationSet, ParkedOperationSetDelta};
 use crate::session::{self, SessionTable};
-use crate::table::{self, ReplicatedTable};
-pub use encoding::{ReplicatedStateDecoder, StateEncodeProgress};
+use crate::table::{self, ReplicatedKvTable};
+pub use encoding::{ReplicatedStateDecoder, ReplicatedStateEncodeProgress};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::MembershipConfig;
@@ -25,7 +25,7 @@ use raftlog_time::UnixMicros;
 
 /// The cluster from which this cluster was recovered, and the last operation that both share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ParentCluster {
+pub struct RecoverySourceCluster {
     /// Its ID.
     pub cluster: ClusterId,
     /// Index of the last shared operation.
@@ -56,17 +56,17 @@ pub struct ReplicatedState {
     /// The execution progress mark: operations that leaders' replicators have executed (`executeOn: leader`).
     pub executed_through: OperationIndex,
     /// The operations that leaders' replicators have parked, dropped or skipped; empty below [`FeatureLevel::ATTRIBUTES`].
-    pub parked: Arc<ParkedSet>,
+    pub parked: Arc<ParkedOperationSet>,
     /// The number of entries that have changed `parked`.
     pub parked_revision: u64,
     /// The consumers; empty below [`FeatureLevel::CONSUMERS`].
-    pub table: ReplicatedTable,
+    pub table: ReplicatedKvTable,
     /// The number of entries that have changed `table`.
     pub table_revision: u64,
     /// The number of operations that are [outputs](crate::outputs); 0 below [`FeatureLevel::OUTPUTS`].
     pub outputs: u64,
     /// The cluster from which this cluster was recovered, if any.
-    pub parent: Option<ParentCluster>,
+    pub parent: Option<RecoverySourceCluster>,
     /// The feature level for the entries after the prefix. Every rule that is newer than the first level checks it.
     pub feature_level: FeatureLevel,
     /// The only rule of [`FeatureLevel::REHEARSED`], which no binary supports: it counts the entries at that level.
@@ -80,20 +80,20 @@ pub struct ReplicatedStateUndo {
     operation_index: OperationIndex,
     hashes: ChainedHashes,
     time: UnixMicros,
-    pub(crate) keys: Option<Box<keys::KeyTableUndo>>,
+    pub(crate) keys: Option<Box<keys::IdempotencyKeyTableUndo>>,
     pub(crate) executed_through: OperationIndex,
     /// The changes that restore the parked set.
-    pub(crate) parked: Option<Box<ParkedSetDelta>>,
+    pub(crate) parked: Option<Box<ParkedOperationSetDelta>>,
     pub(crate) parked_revision: u64,
     /// The changes that restore the table.
-    pub(crate) table: Option<Box<table::ReplicatedTableDelta>>,
+    pub(crate) table: Option<Box<table::ReplicatedKvTableDelta>>,
     pub(crate) table_revision: u64,
     pub(crate) feature_level: FeatureLevel,
     pub(crate) outputs: u64,
     pub(crate) configuration: Option<MembershipConfig>,
     pub(crate) session: Option<session::SessionUndo>,
     /// The sessions and the parent that a recovery replaced.
-    pub(crate) recovered: Option<Box<(SessionTable, Option<ParentCluster>)>>,
+    pub(crate) recovered: Option<Box<(SessionTable, Option<RecoverySourceCluster>)>>,
 }
 
 /// An entry does not continue the log before it.
@@ -189,7 +189,7 @@ impl ReplicatedState {
     }
 
     /// Whether the next entry may change the table like this.
-    pub fn accepts(&self, changes: &table::ReplicatedTableDelta) -> bool {
+    pub fn accepts(&self, changes: &table::ReplicatedKvTableDelta) -> bool {
         self.feature_level >= FeatureLevel::CONSUMERS && self.table.accepts(changes)
     }
 
@@ -207,8 +207,8 @@ impl ReplicatedState {
     }
 
     /// The base of a log that begins at `position`, with this state.
-    pub fn base(&self, position: LogPosition) -> LogBase {
-        LogBase {
+    pub fn base(&self, position: LogPosition) -> LastCompactedEntryInfo {
+        LastCompactedEntryInfo {
             position,
             operation_index: self.operation_index,
             running_hash: self.running_hash,
@@ -369,7 +369,7 @@ impl ReplicatedState {
                         submission
                             .key
                             .as_deref()
-                            .map(|&stamp| IdempotencyKeyUse { stamp, first, time });
+                            .map(|&stamp| IdempotencyKeyRecord { stamp, first, time });
                     undo.keys = self.keys.apply(time, used, self.keys_max());
                 }
                 self.time = time;
@@ -405,7 +405,7 @@ impl ReplicatedState {
                 configuration,
             } => {
                 undo.configuration = Some(std::mem::replace(&mut self.configuration, configuration.clone()));
-                let parent = ParentCluster {
+                let parent = RecoverySourceCluster {
                     cluster: *parent,
                     operation_index: self.operation_index,
                     running_hash: self.running_hash,

@@ -6,13 +6,13 @@ use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::{OldVoter, RaftMember};
 
 use super::*;
-use crate::entry::{PlainOperation, SessionStamp};
+use crate::entry::{ClientSessionSequence, PlainOperation};
 use crate::session::RESPONSES_PER_SESSION_MAX;
 
 fn payload() -> impl Strategy<Value = Payload> {
     let stamp =
         (0..3u8, 0..2_000u64, prop_oneof![Just(0), 0..2_000u64]).prop_map(|(client, sequence, ack)| {
-            SessionStamp {
+            ClientSessionSequence {
                 client_id: format!("c{client}").into(),
                 sequence,
                 acknowledged_through: ack,
@@ -67,7 +67,7 @@ fn state_after(payloads: Vec<Payload>) -> (ReplicatedState, LogIndex) {
 
 #[test]
 fn encoding_in_pieces_equals_the_whole() {
-    let stamp = |client: usize| SessionStamp {
+    let stamp = |client: usize| ClientSessionSequence {
         client_id: format!("c{client}").into(),
         sequence: 1,
         acknowledged_through: 0,
@@ -87,7 +87,7 @@ fn encoding_in_pieces_equals_the_whole() {
     let whole = encoded(&replicated_state);
     for bytes in [1, 100, usize::MAX] {
         let mut pieces = Vec::new();
-        let mut progress = StateEncodeProgress::default();
+        let mut progress = ReplicatedStateEncodeProgress::default();
         let mut count = 0;
         while !progress.is_complete() {
             replicated_state.encode_piece(&mut progress, bytes, &mut pieces);
@@ -213,7 +213,7 @@ fn joint_configuration_decodes_to_itself() {
 fn full_session_decodes_to_itself() {
     let most = RESPONSES_PER_SESSION_MAX as u64 + 10;
     let operation = |sequence| {
-        let stamp = SessionStamp {
+        let stamp = ClientSessionSequence {
             client_id: "c".into(),
             sequence,
             acknowledged_through: 0,
@@ -234,7 +234,7 @@ fn full_session_decodes_to_itself() {
 #[test]
 fn state_that_follows_another_shares_its_sessions() {
     let operation = |client: usize, sequence| {
-        let stamp = SessionStamp {
+        let stamp = ClientSessionSequence {
             client_id: format!("c{client}").into(),
             sequence,
             acknowledged_through: 0,
@@ -329,7 +329,7 @@ fn recovered_cluster_keeps_operations_and_drops_sessions() {
         (OperationIndex(2), before.running_hash)
     );
     assert!(replicated_state.sessions.is_empty() && replicated_state.configuration.version == at + 1);
-    let common = ParentCluster {
+    let common = RecoverySourceCluster {
         cluster: parent,
         operation_index: OperationIndex(2),
         running_hash: before.running_hash,
@@ -463,11 +463,11 @@ fn check_names_the_mismatch() {
 
 #[test]
 fn outputs_are_counted_rewound_and_kept_in_snapshots() {
-    use crate::attributes::{OperationEnvelope, SubmitterIdentity};
+    use crate::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
     use crate::entry::SubmissionOperations;
 
     let submission = |submitter: &'static str| {
-        let operation = (OperationEnvelope::default(), Bytes::from_static(b"data"));
+        let operation = (EncodedSubjectAndHeaders::default(), Bytes::from_static(b"data"));
         let operations = SubmissionOperations::new(&[operation.clone(), operation]).unwrap();
         let submitter = SubmitterIdentity::new(submitter.into()).unwrap();
         Payload::Submission(Submission::new(operations, submitter, UnixMicros(1)))

@@ -161,7 +161,7 @@ impl ClientSession {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::SessionStamp;
+    use crate::entry::ClientSessionSequence;
 
     const LAST: OperationIndex = OperationIndex(2_000);
 
@@ -175,7 +175,7 @@ mod tests {
     fn run_takes_as_much_as_a_single_answer() {
         let mut sessions = SessionTable::default();
         for sequence in 1..=1_000 {
-            let stamp = SessionStamp {
+            let stamp = ClientSessionSequence {
                 client_id: "c".into(),
                 sequence,
                 acknowledged_through: 0,

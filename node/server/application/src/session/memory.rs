@@ -79,19 +79,19 @@ mod tests {
 
     use super::*;
     use crate::consensus::ReplicaLog;
-    use crate::entry::{CLIENT_ID_BYTES_MAX, LogEntry, Payload, PlainOperation, SessionStamp};
+    use crate::entry::{CLIENT_ID_BYTES_MAX, ClientSessionSequence, LogEntry, Payload, PlainOperation};
     use crate::replicated_state::ReplicatedState;
-    use crate::session::{SESSIONS_MAX, SequenceStatus};
+    use crate::session::{SESSIONS_MAX, SessionSequenceStatus};
 
-    fn stamp(client_id: &str, sequence: u64) -> SessionStamp {
-        SessionStamp {
+    fn stamp(client_id: &str, sequence: u64) -> ClientSessionSequence {
+        ClientSessionSequence {
             client_id: client_id.into(),
             sequence,
             acknowledged_through: 0,
         }
     }
 
-    fn operation(stamp: SessionStamp) -> Payload {
+    fn operation(stamp: ClientSessionSequence) -> Payload {
         Payload::Operation(PlainOperation {
             data: "op".into(),
             session: Some(stamp),
@@ -106,7 +106,7 @@ mod tests {
         ReplicaLog::new(replicated_state, 1 << 20)
     }
 
-    fn append(log: &mut ReplicaLog, stamp: SessionStamp) -> LogEntry {
+    fn append(log: &mut ReplicaLog, stamp: ClientSessionSequence) -> LogEntry {
         let at = log.last().index + 1;
         let entry = log.replicated_state().next_entry(at, Term(1), operation(stamp));
         log.push(entry.clone());
@@ -154,7 +154,7 @@ mod tests {
         assert!(log.state().session_responses_forgotten() > 0);
         assert_eq!(
             log.state().sequence_status(&stamp("streamed", 0)),
-            SequenceStatus::Duplicate(OperationIndex(1))
+            SessionSequenceStatus::Duplicate(OperationIndex(1))
         );
     }
 
@@ -175,16 +175,22 @@ mod tests {
         log.commit_to(log.last().index);
         let verdict = |client, sequence| log.state().sequence_status(&stamp(client, sequence));
         assert_eq!(log.state().session_responses_forgotten(), 2, "a and c");
-        assert_eq!(verdict("a", 0), SequenceStatus::Forgotten);
-        assert_eq!(verdict("a", 983 * 2), SequenceStatus::Forgotten);
+        assert_eq!(verdict("a", 0), SessionSequenceStatus::Forgotten);
+        assert_eq!(verdict("a", 983 * 2), SessionSequenceStatus::Forgotten);
         assert_eq!(
             verdict("a", 984 * 2),
-            SequenceStatus::Duplicate(OperationIndex(985))
+            SessionSequenceStatus::Duplicate(OperationIndex(985))
         );
-        assert_eq!(verdict("a", 1_000 * 2), SequenceStatus::New);
-        assert_eq!(verdict("b", 0), SequenceStatus::Duplicate(OperationIndex(1_001)));
-        assert_eq!(verdict("c", 0), SequenceStatus::Forgotten);
-        assert_eq!(verdict("d", 0), SequenceStatus::Duplicate(OperationIndex(2_011)));
+        assert_eq!(verdict("a", 1_000 * 2), SessionSequenceStatus::New);
+        assert_eq!(
+            verdict("b", 0),
+            SessionSequenceStatus::Duplicate(OperationIndex(1_001))
+        );
+        assert_eq!(verdict("c", 0), SessionSequenceStatus::Forgotten);
+        assert_eq!(
+            verdict("d", 0),
+            SessionSequenceStatus::Duplicate(OperationIndex(2_011))
+        );
     }
 
     /// The first member forgets, the second has a version that does not, and the third restores snapshots of the first.
@@ -209,7 +215,7 @@ mod tests {
                 let leader = random.random_range(0..3_usize);
                 let known = appended.get(&(client, sequence)).copied();
                 match members[leader].state().sequence_status(&stamp) {
-                    SequenceStatus::New => {
+                    SessionSequenceStatus::New => {
                         assert_eq!(known, None, "seed {seed}: member {leader} appends again");
                         appended_late += u64::from(sequence + 20 < highest[client]);
                         highest[client] = highest[client].max(sequence);
@@ -219,12 +225,12 @@ mod tests {
                             log.append(entry.clone()).unwrap();
                         }
                     }
-                    SequenceStatus::Duplicate(index) => {
+                    SessionSequenceStatus::Duplicate(index) => {
                         assert_eq!(known, Some(index), "seed {seed}");
                         duplicates += 1;
                     }
-                    SequenceStatus::Forgotten => forgotten += 1,
-                    SequenceStatus::Expired => unreachable!("the clients choose their IDs"),
+                    SessionSequenceStatus::Forgotten => forgotten += 1,
+                    SessionSequenceStatus::Expired => unreachable!("the clients choose their IDs"),
                 }
                 let last = members[0].last().index;
                 if random.random_ratio(1, 50) {

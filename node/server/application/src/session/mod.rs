@@ -18,7 +18,7 @@ mod responses;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::entry::SessionStamp;
+use crate::entry::ClientSessionSequence;
 pub(crate) use encoding::SessionResponseFormat;
 pub(crate) use older::OlderSessionResponses;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
@@ -51,7 +51,7 @@ pub fn opened_in(client_id: &str) -> Option<Term> {
 
 /// The result of looking up an operation before it is appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SequenceStatus {
+pub enum SessionSequenceStatus {
     /// The operation is new: append it.
     New,
     /// A duplicate: the session has appended an operation under this sequence, at that operation index.
@@ -187,23 +187,23 @@ impl SessionTable {
     }
 
     /// Whether to append an operation with that stamp.
-    pub fn sequence_status(&self, stamp: &SessionStamp) -> SequenceStatus {
+    pub fn sequence_status(&self, stamp: &ClientSessionSequence) -> SessionSequenceStatus {
         let Some(session) = self.by_id.get(&stamp.client_id) else {
             return if stamp.client_id.starts_with(OPENED_PREFIX) {
-                SequenceStatus::Expired
+                SessionSequenceStatus::Expired
             } else if acknowledges_own_sequence(stamp) {
-                SequenceStatus::Forgotten
+                SessionSequenceStatus::Forgotten
             } else {
-                SequenceStatus::New
+                SessionSequenceStatus::New
             };
         };
         if let Some(index) = session.responses.get(stamp.sequence) {
-            return SequenceStatus::Duplicate(index);
+            return SessionSequenceStatus::Duplicate(index);
         }
         if session.has_forgotten(stamp.sequence) || acknowledges_own_sequence(stamp) {
-            return SequenceStatus::Forgotten;
+            return SessionSequenceStatus::Forgotten;
         }
-        SequenceStatus::New
+        SessionSequenceStatus::New
     }
 
     /// Applies an entry that opens a session.
@@ -213,7 +213,12 @@ impl SessionTable {
 
     /// Applies the entry at log index `at` with that stamp. `index` is the first operation of the entry, and becomes the response for the
     /// sequence.
-    pub fn append(&mut self, stamp: &SessionStamp, at: LogIndex, index: OperationIndex) -> SessionUndo {
+    pub fn append(
+        &mut self,
+        stamp: &ClientSessionSequence,
+        at: LogIndex,
+        index: OperationIndex,
+    ) -> SessionUndo {
         self.record(
             Arc::clone(&stamp.client_id),
             at,
@@ -374,7 +379,7 @@ impl ClientSession {
 }
 
 /// Whether the client acknowledges the operation that it submits: its response could not be remembered.
-pub(crate) fn acknowledges_own_sequence(stamp: &SessionStamp) -> bool {
+pub(crate) fn acknowledges_own_sequence(stamp: &ClientSessionSequence) -> bool {
     stamp.acknowledged_through > 0 && stamp.sequence <= stamp.acknowledged_through
 }
 
@@ -382,8 +387,8 @@ pub(crate) fn acknowledges_own_sequence(stamp: &SessionStamp) -> bool {
 mod tests {
     use super::*;
 
-    fn stamp(client: &str, sequence: u64, acknowledged_through: u64) -> SessionStamp {
-        SessionStamp {
+    fn stamp(client: &str, sequence: u64, acknowledged_through: u64) -> ClientSessionSequence {
+        ClientSessionSequence {
             client_id: client.into(),
             sequence,
             acknowledged_through,
@@ -393,18 +398,24 @@ mod tests {
     #[test]
     fn duplicate_sequence_returns_the_same_index() {
         let mut sessions = SessionTable::default();
-        assert_eq!(sessions.sequence_status(&stamp("a", 7, 0)), SequenceStatus::New);
+        assert_eq!(
+            sessions.sequence_status(&stamp("a", 7, 0)),
+            SessionSequenceStatus::New
+        );
         sessions.append(&stamp("a", 7, 0), LogIndex(10), OperationIndex(3));
         assert_eq!(
             sessions.sequence_status(&stamp("a", 7, 0)),
-            SequenceStatus::Duplicate(OperationIndex(3))
+            SessionSequenceStatus::Duplicate(OperationIndex(3))
         );
         assert_eq!(
             sessions.sequence_status(&stamp("a", 5, 0)),
-            SequenceStatus::New,
+            SessionSequenceStatus::New,
             "gaps and any first sequence are allowed"
         );
-        assert_eq!(sessions.sequence_status(&stamp("b", 7, 0)), SequenceStatus::New);
+        assert_eq!(
+            sessions.sequence_status(&stamp("b", 7, 0)),
+            SessionSequenceStatus::New
+        );
     }
 
     #[test]
@@ -420,20 +431,20 @@ mod tests {
         sessions.append(&stamp("a", 6, 4), LogIndex(6), OperationIndex(6));
         assert_eq!(
             sessions.sequence_status(&stamp("a", 4, 0)),
-            SequenceStatus::Forgotten
+            SessionSequenceStatus::Forgotten
         );
         assert_eq!(
             sessions.sequence_status(&stamp("a", 5, 0)),
-            SequenceStatus::Duplicate(OperationIndex(5))
+            SessionSequenceStatus::Duplicate(OperationIndex(5))
         );
         assert_eq!(
             sessions.sequence_status(&stamp("a", 8, 8)),
-            SequenceStatus::Forgotten,
+            SessionSequenceStatus::Forgotten,
             "it would not be remembered"
         );
         assert_eq!(
             sessions.sequence_status(&stamp("new", 8, 8)),
-            SequenceStatus::Forgotten
+            SessionSequenceStatus::Forgotten
         );
     }
 
@@ -450,13 +461,13 @@ mod tests {
         }
         assert_eq!(
             sessions.sequence_status(&stamp("a", 9, 0)),
-            SequenceStatus::New,
+            SessionSequenceStatus::New,
             "no sequence was dropped yet"
         );
         sessions.append(&stamp("a", 9, 0), LogIndex(10 + most), OperationIndex(10 + most));
         assert_eq!(
             sessions.sequence_status(&stamp("a", 9, 0)),
-            SequenceStatus::Forgotten,
+            SessionSequenceStatus::Forgotten,
             "the table is full of higher sequences"
         );
         sessions.append(
@@ -466,11 +477,11 @@ mod tests {
         );
         assert_eq!(
             sessions.sequence_status(&stamp("a", 10, 0)),
-            SequenceStatus::Forgotten
+            SessionSequenceStatus::Forgotten
         );
         assert_eq!(
             sessions.sequence_status(&stamp("a", 11, 0)),
-            SequenceStatus::Duplicate(OperationIndex(11))
+            SessionSequenceStatus::Duplicate(OperationIndex(11))
         );
     }
 
@@ -480,12 +491,12 @@ mod tests {
         sessions.append(&stamp("a", 0, 0), LogIndex(1), OperationIndex(1));
         assert_eq!(
             sessions.sequence_status(&stamp("a", 0, 0)),
-            SequenceStatus::Duplicate(OperationIndex(1))
+            SessionSequenceStatus::Duplicate(OperationIndex(1))
         );
         sessions.append(&stamp("a", 1, 0), LogIndex(2), OperationIndex(2));
         assert_eq!(
             sessions.sequence_status(&stamp("a", 0, 0)),
-            SequenceStatus::Duplicate(OperationIndex(1)),
+            SessionSequenceStatus::Duplicate(OperationIndex(1)),
             "0 acknowledges nothing"
         );
     }
@@ -500,17 +511,17 @@ mod tests {
         sessions.append(&stamp("c", 1, 0), LogIndex(4), OperationIndex(3));
         assert_eq!(
             sessions.sequence_status(&stamp("b", 1, 0)),
-            SequenceStatus::New,
+            SessionSequenceStatus::New,
             "a client-chosen ID is new again after its eviction"
         );
         assert_eq!(
             sessions.sequence_status(&stamp(&opened, 1, 0)),
-            SequenceStatus::Duplicate(OperationIndex(2))
+            SessionSequenceStatus::Duplicate(OperationIndex(2))
         );
         sessions.append(&stamp("d", 1, 0), LogIndex(5), OperationIndex(4));
         assert_eq!(
             sessions.sequence_status(&stamp(&opened, 1, 0)),
-            SequenceStatus::Expired
+            SessionSequenceStatus::Expired
         );
     }
 
@@ -518,7 +529,7 @@ mod tests {
     fn unknown_opened_id_is_expired() {
         assert_eq!(
             SessionTable::default().sequence_status(&stamp("~1.1", 1, 0)),
-            SequenceStatus::Expired
+            SessionSequenceStatus::Expired
         );
     }
 }

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use raftlog_raft::ids::LogIndex;
 
 use super::responses::SessionResponses;
-use super::{SESSION_BYTES, SequenceStatus, SessionUndo};
-use crate::entry::SessionStamp;
+use super::{SESSION_BYTES, SessionSequenceStatus, SessionUndo};
+use crate::entry::ClientSessionSequence;
 
 /// Limit on the approximate memory of all records, in bytes: enough for millions of operations.
 const BYTES_MAX: usize = 8 << 20;
@@ -57,13 +57,13 @@ impl OlderSessionResponses {
     }
 
     /// Whether to append an operation whose session has forgotten its sequence.
-    pub(crate) fn sequence_status(&self, stamp: &SessionStamp) -> SequenceStatus {
+    pub(crate) fn sequence_status(&self, stamp: &ClientSessionSequence) -> SessionSequenceStatus {
         match self.by_id.get(&stamp.client_id) {
             Some(older) if stamp.sequence >= older.complete_from => {
                 let index = older.responses.get(stamp.sequence);
-                index.map_or(SequenceStatus::New, SequenceStatus::Duplicate)
+                index.map_or(SessionSequenceStatus::New, SessionSequenceStatus::Duplicate)
             }
-            _ => SequenceStatus::Forgotten,
+            _ => SessionSequenceStatus::Forgotten,
         }
     }
 
@@ -170,8 +170,8 @@ mod tests {
     use crate::entry::{Payload, PlainOperation};
     use crate::replicated_state::ReplicatedState;
 
-    fn stamp(client: u64, sequence: u64, acknowledged_through: u64) -> SessionStamp {
-        SessionStamp {
+    fn stamp(client: u64, sequence: u64, acknowledged_through: u64) -> ClientSessionSequence {
+        ClientSessionSequence {
             client_id: format!("client-{client}").into(),
             sequence,
             acknowledged_through,
@@ -179,7 +179,7 @@ mod tests {
     }
 
     /// Appends an operation, and returns the index of its entry.
-    fn append(log: &mut ReplicaLog, stamp: SessionStamp) -> LogIndex {
+    fn append(log: &mut ReplicaLog, stamp: ClientSessionSequence) -> LogIndex {
         let operation = PlainOperation {
             data: "op".into(),
             session: Some(stamp),
@@ -199,7 +199,7 @@ mod tests {
     fn run(
         seed: u64,
         log: &mut ReplicaLog,
-        mut check: impl FnMut(SequenceStatus, Option<OperationIndex>),
+        mut check: impl FnMut(SessionSequenceStatus, Option<OperationIndex>),
     ) -> AppendedSequences {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut appended = AppendedSequences::new();
@@ -210,7 +210,7 @@ mod tests {
             let known = appended.get(&(client, sequence)).map(|&(_, index)| index);
             let verdict = log.state().sequence_status(&stamp);
             check(verdict, known);
-            if verdict == SequenceStatus::New {
+            if verdict == SessionSequenceStatus::New {
                 let at = append(log, stamp);
                 let index = log.replicated_state().operation_index;
                 appended.insert((client, sequence), (at, index));
@@ -236,7 +236,7 @@ mod tests {
             let appended = run(seed, &mut log, |verdict, known| {
                 assert_eq!(
                     verdict,
-                    known.map_or(SequenceStatus::New, SequenceStatus::Duplicate),
+                    known.map_or(SessionSequenceStatus::New, SessionSequenceStatus::Duplicate),
                     "seed {seed}"
                 );
             });
@@ -252,12 +252,12 @@ mod tests {
         let mut forgotten = 0;
         let mut answered = 0;
         let appended = run(1, &mut log, |verdict, known| match verdict {
-            SequenceStatus::Forgotten => forgotten += 1,
+            SessionSequenceStatus::Forgotten => forgotten += 1,
             verdict => {
                 answered += 1;
                 assert_eq!(
                     verdict,
-                    known.map_or(SequenceStatus::New, SequenceStatus::Duplicate)
+                    known.map_or(SessionSequenceStatus::New, SessionSequenceStatus::Duplicate)
                 );
             }
         });
@@ -272,7 +272,11 @@ mod tests {
         for (&(client, sequence), &(_, index)) in &appended {
             let verdict = restored.state().sequence_status(&stamp(client, sequence, 0));
             assert!(
-                [SequenceStatus::Forgotten, SequenceStatus::Duplicate(index)].contains(&verdict),
+                [
+                    SessionSequenceStatus::Forgotten,
+                    SessionSequenceStatus::Duplicate(index)
+                ]
+                .contains(&verdict),
                 "{verdict:?}"
             );
         }
@@ -288,29 +292,29 @@ mod tests {
         assert_eq!(
             [100, 101, 901].map(|at| verdict(&log, at)),
             [
-                SequenceStatus::Duplicate(OperationIndex(50)),
-                SequenceStatus::New,
-                SequenceStatus::New
+                SessionSequenceStatus::Duplicate(OperationIndex(50)),
+                SessionSequenceStatus::New,
+                SessionSequenceStatus::New
             ]
         );
         // Clients look for their last sequence with operations that acknowledge themselves.
         assert_eq!(
             log.state().sequence_status(&stamp(0, 100, 100)),
-            SequenceStatus::Forgotten
+            SessionSequenceStatus::Forgotten
         );
         append(&mut log, stamp(0, 4_001, 900));
         assert_eq!(
             [100, 101, 900, 901, 902].map(|at| verdict(&log, at)),
             [
-                SequenceStatus::Forgotten,
-                SequenceStatus::Forgotten,
-                SequenceStatus::Forgotten,
-                SequenceStatus::New,
-                SequenceStatus::Duplicate(OperationIndex(451))
+                SessionSequenceStatus::Forgotten,
+                SessionSequenceStatus::Forgotten,
+                SessionSequenceStatus::Forgotten,
+                SessionSequenceStatus::New,
+                SessionSequenceStatus::Duplicate(OperationIndex(451))
             ]
         );
         append(&mut log, stamp(0, 4_002, 4_001));
-        assert_eq!(verdict(&log, 901), SequenceStatus::Forgotten);
+        assert_eq!(verdict(&log, 901), SessionSequenceStatus::Forgotten);
         assert_eq!(log.state().older_responses_bytes(), 0);
     }
 
@@ -327,7 +331,7 @@ mod tests {
         }
         assert_eq!(
             log.state().sequence_status(&stamp(0, 5, 0)),
-            SequenceStatus::Duplicate(OperationIndex(6))
+            SessionSequenceStatus::Duplicate(OperationIndex(6))
         );
         append(&mut log, stamp(1, 0, 0));
         assert_eq!(
@@ -337,6 +341,9 @@ mod tests {
             ),
             (1, 0)
         );
-        assert_eq!(log.state().sequence_status(&stamp(0, 5, 0)), SequenceStatus::New);
+        assert_eq!(
+            log.state().sequence_status(&stamp(0, 5, 0)),
+            SessionSequenceStatus::New
+        );
     }
 }

@@ -11,7 +11,7 @@ use raftlog_raft::ids::OperationIndex;
 /// Limit on the runs of a block. A change decodes and encodes one block.
 const RUNS_MAX: usize = 64;
 /// Approximate memory of a block apart from its encoded runs: its slot in the list, and 16 bytes of the allocator's overhead.
-const BLOCK_BYTES: usize = size_of::<SequenceRunBlock>() + 16;
+const BLOCK_BYTES: usize = size_of::<PackedSessionSequenceRanges>() + 16;
 
 /// The bytes to allocate for each encoded run. Most runs take no more.
 const RUN_BYTES_USUAL: usize = 2;
@@ -22,15 +22,15 @@ const FIRST_RUN_BYTES: usize = 8;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SessionResponses {
     /// In ascending order. No block is empty.
-    blocks: Vec<SequenceRunBlock>,
+    blocks: Vec<PackedSessionSequenceRanges>,
     /// A run above all blocks.
-    open: Option<SequenceRun>,
+    open: Option<SessionSequenceRange>,
     count: usize,
     bytes: usize,
 }
 
 #[derive(Debug, Clone)]
-struct SequenceRunBlock {
+struct PackedSessionSequenceRanges {
     /// The lowest sequence.
     first: u64,
     /// The encoded runs.
@@ -38,7 +38,7 @@ struct SequenceRunBlock {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct SequenceRun {
+struct SessionSequenceRange {
     sequence: u64,
     index: OperationIndex,
     /// At least 1.
@@ -78,7 +78,7 @@ impl SessionResponses {
         let runs = self
             .blocks
             .iter()
-            .flat_map(SequenceRunBlock::runs)
+            .flat_map(PackedSessionSequenceRanges::runs)
             .chain(self.open);
         runs.flat_map(|run| (0..run.count).map(move |offset| (run.sequence + offset, run.index + offset)))
     }
@@ -88,7 +88,7 @@ impl SessionResponses {
         let mut runs = self
             .blocks
             .iter()
-            .flat_map(SequenceRunBlock::runs)
+            .flat_map(PackedSessionSequenceRanges::runs)
             .chain(self.open)
             .peekable();
         iter::from_fn(move || {
@@ -114,7 +114,7 @@ impl SessionResponses {
         let highest = self.open.or_else(|| self.blocks.last()?.runs().last());
         self.close();
         if highest.is_none_or(|run| run.last().0 < sequence) {
-            self.open = Some(SequenceRun::new(sequence, index));
+            self.open = Some(SessionSequenceRange::new(sequence, index));
             self.count += 1;
             return true;
         }
@@ -125,7 +125,7 @@ impl SessionResponses {
         match next.checked_sub(1).and_then(|previous| runs.get_mut(previous)) {
             Some(run) if run.index_of(sequence).is_some() => return false,
             Some(run) if run.continues_with(sequence, index) => run.count += 1,
-            _ => runs.insert(next, SequenceRun::new(sequence, index)),
+            _ => runs.insert(next, SessionSequenceRange::new(sequence, index)),
         }
         self.count += 1;
         self.replace(at, &runs);
@@ -144,9 +144,9 @@ impl SessionResponses {
         let run = *runs.get(position)?;
         let index = run.index_of(sequence)?;
         let before = sequence - run.sequence;
-        let lower = SequenceRun { count: before, ..run };
+        let lower = SessionSequenceRange { count: before, ..run };
         let count = run.count - before - 1;
-        let higher = (count > 0).then(|| SequenceRun {
+        let higher = (count > 0).then(|| SessionSequenceRange {
             sequence: sequence + 1,
             index: index + 1,
             count,
@@ -200,16 +200,21 @@ impl SessionResponses {
         }
     }
 
-    fn runs_of(&self, at: usize) -> Vec<SequenceRun> {
+    fn runs_of(&self, at: usize) -> Vec<SessionSequenceRange> {
         // A run takes at least a byte, and the caller may add a run.
         let bytes = self.blocks.get(at).map_or(0, |block| block.runs.len());
         let mut runs = Vec::with_capacity(bytes.min(RUNS_MAX) + 1);
-        runs.extend(self.blocks.get(at).into_iter().flat_map(SequenceRunBlock::runs));
+        runs.extend(
+            self.blocks
+                .get(at)
+                .into_iter()
+                .flat_map(PackedSessionSequenceRanges::runs),
+        );
         runs
     }
 
     /// Replaces the block at that position, if any, by blocks of these runs.
-    fn replace(&mut self, at: usize, runs: &[SequenceRun]) {
+    fn replace(&mut self, at: usize, runs: &[SessionSequenceRange]) {
         // Sequences mostly ascend, which leaves full blocks behind.
         let is_last = at + 1 >= self.blocks.len();
         let split = match runs.len() {
@@ -220,17 +225,17 @@ impl SessionResponses {
         let (low, high) = runs.split_at(split);
         if high.is_empty()
             && let Some(block) = self.blocks.get_mut(at)
-            && let Some(new) = SequenceRunBlock::new(low)
+            && let Some(new) = PackedSessionSequenceRanges::new(low)
         {
             self.bytes = self.bytes + new.bytes() - block.bytes();
             *block = new;
             return;
         }
-        let new: Vec<SequenceRunBlock> = [low, high]
+        let new: Vec<PackedSessionSequenceRanges> = [low, high]
             .into_iter()
-            .filter_map(SequenceRunBlock::new)
+            .filter_map(PackedSessionSequenceRanges::new)
             .collect();
-        self.bytes += new.iter().map(SequenceRunBlock::bytes).sum::<usize>();
+        self.bytes += new.iter().map(PackedSessionSequenceRanges::bytes).sum::<usize>();
         let old = at..self.blocks.len().min(at + 1);
         for replaced in self.blocks.splice(old, new) {
             self.bytes -= replaced.bytes();
@@ -241,17 +246,20 @@ impl SessionResponses {
 /// Collects responses in ascending order of their sequences.
 impl FromIterator<(u64, OperationIndex)> for SessionResponses {
     fn from_iter<T: IntoIterator<Item = (u64, OperationIndex)>>(responses: T) -> Self {
-        let mut runs: Vec<SequenceRun> = Vec::new();
+        let mut runs: Vec<SessionSequenceRange> = Vec::new();
         let mut count = 0;
         for (sequence, index) in responses {
             count += 1;
             match runs.last_mut() {
                 Some(run) if run.continues_with(sequence, index) => run.count += 1,
-                _ => runs.push(SequenceRun::new(sequence, index)),
+                _ => runs.push(SessionSequenceRange::new(sequence, index)),
             }
         }
-        let blocks: Vec<SequenceRunBlock> = runs.chunks(RUNS_MAX).filter_map(SequenceRunBlock::new).collect();
-        let bytes = blocks.iter().map(SequenceRunBlock::bytes).sum();
+        let blocks: Vec<PackedSessionSequenceRanges> = runs
+            .chunks(RUNS_MAX)
+            .filter_map(PackedSessionSequenceRanges::new)
+            .collect();
+        let bytes = blocks.iter().map(PackedSessionSequenceRanges::bytes).sum();
         Self {
             blocks,
             open: None,
@@ -270,7 +278,7 @@ impl PartialEq for SessionResponses {
 
 impl Eq for SessionResponses {}
 
-impl SequenceRun {
+impl SessionSequenceRange {
     fn new(sequence: u64, index: OperationIndex) -> Self {
         Self {
             sequence,
@@ -308,10 +316,10 @@ impl SequenceRun {
     }
 }
 
-impl SequenceRunBlock {
+impl PackedSessionSequenceRanges {
     /// Encodes runs. The first is relative to the sequence before `first` and to index 0. A single response to the next sequence is the
     /// difference of the indexes; other runs are a zero, the number of skipped sequences, the difference of the indexes, and the count.
-    fn new(runs: &[SequenceRun]) -> Option<Self> {
+    fn new(runs: &[SessionSequenceRange]) -> Option<Self> {
         let first = runs.first()?.sequence;
         let mut out = Vec::with_capacity(runs.len() * RUN_BYTES_USUAL + FIRST_RUN_BYTES);
         let mut sequence = first.wrapping_sub(1);
@@ -332,7 +340,7 @@ impl SequenceRunBlock {
         Some(Self { first, runs })
     }
 
-    fn runs(&self) -> impl Iterator<Item = SequenceRun> {
+    fn runs(&self) -> impl Iterator<Item = SessionSequenceRange> {
         let mut from = &*self.runs;
         let mut sequence = self.first.wrapping_sub(1);
         let mut index = OperationIndex(0);
@@ -345,7 +353,7 @@ impl SequenceRunBlock {
                 ),
                 step => (0, step, 1),
             };
-            let run = SequenceRun {
+            let run = SessionSequenceRange {
                 sequence: sequence.wrapping_add(1).wrapping_add(skipped),
                 index: OperationIndex(index.0.wrapping_add(unzigzag(step))),
                 count,
@@ -405,21 +413,21 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Clone)]
-    enum TestResponseChange {
+    enum TestSessionResponseChange {
         Insert(u64, OperationIndex),
         Remove(u64),
         TakeBelow(u64),
     }
 
-    fn change() -> impl Strategy<Value = TestResponseChange> {
+    fn change() -> impl Strategy<Value = TestSessionResponseChange> {
         let sequence = || prop_oneof![8 => 0..300u64, 1 => u64::MAX - 3..=u64::MAX];
         let index = prop_oneof![8 => 1..400u64, 1 => u64::MAX - 3..=u64::MAX];
         prop_oneof![
-            6 => (sequence(), index).prop_map(|(sequence, index)| TestResponseChange::Insert(sequence, OperationIndex(index))),
+            6 => (sequence(), index).prop_map(|(sequence, index)| TestSessionResponseChange::Insert(sequence, OperationIndex(index))),
             // These form runs.
-            6 => sequence().prop_map(|sequence| TestResponseChange::Insert(sequence, OperationIndex(sequence.max(1)))),
-            2 => sequence().prop_map(TestResponseChange::Remove),
-            1 => prop_oneof![30 => 0..20u64, 1 => sequence()].prop_map(TestResponseChange::TakeBelow),
+            6 => sequence().prop_map(|sequence| TestSessionResponseChange::Insert(sequence, OperationIndex(sequence.max(1)))),
+            2 => sequence().prop_map(TestSessionResponseChange::Remove),
+            1 => prop_oneof![30 => 0..20u64, 1 => sequence()].prop_map(TestSessionResponseChange::TakeBelow),
         ]
     }
 
@@ -430,13 +438,13 @@ mod tests {
             let mut map = BTreeMap::new();
             for change in changes {
                 match change {
-                    TestResponseChange::Insert(sequence, index) => {
+                    TestSessionResponseChange::Insert(sequence, index) => {
                         let is_new = !map.contains_key(&sequence);
                         map.entry(sequence).or_insert(index);
                         prop_assert_eq!(responses.insert(sequence, index), is_new);
                     }
-                    TestResponseChange::Remove(sequence) => prop_assert_eq!(responses.remove(sequence), map.remove(&sequence)),
-                    TestResponseChange::TakeBelow(sequence) => {
+                    TestSessionResponseChange::Remove(sequence) => prop_assert_eq!(responses.remove(sequence), map.remove(&sequence)),
+                    TestSessionResponseChange::TakeBelow(sequence) => {
                         let mut taken = Vec::new();
                         responses.take_below(sequence, &mut taken);
                         prop_assert!(map.extract_if(..sequence, |_, _| true).eq(taken));
@@ -451,7 +459,7 @@ mod tests {
             let collected: SessionResponses = map.into_iter().collect();
             prop_assert_eq!(&collected, &responses);
             for responses in [&collected, &responses] {
-                let bytes: usize = responses.blocks.iter().map(SequenceRunBlock::bytes).sum();
+                let bytes: usize = responses.blocks.iter().map(PackedSessionSequenceRanges::bytes).sum();
                 prop_assert_eq!(responses.bytes(), bytes);
             }
         }

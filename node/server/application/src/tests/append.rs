@@ -4,16 +4,16 @@ use bytes::Bytes;
 use raftlog_time::UnixMicros;
 
 use super::*;
-use crate::attributes::{OperationEnvelope, SubmitterIdentity};
+use crate::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
 use crate::entry::SubmissionOperations;
-use crate::keys::{IdempotencyKeyStamp, KeyDigest};
+use crate::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 use crate::proposal::{AppendCondition, SubjectLookupResponse};
 
 /// A submission with an operation for each subject.
 pub(super) fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, u64)]) -> Proposal {
     let operation = |subject: &&str| {
         (
-            OperationEnvelope::new(subject, []).unwrap(),
+            EncodedSubjectAndHeaders::new(subject, []).unwrap(),
             Bytes::from_static(b"data"),
         )
     };
@@ -36,9 +36,9 @@ pub(super) fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, 
 
 pub(super) fn with_key(append: Proposal, key: u64, content: u64) -> Proposal {
     Proposal {
-        key: Some(IdempotencyKeyStamp {
-            key: KeyDigest([key, 0]),
-            content: KeyDigest([content, 0]),
+        key: Some(IdempotencyKeyFingerprint {
+            key: IdempotencyDigest([key, 0]),
+            content: IdempotencyDigest([content, 0]),
         }),
         ..append
     }
@@ -173,7 +173,7 @@ fn refusal_waits_until_a_quorum_confirms_the_leader() {
 #[test]
 fn duplicates_are_found_before_conditions_are_checked() {
     let (mut cluster, leader) = RaftTestCluster::at_level_3(|config| config.recent_bytes_max = 0);
-    let session = Some(SessionStamp {
+    let session = Some(ClientSessionSequence {
         client_id: "shop".into(),
         sequence: 1,
         acknowledged_through: 0,

@@ -24,7 +24,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::RaftReplica;
 use crate::consensus::{ReplicaEffect, ReplicaLog, ReplicaMessage, ReplicaMessageBody};
-use crate::entry::{LogEntry, Payload, PlainOperation, SessionStamp};
+use crate::entry::{ClientSessionSequence, LogEntry, Payload, PlainOperation};
 use crate::proposal::{
     CommittedProposal, Proposal, ProposalBatch, ProposalEffect, ProposalRejection, ProposalStreamId,
     SubjectLookupId,
@@ -70,7 +70,13 @@ impl RaftTestCluster {
         self.submit_as(n, request, "op", None);
     }
 
-    fn submit_as(&mut self, n: u64, request: RequestId, data: &'static str, session: Option<SessionStamp>) {
+    fn submit_as(
+        &mut self,
+        n: u64,
+        request: RequestId,
+        data: &'static str,
+        session: Option<ClientSessionSequence>,
+    ) {
         let operation = PlainOperation {
             data: data.into(),
             session,

@@ -19,7 +19,7 @@ fn t6_3_session_of_a_newer_leader_is_not_reported_as_expired() {
             (1, term, ProposalRejection::SessionExpired),
             (2, term + 1, expected_for_newer),
         ] {
-            let session = SessionStamp {
+            let session = ClientSessionSequence {
                 client_id: crate::session::opened_id(opened, LogIndex(9)).into(),
                 ..stamp(1)
             };
@@ -29,8 +29,8 @@ fn t6_3_session_of_a_newer_leader_is_not_reported_as_expired() {
     }
 }
 
-fn stamp(sequence: u64) -> SessionStamp {
-    SessionStamp {
+fn stamp(sequence: u64) -> ClientSessionSequence {
+    ClientSessionSequence {
         client_id: "client".into(),
         sequence,
         acknowledged_through: 0,
@@ -111,7 +111,7 @@ fn sequence_of_another_operation_is_refused() {
         );
         assert_eq!((cluster.index_of(4), cluster.index_of(5)), (1, 3));
         // This only asks for the index, as the operation is never appended.
-        let asking = SessionStamp {
+        let asking = ClientSessionSequence {
             acknowledged_through: 1,
             ..stamp(1)
         };
@@ -233,9 +233,9 @@ fn sequence_of_an_uncommitted_operation_is_not_reported_as_reused() {
 }
 
 /// The stamp of a client with that identity, or of a member if there is none.
-fn stamp_by(name: &str, owner: Option<&str>, sequence: u64) -> SessionStamp {
+fn stamp_by(name: &str, owner: Option<&str>, sequence: u64) -> ClientSessionSequence {
     let client_id = owner.map_or_else(|| name.into(), |owner| crate::session::owner::claim(name, owner));
-    SessionStamp {
+    ClientSessionSequence {
         client_id,
         ..stamp(sequence)
     }

@@ -7,17 +7,17 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::codec::LogDecodeError;
-use crate::replicated_state::{EntryValidationError, ReplicatedStateDecoder, StateEncodeProgress};
-use crate::table::{ReplicatedTable, ReplicatedTableDelta, TableGroup, TableGroupChange};
+use crate::replicated_state::{EntryValidationError, ReplicatedStateDecoder, ReplicatedStateEncodeProgress};
+use crate::table::{KvTableGroupChange, ReplicatedKvTable, ReplicatedKvTableDelta, TableGroup};
 
 /// Gives a group one value, or removes it if the value is empty.
-fn setting(name: &str, value: &'static str) -> Arc<ReplicatedTableDelta> {
+fn setting(name: &str, value: &'static str) -> Arc<ReplicatedKvTableDelta> {
     let values = Some(value).filter(|value| !value.is_empty());
     let group: TableGroup = values
         .map(|value| ("key".into(), value.into()))
         .into_iter()
         .collect();
-    Arc::new(ReplicatedTableDelta(vec![TableGroupChange::replacing(
+    Arc::new(ReplicatedKvTableDelta(vec![KvTableGroupChange::replacing(
         &name.into(),
         &group,
     )]))
@@ -27,8 +27,8 @@ pub(crate) fn checkpoint(name: &str, value: &'static str) -> Payload {
     Payload::ConsumerCheckpoint(setting(name, value))
 }
 
-fn table_of(groups: &[(&str, &'static str)]) -> ReplicatedTable {
-    let mut table = ReplicatedTable::default();
+fn table_of(groups: &[(&str, &'static str)]) -> ReplicatedKvTable {
+    let mut table = ReplicatedKvTable::default();
     for (name, value) in groups {
         table.apply(&setting(name, value));
     }
@@ -73,7 +73,7 @@ impl RaftTestCluster {
         is_appended
     }
 
-    fn committed_table(&self, n: u64) -> (ReplicatedTable, u64) {
+    fn committed_table(&self, n: u64) -> (ReplicatedKvTable, u64) {
         let state = self.members[&n].log().state();
         (state.committed_table(), state.committed_table_revision())
     }
@@ -144,7 +144,7 @@ fn no_space_is_spare_if_nearly_full_followers_could_stop_proposals() {
 fn table_survives_a_snapshot_in_pieces() {
     let log = log_with(FeatureLevel::CONSUMERS, &[("c", "3"), ("a", "1"), ("b", "2")]);
     let state = log.replicated_state();
-    let mut progress = StateEncodeProgress::default();
+    let mut progress = ReplicatedStateEncodeProgress::default();
     let mut pieces = Vec::new();
     while !progress.is_complete() {
         let mut piece = Vec::new();

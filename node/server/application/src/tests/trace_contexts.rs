@@ -5,9 +5,9 @@ use raftlog_time::UnixMicros;
 
 use super::append::with_key;
 use super::*;
-use crate::attributes::OperationEnvelope;
+use crate::attributes::EncodedSubjectAndHeaders;
 use crate::entry::SubmissionOperations;
-use crate::keys::KeyDigest;
+use crate::keys::IdempotencyDigest;
 
 type TestHeaders = &'static [(&'static str, &'static str)];
 
@@ -18,14 +18,14 @@ const OTHER: TestHeaders = &[("traceparent", "1"), ("tracestate", "a=b"), ("type
 
 /// The place where the leader finds the first copy.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum FirstCopyLocation {
+enum OriginalProposalLocation {
     Memory,
     Disk,
     Replicator,
 }
 
 fn operations(headers: TestHeaders) -> SubmissionOperations {
-    let envelope = OperationEnvelope::new("", headers.iter().copied()).unwrap();
+    let envelope = EncodedSubjectAndHeaders::new("", headers.iter().copied()).unwrap();
     SubmissionOperations::new(&[(envelope, Bytes::from_static(b"data"))]).unwrap()
 }
 
@@ -34,7 +34,7 @@ fn keyed(id: RequestId, headers: TestHeaders) -> Proposal {
     let content = operations.content_hash();
     let untraced_content = operations
         .untraced()
-        .map(|rest| KeyDigest([rest.content_hash(), 0]));
+        .map(|rest| IdempotencyDigest([rest.content_hash(), 0]));
     let proposal = Proposal {
         id,
         operations: Some(operations),
@@ -48,7 +48,7 @@ fn in_session(id: RequestId, headers: TestHeaders) -> Proposal {
     Proposal {
         id,
         operations: Some(operations(headers)),
-        session: Some(SessionStamp {
+        session: Some(ClientSessionSequence {
             client_id: "shop".into(),
             sequence: 1,
             acknowledged_through: 0,
@@ -58,9 +58,9 @@ fn in_session(id: RequestId, headers: TestHeaders) -> Proposal {
 }
 
 /// A single member that has committed `first`.
-fn cluster_with(first: Proposal, level: FeatureLevel, place: FirstCopyLocation) -> RaftTestCluster {
+fn cluster_with(first: Proposal, level: FeatureLevel, place: OriginalProposalLocation) -> RaftTestCluster {
     let mut cluster = RaftTestCluster::with(1, |config| {
-        if place == FirstCopyLocation::Disk {
+        if place == OriginalProposalLocation::Disk {
             config.recent_bytes_max = 0;
         }
     });
@@ -73,7 +73,7 @@ fn cluster_with(first: Proposal, level: FeatureLevel, place: FirstCopyLocation) 
     assert_eq!(cluster.levels(), [level]);
     cluster.append(1, vec![first]);
     cluster.run(SECOND);
-    if place == FirstCopyLocation::Replicator {
+    if place == OriginalProposalLocation::Replicator {
         cluster.compact(1);
     }
     cluster
@@ -100,9 +100,9 @@ fn retry(
 fn check_retries(proposal: fn(RequestId, TestHeaders) -> Proposal, conflict: &ProposalRejection) {
     for level in [FeatureLevel::CONSUMERS, FeatureLevel::UNTRACED_KEYS] {
         for place in [
-            FirstCopyLocation::Memory,
-            FirstCopyLocation::Disk,
-            FirstCopyLocation::Replicator,
+            OriginalProposalLocation::Memory,
+            OriginalProposalLocation::Disk,
+            OriginalProposalLocation::Replicator,
         ] {
             for first in [UNTRACED, TRACED] {
                 let mut cluster = cluster_with(proposal(1, first), level, place);
@@ -127,7 +127,7 @@ fn key_has_the_released_hash_below_level_5_and_is_recognized_after_the_raise() {
     let mut cluster = cluster_with(
         keyed(1, TRACED),
         FeatureLevel::CONSUMERS,
-        FirstCopyLocation::Replicator,
+        OriginalProposalLocation::Replicator,
     );
     let keys = &cluster.members[&1].log().replicated_state().keys;
     assert_eq!(keys.get(stamp.key).unwrap().stamp, stamp);
@@ -147,7 +147,7 @@ fn key_of_level_5_needs_no_first_copy() {
     let mut cluster = cluster_with(
         keyed(1, TRACED),
         FeatureLevel::UNTRACED_KEYS,
-        FirstCopyLocation::Replicator,
+        OriginalProposalLocation::Replicator,
     );
     assert_eq!(retry(&mut cluster, keyed(2, RETRIED), None), Ok(1));
 }
@@ -157,7 +157,7 @@ fn identical_retry_is_a_duplicate_if_the_replicator_hashes_all_headers() {
     let mut cluster = cluster_with(
         in_session(1, TRACED),
         FeatureLevel::CONSUMERS,
-        FirstCopyLocation::Replicator,
+        OriginalProposalLocation::Replicator,
     );
     assert_eq!(retry(&mut cluster, in_session(2, TRACED), Some(TRACED)), Ok(1));
 }

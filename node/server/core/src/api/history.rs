@@ -1,21 +1,21 @@
 //! The history of a member that keeps all operations, and the messages by which it copies them from other members.
 
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::{MembershipConfig, RaftMember};
 
-use crate::history_file::HistoryStart;
+use crate::history_file::RetainedHistoryStart;
 
 /// Accompanies the offer of a snapshot, if the leader has moved its history. A follower copies the operations before it installs the
 /// snapshot, so its own log does not tell it these facts yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryOffer {
     /// The start of the leader's history.
-    pub start: HistoryStart,
+    pub start: RetainedHistoryStart,
     /// The members to copy from.
     pub configuration: MembershipConfig,
     /// The cluster that this cluster was recovered from. The follower's replicator may still belong to it.
-    pub parent: Option<ParentCluster>,
+    pub parent: Option<RecoverySourceCluster>,
     /// The operations up to here were executed before the cluster was restored.
     pub executed_by_parent: OperationIndex,
 }

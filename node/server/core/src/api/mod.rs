@@ -16,7 +16,7 @@ use raftlog_raft::membership::{MembershipConfig, RaftMember};
 use raftlog_storage::{DiskError, DiskIoOp, DiskOpId, DiskOpOutcome};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::notice::NodeLogNotice;
+use super::notice::NodeDiagnosticNotice;
 
 pub use raftlog_raft::membership::change::{MemberChangeStep, MembershipChange, MembershipChangeRejection};
 
@@ -24,7 +24,7 @@ pub use raftlog_application::proposal::{
     AppendCondition, CommittedProposal, Proposal, ProposalBatch, ProposalRejection, ProposalStreamId,
     SubjectLookupId, SubjectLookupResponse,
 };
-pub use raftlog_application::replicated_state::ParentCluster;
+pub use raftlog_application::replicated_state::RecoverySourceCluster;
 pub use raftlog_raft::ReadIndexCounts;
 pub use raftlog_raft::effect::ElectionCause;
 pub use raftlog_raft::ids::RequestId;
@@ -41,10 +41,10 @@ pub use install_snapshot::{
 };
 pub use response::{
     BootstrapRejection, CommittedConsumerTable, CompletedSnapshot, LeaderTransferError,
-    LeaderTransferResponse, NodeQueryError, QueryResult, TakeSnapshotError,
+    LeaderTransferResponse, StateMachineQueryError, StateMachineQueryResult, TakeSnapshotError,
 };
 pub use status::{
-    AppendConditionStats, CheckpointCounts, ConsumerTableStats, DiskProblems, IdempotencyKeyStats,
+    AppendConditionStats, ConsumerCheckpointCounts, ConsumerTableStats, DiskProblems, IdempotencyKeyStats,
     LogRetentionStatus, MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary,
     ObservedReplicatorStatus, SessionStats, SnapshotFailure, StateMachineHealth, UnreachablePeer,
 };
@@ -168,10 +168,10 @@ pub enum NodeInput {
         /// The peer's number.
         node: NodeNumber,
         /// The peer's state.
-        report: PeerFormationState,
+        report: PeerBootstrapState,
     },
     /// An event of the stream to this node's replicator.
-    Replicator(ReplicatorEvent),
+    Replicator(ReplicatorStreamEvent),
     /// The response to [`NodeOutput::CopyHistory`].
     HistoryCopied {
         /// The ID of the request.
@@ -206,7 +206,7 @@ pub struct StateMachineQuery {
 
 /// The state of a peer, for a node that forms or joins a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PeerFormationState {
+pub enum PeerBootstrapState {
     /// The peer belongs to no cluster.
     Unformed {
         /// Its member ID.
@@ -234,7 +234,7 @@ pub enum PeerFormationState {
 /// An event of the stream to this node's replicator. One stream is open at a time: first `Opened`, then messages, of which the first is the
 /// replicator's position, then `Closed`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReplicatorEvent {
+pub enum ReplicatorStreamEvent {
     /// A stream is open and the node's hello is sent.
     Opened,
     /// The replicator sent a message. A chunk of its snapshot may only follow another while `NodeCore::is_ready_for_chunk` allows it.
@@ -246,14 +246,14 @@ pub enum ReplicatorEvent {
     /// Whether clients watch the replicator. On a new stream, none do.
     Watched(bool),
     /// The runtime has compared the state machine with those of the other members.
-    Compared(DivergenceVerdict),
+    Compared(StateMachineDivergenceVerdict),
     /// Either side has ended the stream.
     Closed,
 }
 
 /// How this member's state machine compares with those of the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct DivergenceVerdict {
+pub struct StateMachineDivergenceVerdict {
     /// An operation for which a majority agrees on another result.
     pub minority_at: Option<OperationIndex>,
     /// When this member last reached a quorum, no other state machine was [`StateMachineHealth::Healthy`], and none has been since.
@@ -262,7 +262,7 @@ pub struct DivergenceVerdict {
 
 /// How a node ends the stream to its replicator. The runtime prints the reason in the node's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FeedCloseReason {
+pub enum ReplicatorStreamCloseReason {
     /// The current transfer cannot continue. The runtime opens another stream at once.
     Restart {
         /// The reason.
@@ -333,7 +333,7 @@ pub enum NodeOutput {
         /// The query's ID.
         id: RequestId,
         /// The executor's response, or why there is none.
-        result: Result<QueryResult, NodeQueryError>,
+        result: Result<StateMachineQueryResult, StateMachineQueryError>,
     },
     /// The response to [`NodeInput::Bootstrap`]. If it was accepted, the membership is on disk.
     Bootstrapped {
@@ -367,7 +367,7 @@ pub enum NodeOutput {
     CopyHistory(Box<HistoryCopyRequest>),
     /// Send this message to this node's own replicator.
     Replicator(ToReplicator),
-    /// Query the replicator for the [`raftlog_application::entry::ContentHash`] of a committed submission. A proposal waits for the
+    /// Query the replicator for the [`raftlog_application::entry::SubmissionContentHash`] of a committed submission. A proposal waits for the
     /// response, [`NodeInput::OperationHashed`].
     HashOperation {
         /// The ID of the proposal.
@@ -385,9 +385,9 @@ pub enum NodeOutput {
         conditions: Vec<AppendCondition>,
     },
     /// End the stream to this node's replicator after the messages that are already queued.
-    EndReplicatorStream(FeedCloseReason),
+    EndReplicatorStream(ReplicatorStreamCloseReason),
     /// Print this line in the node's log.
-    Notice(NodeLogNotice),
+    Notice(NodeDiagnosticNotice),
     /// Print this reason on stderr and exit with code 1: the node must not continue.
     Stop(String),
 }

@@ -1,7 +1,7 @@
 //! Results of requests, and the reasons why requests are rejected.
 
 use bytes::Bytes;
-use raftlog_application::table::ReplicatedTable;
+use raftlog_application::table::ReplicatedKvTable;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::LeaderInfo;
 use raftlog_storage::snapshots::StoredSnapshotManifest;
@@ -39,7 +39,7 @@ pub struct CompletedSnapshot {
     /// The last operation in it.
     pub position: OperationPosition,
     /// Its consumers; `None` for a snapshot that has only just come from the leader.
-    pub table: Option<ReplicatedTable>,
+    pub table: Option<ReplicatedKvTable>,
 }
 
 /// Why a request for a snapshot failed.
@@ -61,7 +61,7 @@ pub enum TakeSnapshotError {
 
 /// The executor's response to a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QueryResult {
+pub struct StateMachineQueryResult {
     /// At most [`raftlog_proto::RESULT_BYTES_MAX`].
     pub result: Bytes,
     /// The last operation that the executor had executed.
@@ -72,7 +72,7 @@ pub struct QueryResult {
 
 /// Why a query failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NodeQueryError {
+pub enum StateMachineQueryError {
     /// No leader has returned the read index.
     NoLeader {
         /// The leader, if it is known.
@@ -114,7 +114,7 @@ pub struct CommittedConsumerTable {
     /// The node's cluster.
     pub cluster: ClusterId,
     /// The consumers.
-    pub table: ReplicatedTable,
+    pub table: ReplicatedKvTable,
     /// The number of checkpoints that have changed the table.
     pub revision: u64,
     /// The last committed operation.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ReadIndexCounts;
 use raftlog_raft::effect::ElectionCause;
@@ -166,7 +166,7 @@ pub struct NodeCoreStatus {
     /// The configuration in force; empty while the node belongs to no cluster.
     pub configuration: Arc<MembershipConfig>,
     /// The cluster that this cluster was recovered from, if any.
-    pub parent: Option<ParentCluster>,
+    pub parent: Option<RecoverySourceCluster>,
     /// The configuration that formed the cluster.
     pub bootstrap: Option<Arc<MembershipConfig>>,
     /// Whether the committed configuration lists this member.
@@ -248,14 +248,14 @@ pub struct ConsumerTableStats {
     /// Their size in a snapshot, approximately.
     pub bytes: u64,
     /// The checkpoints that this node has appended since the process started.
-    pub checkpoints: CheckpointCounts,
+    pub checkpoints: ConsumerCheckpointCounts,
     /// This leader appends no checkpoints, because a log or disk is nearly full.
     pub is_full: bool,
 }
 
 /// The checkpoints of consumers that a node has appended as leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct CheckpointCounts {
+pub struct ConsumerCheckpointCounts {
     /// Their number.
     pub appended: u64,
     /// The size of their changes.

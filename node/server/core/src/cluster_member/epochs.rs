@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raftlog_application::RaftReplica;
-use raftlog_application::table::{CHANGES_BYTES_MAX, ReplicatedTableDelta};
+use raftlog_application::table::{CHANGES_BYTES_MAX, ReplicatedKvTableDelta};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::{ConsumerStateDeltaCheckpoint, ConsumersControl};
 use raftlog_time::MonotonicTime;
 
-use crate::api::{CheckpointCounts, NodeOutput, ToReplicator};
+use crate::api::{ConsumerCheckpointCounts, NodeOutput, ToReplicator};
 
 /// While there are consumers, the replicator is sent the log time at this interval. That needs no deadline, because a leader wakes up for
 /// its heartbeats.
@@ -37,7 +37,7 @@ pub(super) struct ConsumerEpochManager {
     is_part_queued: bool,
     /// The node's process is about to end.
     is_stopping: bool,
-    counts: CheckpointCounts,
+    counts: ConsumerCheckpointCounts,
 }
 
 #[derive(Debug, Default)]
@@ -52,8 +52,8 @@ enum ConsumerEpochState {
 #[derive(Debug)]
 struct ActiveConsumerEpoch {
     term: Term,
-    phase: EpochHandoverPhase,
-    unconfirmed: Option<UnconfirmedCheckpoint>,
+    phase: ConsumerEpochHandoverPhase,
+    unconfirmed: Option<UnconfirmedConsumerCheckpoint>,
     /// The value of `ConsumersControl::Full` that the replicator was last sent.
     is_full: bool,
     /// When the replicator was last sent the log time, which also permits it to store leases.
@@ -65,7 +65,7 @@ struct ActiveConsumerEpoch {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum EpochHandoverPhase {
+enum ConsumerEpochHandoverPhase {
     Serving,
     /// The replicator was asked for its last checkpoint.
     HandingOver,
@@ -77,9 +77,9 @@ enum EpochHandoverPhase {
 
 /// A checkpoint that the replicator does not know to be committed.
 #[derive(Debug)]
-enum UnconfirmedCheckpoint {
+enum UnconfirmedConsumerCheckpoint {
     /// It waits until it may be appended.
-    Held(Arc<ReplicatedTableDelta>),
+    Held(Arc<ReplicatedKvTableDelta>),
     /// The checkpoint is in the log, or it is an empty last checkpoint, which needs no entry.
     Appended,
 }
@@ -148,10 +148,10 @@ impl ConsumerEpochManager {
 
     /// Whether the replicator has sent its last checkpoint because it stops.
     pub(super) fn replicator_stops(&self) -> bool {
-        matches!(&self.state, ConsumerEpochState::Active(epoch) if epoch.phase == EpochHandoverPhase::ReplicatorStops)
+        matches!(&self.state, ConsumerEpochState::Active(epoch) if epoch.phase == ConsumerEpochHandoverPhase::ReplicatorStops)
     }
 
-    pub(super) fn counts(&self) -> CheckpointCounts {
+    pub(super) fn counts(&self) -> ConsumerCheckpointCounts {
         self.counts
     }
 
@@ -183,22 +183,24 @@ impl ConsumerEpochManager {
             _ if epoch.unconfirmed.is_some() => {
                 bail!("the replicator sends a checkpoint before the previous checkpoint is committed")
             }
-            (EpochHandoverPhase::HandedOver | EpochHandoverPhase::ReplicatorStops, _) => {
+            (ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops, _) => {
                 bail!("the replicator sends a checkpoint after its last")
             }
-            (EpochHandoverPhase::Serving, true) if epoch.time_sent_at.is_some() => {
-                epoch.phase = EpochHandoverPhase::ReplicatorStops;
+            (ConsumerEpochHandoverPhase::Serving, true) if epoch.time_sent_at.is_some() => {
+                epoch.phase = ConsumerEpochHandoverPhase::ReplicatorStops;
             }
-            (EpochHandoverPhase::Serving, true) => {
+            (ConsumerEpochHandoverPhase::Serving, true) => {
                 bail!("the replicator sends its last checkpoint without a handover")
             }
-            (EpochHandoverPhase::HandingOver, true) => epoch.phase = EpochHandoverPhase::HandedOver,
+            (ConsumerEpochHandoverPhase::HandingOver, true) => {
+                epoch.phase = ConsumerEpochHandoverPhase::HandedOver
+            }
             (_, false) => {}
         }
         epoch.unconfirmed = Some(if is_last && changes.0.is_empty() {
-            UnconfirmedCheckpoint::Appended
+            UnconfirmedConsumerCheckpoint::Appended
         } else if raft.log().replicated_state().accepts(&changes) {
-            UnconfirmedCheckpoint::Held(changes)
+            UnconfirmedConsumerCheckpoint::Held(changes)
         } else {
             bail!(
                 "the replicator sends a checkpoint that is empty, or beyond the limits of the table of consumers"
@@ -211,10 +213,10 @@ impl ConsumerEpochManager {
     pub(super) fn request_last_checkpoint(&mut self, raft: &RaftReplica, outputs: &mut Vec<NodeOutput>) {
         if let ConsumerEpochState::Active(epoch) = &mut self.state
             && has_consumers(raft)
-            && epoch.phase == EpochHandoverPhase::Serving
+            && epoch.phase == ConsumerEpochHandoverPhase::Serving
             && !epoch.is_full
         {
-            epoch.phase = EpochHandoverPhase::HandingOver;
+            epoch.phase = ConsumerEpochHandoverPhase::HandingOver;
             send(ConsumersControl::Handover, outputs);
         }
     }
@@ -226,14 +228,14 @@ impl ConsumerEpochManager {
             return false;
         };
         let is_unstored = match epoch.unconfirmed {
-            Some(UnconfirmedCheckpoint::Held(_)) => true,
-            Some(UnconfirmedCheckpoint::Appended) => stores_leases(raft),
+            Some(UnconfirmedConsumerCheckpoint::Held(_)) => true,
+            Some(UnconfirmedConsumerCheckpoint::Appended) => stores_leases(raft),
             None => false,
         };
         match epoch.phase {
-            EpochHandoverPhase::Serving => false,
-            EpochHandoverPhase::HandingOver => !epoch.is_full,
-            EpochHandoverPhase::HandedOver | EpochHandoverPhase::ReplicatorStops => {
+            ConsumerEpochHandoverPhase::Serving => false,
+            ConsumerEpochHandoverPhase::HandingOver => !epoch.is_full,
+            ConsumerEpochHandoverPhase::HandedOver | ConsumerEpochHandoverPhase::ReplicatorStops => {
                 !epoch.is_full && is_unstored
             }
         }
@@ -249,7 +251,7 @@ impl ConsumerEpochManager {
         let is_over = |epoch: &ActiveConsumerEpoch| {
             matches!(
                 epoch.phase,
-                EpochHandoverPhase::HandingOver | EpochHandoverPhase::HandedOver
+                ConsumerEpochHandoverPhase::HandingOver | ConsumerEpochHandoverPhase::HandedOver
             ) && (epoch.unconfirmed.is_none() || epoch.is_full)
         };
         let ends = !self.is_closing(raft)
@@ -293,17 +295,19 @@ impl ConsumerEpochManager {
             send(ConsumersControl::Full(is_full), outputs);
         }
         match &epoch.unconfirmed {
-            Some(UnconfirmedCheckpoint::Held(changes))
+            Some(UnconfirmedConsumerCheckpoint::Held(changes))
                 if !is_full && raft.append_checkpoint(now, changes) =>
             {
                 self.counts.appended += 1;
                 self.counts.bytes += changes.bytes() as u64;
-                epoch.unconfirmed = Some(UnconfirmedCheckpoint::Appended);
+                epoch.unconfirmed = Some(UnconfirmedConsumerCheckpoint::Appended);
                 // The checkpoint may have set the first delay.
                 epoch.next_delay_check = now;
                 return true;
             }
-            Some(UnconfirmedCheckpoint::Appended) if !raft.log().state().has_uncommitted_checkpoint() => {
+            Some(UnconfirmedConsumerCheckpoint::Appended)
+                if !raft.log().state().has_uncommitted_checkpoint() =>
+            {
                 epoch.unconfirmed = None;
                 send(ConsumersControl::Committed, outputs);
             }
@@ -333,7 +337,7 @@ impl ConsumerEpochManager {
             self.number += 1;
             let mut epoch = ActiveConsumerEpoch {
                 term,
-                phase: EpochHandoverPhase::Serving,
+                phase: ConsumerEpochHandoverPhase::Serving,
                 unconfirmed: None,
                 is_full: false,
                 time_sent_at: None,

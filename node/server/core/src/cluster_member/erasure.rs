@@ -10,12 +10,12 @@
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
-use super::{ClusterMember, feed_context};
+use super::{JoinedNodeCore, feed_context};
 use crate::api::NodeOutput;
 use crate::history_file::ErasureWatermark;
 use crate::store::NodeStorage;
 
-impl ClusterMember {
+impl JoinedNodeCore {
     /// The entry that a snapshot has to cover for an erasure, and up to which the log has to be compacted.
     pub(super) fn entry_to_erase(&self, store: &NodeStorage) -> Option<LogIndex> {
         self.erasing.and(store.wal.retired_through())

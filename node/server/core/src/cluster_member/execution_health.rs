@@ -9,7 +9,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use crate::api::ReplicatorProgress;
-use crate::feed::ReplicatorFeed;
+use crate::feed::NodeToReplicatorSender;
 
 /// The replicator and its executor have this long to start. Until they have worked, a failure counts only after that.
 const START_MAX: Duration = Duration::from_mins(1);
@@ -24,7 +24,7 @@ pub(super) struct ExecutionHealth {
     has_worked: bool,
     fails_since: Option<MonotonicTime>,
     /// Set while operations wait for the executor.
-    stall: Option<ExecutorStall>,
+    stall: Option<ExecutorStallTracker>,
     /// The execution mark at which this replicator failed when its node last led. It is set only if just the leader's replicator executes.
     /// Next to a follower, the replicator executes nothing that could show whether it works again. So it counts as failing until any
     /// leader's replicator gets further. Otherwise leadership would go round in circles when all replicators fail at the same operation.
@@ -33,7 +33,7 @@ pub(super) struct ExecutionHealth {
 
 /// The executor's progress, and when it last changed.
 #[derive(Debug, Clone, Copy)]
-struct ExecutorStall {
+struct ExecutorStallTracker {
     executed: OperationIndex,
     /// The number of completed operations. Other subjects may continue while one blocks the executed index.
     completed: u64,
@@ -101,7 +101,7 @@ impl ExecutionHealth {
             .stall
             .filter(|last| last.executed == executed && last.completed == completed);
         let since = unchanged.map_or(now, |last| last.since);
-        self.stall = waits.then_some(ExecutorStall {
+        self.stall = waits.then_some(ExecutorStallTracker {
             executed,
             completed,
             since,
@@ -113,7 +113,7 @@ impl ExecutionHealth {
     pub(super) fn observe(
         &mut self,
         now: MonotonicTime,
-        feed: &ReplicatorFeed,
+        feed: &NodeToReplicatorSender,
         raft: &RaftReplica,
     ) -> Option<MonotonicTime> {
         let leading_term = feed.reported_progress().leading_term;

@@ -8,14 +8,14 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
 use super::feed_context;
-use super::replicator::ReplicatorLinkState;
+use super::replicator::ReplicatorConnectionState;
 
 /// The minimum time between two marks. Each is one entry that covers everything executed since the last.
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
 /// On full disks, a mark that only records progress waits this much longer, because it takes space that elections need.
 const FULL_DISK_MARK_DELAY: Duration = Duration::from_secs(10);
 
-impl ReplicatorLinkState {
+impl ReplicatorConnectionState {
     /// The last operation that this leader's replicator has executed, if the log does not record it or the parked set yet.
     fn unmarked(&self, raft: &RaftReplica) -> Option<OperationIndex> {
         if !self.feed.executes_only_on_leader() {

@@ -10,7 +10,7 @@ use raftlog_raft::effect::LeadershipTransferRejection;
 use raftlog_raft::ids::{NodeNumber, RequestId};
 use raftlog_time::MonotonicTime;
 
-use super::ClusterMember;
+use super::JoinedNodeCore;
 use super::epochs::{has_consumers, stores_leases};
 use crate::api::NodeOutput;
 
@@ -36,7 +36,7 @@ struct LeaderTransferRequest {
     target: Option<NodeNumber>,
 }
 
-impl ClusterMember {
+impl JoinedNodeCore {
     pub(crate) fn transfer_leadership(
         &mut self,
         now: MonotonicTime,

@@ -5,13 +5,13 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::LogIndex;
 use raftlog_time::MonotonicTime;
 
-use super::ClusterMember;
+use super::JoinedNodeCore;
 use crate::api::HistoryState;
 use crate::headroom::ReplicatorDiskHeadroom;
 use crate::snapshot::contents;
 use crate::store::NodeStorage;
 
-impl ClusterMember {
+impl JoinedNodeCore {
     /// Has the log verify the entries that this start of the node has skipped, and lets the next start skip those that a snapshot covers.
     pub(super) fn retain_history(&mut self, store: &mut NodeStorage) {
         store.wal.verify_in_background();

@@ -11,7 +11,7 @@ use raftlog_raft::message::{ANY_SNAPSHOT, NO_SNAPSHOT_HELPS};
 use raftlog_storage::snapshots::{SnapshotStore, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 
-use super::ClusterMember;
+use super::JoinedNodeCore;
 use super::snapshot_check::SnapshotConsistencyCheck;
 use super::wal_io::{WalReadPurpose, WalReadRange};
 use crate::api::{NodeOutput, ToReplicator};
@@ -111,7 +111,7 @@ fn can_be_compacted(log: &ReplicaLog) -> bool {
     log.replicated_state().operation_index > OperationIndex(0) && log.last().index > log.base().position.index
 }
 
-impl ClusterMember {
+impl JoinedNodeCore {
     pub(crate) fn volume_measured(&mut self, bytes: u64, free_bytes: u64, store: &mut NodeStorage) {
         store.headroom = self.headroom(bytes, free_bytes, store);
         self.log_retention.is_volume_nearly_full = free_bytes < SPARE_BYTES_MAX.min(bytes / SPARE_PER_VOLUME);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use raftlog_proto::v1::{ExecutorFailureKind, ExecutorStatus};
 use raftlog_time::MonotonicTime;
 
-use crate::api::{DivergenceVerdict, ObservedReplicatorStatus, StateMachineHealth};
-use crate::feed::ReplicatorFeed;
+use crate::api::{ObservedReplicatorStatus, StateMachineDivergenceVerdict, StateMachineHealth};
+use crate::feed::NodeToReplicatorSender;
 
 /// A state machine that does not listen for this long is not merely restarting.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
@@ -15,11 +15,11 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
 /// The facts about the state machine that its replicator's latest status does not contain.
 #[derive(Debug, Default)]
 pub(super) struct StateMachineMonitor {
-    pub(super) verdict: DivergenceVerdict,
+    pub(super) verdict: StateMachineDivergenceVerdict,
     unreachable_since: Option<MonotonicTime>,
 }
 
-fn state_machine(feed: &ReplicatorFeed) -> Option<&ExecutorStatus> {
+fn state_machine(feed: &NodeToReplicatorSender) -> Option<&ExecutorStatus> {
     feed.executor_status()
         .filter(|executor| executor.kind == "state-machine")
 }
@@ -30,7 +30,7 @@ fn reports_inconsistency(machine: &ExecutorStatus) -> bool {
 }
 
 impl StateMachineMonitor {
-    pub(super) fn health(&self, feed: &ReplicatorFeed) -> StateMachineHealth {
+    pub(super) fn health(&self, feed: &NodeToReplicatorSender) -> StateMachineHealth {
         let Some(machine) = state_machine(feed) else {
             return StateMachineHealth::NoStateMachine;
         };
@@ -47,7 +47,7 @@ impl StateMachineMonitor {
     }
 
     /// Whether the state machine fails in a way that has nothing to do with leading, so that a successor would not fail alike.
-    pub(super) fn is_unfit_to_lead(&mut self, now: MonotonicTime, feed: &ReplicatorFeed) -> bool {
+    pub(super) fn is_unfit_to_lead(&mut self, now: MonotonicTime, feed: &NodeToReplicatorSender) -> bool {
         let failure = state_machine(feed).and_then(|machine| machine.failure.as_ref());
         let is_unreachable =
             failure.is_some_and(|failure| failure.kind() == ExecutorFailureKind::Unreachable);
@@ -59,13 +59,13 @@ impl StateMachineMonitor {
 
     /// Whether a new snapshot would replace the one from which the previous version could rebuild the right state. That counts only while
     /// another member can provide backups: a version that all members run has to keep working.
-    pub(super) fn blocks_snapshots(&self, feed: &ReplicatorFeed) -> bool {
+    pub(super) fn blocks_snapshots(&self, feed: &NodeToReplicatorSender) -> bool {
         let is_wrong = |machine| reports_inconsistency(machine) || self.verdict.minority_at.is_some();
         state_machine(feed).is_some_and(is_wrong) && !self.verdict.no_other_is_healthy
     }
 
     /// The status that the replicator reports, together with the divergence verdict.
-    pub(super) fn replicator_status(&self, feed: &ReplicatorFeed) -> ObservedReplicatorStatus {
+    pub(super) fn replicator_status(&self, feed: &NodeToReplicatorSender) -> ObservedReplicatorStatus {
         let mut view = feed.replicator_status();
         if let Some(index) = self.verdict.minority_at
             && let Some(machine) = state_machine(feed)

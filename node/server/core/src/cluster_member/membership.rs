@@ -7,7 +7,7 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_time::MonotonicTime;
 
-use super::removal::{LoggedConfigVersions, MemberRemovalState};
+use super::removal::{MemberRemovalState, MembershipVersionsInLog};
 
 #[derive(Debug)]
 pub(super) struct MembershipState {
@@ -61,7 +61,7 @@ impl MembershipState {
         let committed = raft.committed_configuration();
         let is_listed = committed.member(raft.id()).is_some();
         let is_member_for_good = is_listed && committed.version <= raft.persisted_index();
-        let logged = LoggedConfigVersions {
+        let logged = MembershipVersionsInLog {
             latest: raft.configuration().version,
             member_since: if is_member_for_good {
                 committed.version

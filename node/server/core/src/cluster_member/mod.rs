@@ -38,10 +38,10 @@ use raftlog_storage::WalEvent;
 use raftlog_time::MonotonicTime;
 
 use super::api::{HistoryState, NodeOutput, StateMachineQuery};
-use super::feed::{FeedHistoryContext, ReplicatorFeedContext};
+use super::feed::{ReplicatorSenderContext, ReplicatorSenderHistoryContext};
 use super::log_budget::LogSizeBudget;
 use super::log_size::LogSizeEstimator;
-use super::notice::NodeLogNotice;
+use super::notice::NodeDiagnosticNotice;
 use super::snapshot::builder::SnapshotBuilder;
 use super::store::{FULL_DISK_RETRY_INTERVAL, NodeStorage};
 use catching_up::FollowerCatchUpTracker;
@@ -49,15 +49,15 @@ pub use handover::HANDOVER_WAIT_MAX;
 use handover::PendingLeaderTransfer;
 use log_retention::LogRetention;
 use membership::MembershipState;
-use queries::PendingQueryTracker;
+use queries::StateMachineQueryTracker;
 pub(super) use removal::{MemberRemovalState, NOT_REMOVED};
-use replicator::ReplicatorLinkState;
+use replicator::ReplicatorConnectionState;
 use snapshot_reads::PendingSnapshotReads;
 use transfer::SnapshotTransfers;
 use wal_io::{WalIoTracker, WalReadPurpose, WalReadRange};
 
 #[derive(Debug)]
-pub(super) struct ClusterMember {
+pub(super) struct JoinedNodeCore {
     raft: RaftReplica,
     membership: MembershipState,
     wal_io: WalIoTracker,
@@ -66,9 +66,9 @@ pub(super) struct ClusterMember {
     snapshot_reads: PendingSnapshotReads,
     transfers: SnapshotTransfers,
     catching_up: FollowerCatchUpTracker,
-    replicator: ReplicatorLinkState,
+    replicator: ReplicatorConnectionState,
     handover: Option<PendingLeaderTransfer>,
-    queries: PendingQueryTracker,
+    queries: StateMachineQueryTracker,
     /// As of the last flush.
     history: HistoryState,
     /// The node is removing the data of the erasures up to this index.
@@ -93,7 +93,7 @@ pub(super) struct MemberInitialState {
     pub(super) snapshot_builder: SnapshotBuilder,
 }
 
-impl ClusterMember {
+impl JoinedNodeCore {
     pub(super) fn new(raft: RaftReplica, parts: MemberInitialState) -> Self {
         let MemberInitialState {
             cluster,
@@ -105,7 +105,7 @@ impl ClusterMember {
             log_size,
             snapshot_builder,
         } = parts;
-        let mut replicator = ReplicatorLinkState::new(cluster);
+        let mut replicator = ReplicatorConnectionState::new(cluster);
         // A member that formed the cluster has its own snapshots, or that of a restore.
         if raft.config().retain_all && bootstrap.member(raft.id()).is_none() {
             replicator.feed.expect_leaders_snapshot();
@@ -120,7 +120,7 @@ impl ClusterMember {
             catching_up: FollowerCatchUpTracker::default(),
             replicator,
             handover: None,
-            queries: PendingQueryTracker::default(),
+            queries: StateMachineQueryTracker::default(),
             history: HistoryState::NotKept,
             erasing: None,
             retry_full_disk: MonotonicTime::NEVER,
@@ -417,7 +417,7 @@ impl ClusterMember {
             }),
             ReplicaEffect::SendSnapshot { member } => self.send_snapshot(now, member, store, outputs),
             ReplicaEffect::Notice(notice) => {
-                outputs.push(NodeOutput::Notice(NodeLogNotice::Consensus(notice)));
+                outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Consensus(notice)));
             }
         }
         false
@@ -449,21 +449,21 @@ impl ClusterMember {
     /// A line of the node's log; `line` follows "Node N".
     fn notice(&self, line: String) -> NodeOutput {
         let node = self.raft.config().node;
-        NodeOutput::Notice(NodeLogNotice::Info { node, what: line })
+        NodeOutput::Notice(NodeDiagnosticNotice::Info { node, what: line })
     }
 
     /// Like [`Self::notice`], for a problem.
     fn warning(&self, line: String) -> NodeOutput {
         let node = self.raft.config().node;
-        NodeOutput::Notice(NodeLogNotice::Warning { node, what: line })
+        NodeOutput::Notice(NodeDiagnosticNotice::Warning { node, what: line })
     }
 }
 
 /// The part of the log that the feed may see. The context has no snapshots and no history, and allows no delay: `poll_feed` fills them in.
-fn feed_context(raft: &RaftReplica) -> ReplicatorFeedContext<'_> {
+fn feed_context(raft: &RaftReplica) -> ReplicatorSenderContext<'_> {
     let persisted = raft.persisted_index();
     plant!(ExecutedBeyondPersisted, let persisted = raft.log().last().index);
-    ReplicatorFeedContext {
+    ReplicatorSenderContext {
         log: raft.log(),
         commit: raft.commit(),
         persisted,
@@ -473,6 +473,6 @@ fn feed_context(raft: &RaftReplica) -> ReplicatorFeedContext<'_> {
         may_delay: false,
         executes_in: raft.executes_in(),
         mark: raft.execution_mark(),
-        history: &FeedHistoryContext::NONE,
+        history: &ReplicatorSenderHistoryContext::NONE,
     }
 }

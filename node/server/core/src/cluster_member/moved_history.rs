@@ -2,9 +2,9 @@
 //!
 //! No member has a gap. The node discards or skips an operation only once its own replicator has fsynced it, and has promised to keep
 //! everything. So whatever a member has acknowledged is on its disks, and the argument of Raft covers the history too. The two gates are
-//! [`ClusterMember::may_discard`] for compaction, and [`SnapshotInstallGate`] for the snapshots of a leader.
+//! [`JoinedNodeCore::may_discard`] for compaction, and [`SnapshotInstallPrecondition`] for the snapshots of a leader.
 
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::membership::RaftMember;
@@ -12,11 +12,11 @@ use raftlog_raft::message::LogPosition;
 use raftlog_replicate_log::CopiedOperations;
 use raftlog_storage::snapshots::StoredSnapshotManifest;
 
-use super::ClusterMember;
+use super::JoinedNodeCore;
 use crate::api::{HistoryOffer, HistoryState, NodeOutput};
-use crate::history_file::HistoryStart;
+use crate::history_file::RetainedHistoryStart;
 use crate::snapshot::contents::{self, SnapshotContentsInfo};
-use crate::snapshot::gate::SnapshotInstallGate;
+use crate::snapshot::gate::SnapshotInstallPrecondition;
 use crate::store::NodeStorage;
 
 /// A leader's snapshot that would skip operations. It outlasts the transfer, so that a copy goes on without a leader.
@@ -29,13 +29,13 @@ pub(super) struct DeferredSnapshotInstall {
     commit: LogIndex,
 }
 
-impl ClusterMember {
+impl JoinedNodeCore {
     fn offer(&self) -> Option<&HistoryOffer> {
         self.transfers.deferred_install.as_ref()?.offer.as_deref()
     }
 
     /// The cluster that this cluster was recovered from.
-    pub(super) fn parent(&self) -> Option<ParentCluster> {
+    pub(super) fn parent(&self) -> Option<RecoverySourceCluster> {
         self.offer()
             .map_or(self.raft.log().replicated_state().parent, |offer| offer.parent)
     }
@@ -70,14 +70,18 @@ impl ClusterMember {
     }
 
     /// The gate for a snapshot that comes with this offer, or else for the snapshot whose installation is deferred.
-    pub(super) fn gate(&self, offer: Option<&HistoryOffer>, store: &NodeStorage) -> SnapshotInstallGate {
+    pub(super) fn gate(
+        &self,
+        offer: Option<&HistoryOffer>,
+        store: &NodeStorage,
+    ) -> SnapshotInstallPrecondition {
         let offer = offer.or(self.offer());
         let will_move =
             offer.is_some() && self.raft.config().retain_all && !self.replicator.feed.drops_history();
         if !will_move && store.history.stored().is_none() && !store.history.is_changing() {
-            return SnapshotInstallGate::Log;
+            return SnapshotInstallPrecondition::Log;
         }
-        SnapshotInstallGate::Replicator {
+        SnapshotInstallPrecondition::Replicator {
             kept_through: self.kept_through(store),
             offered_after: offer.map_or(OperationIndex(0), |offer| offer.start.position.index),
         }
@@ -132,7 +136,7 @@ impl ClusterMember {
     }
 
     /// The start to record; `None` while there is no reason to move the history.
-    fn wanted_start(&self, store: &NodeStorage) -> Option<HistoryStart> {
+    fn wanted_start(&self, store: &NodeStorage) -> Option<RetainedHistoryStart> {
         let own = store.history.stored().or_else(|| store.start_of_log())?;
         match &self.transfers.deferred_install {
             Some(DeferredSnapshotInstall {

@@ -9,7 +9,7 @@ use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::snapshots::{SnapshotChecksum, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 
-use super::ClusterMember;
+use super::JoinedNodeCore;
 use crate::store::NodeStorage;
 
 /// A leader of version 0.2.0 does not respond unless it has compacted its log. A member waits this long while it may have such a leader.
@@ -33,7 +33,7 @@ pub(super) fn no_snapshot() -> StoredSnapshotManifest {
     }
 }
 
-impl ClusterMember {
+impl JoinedNodeCore {
     /// Continues the request while a state machine waits for it. Returns whether to ask the leader now.
     pub(super) fn requests_newest_snapshot(&mut self, now: MonotonicTime, store: &NodeStorage) -> bool {
         let raft = &self.raft;

@@ -12,14 +12,14 @@ use raftlog_replicate_log::StateMachineOutputBatch;
 use raftlog_time::MonotonicTime;
 
 use crate::api::{NodeOutput, StateMachineHealth, ToReplicator};
-use crate::feed::ReplicatorFeed;
-use crate::notice::NodeLogNotice;
+use crate::feed::NodeToReplicatorSender;
+use crate::notice::NodeDiagnosticNotice;
 
 /// The wait after a state machine has not provided an output that it had reported. It may have restarted in between.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct MachineOutputFetcher {
+pub(super) struct StateMachineOutputFetcher {
     /// The term of the last request on this stream, and the number after which it requested outputs.
     requested: Option<(Term, u64)>,
     /// The term, and the last operation in the log when this member began to lead on this stream. Until the state machine has applied
@@ -35,7 +35,7 @@ pub(super) struct MachineOutputFetcher {
     miscounted: u64,
 }
 
-impl MachineOutputFetcher {
+impl StateMachineOutputFetcher {
     /// Forgets the last request, because a new stream to the replicator does not know it.
     pub(super) fn stream_opened(&mut self) {
         self.inherited = None;
@@ -61,7 +61,7 @@ impl MachineOutputFetcher {
     pub(super) fn poll(
         &mut self,
         now: MonotonicTime,
-        feed: &ReplicatorFeed,
+        feed: &NodeToReplicatorSender,
         health: StateMachineHealth,
         raft: &mut RaftReplica,
         outputs: &mut Vec<NodeOutput>,
@@ -118,7 +118,7 @@ impl MachineOutputFetcher {
     fn log_miscount(&mut self, last: u64, appended: u64, raft: &RaftReplica, outputs: &mut Vec<NodeOutput>) {
         if self.miscounted != appended {
             self.miscounted = appended;
-            outputs.push(NodeOutput::Notice(NodeLogNotice::Warning {
+            outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Warning {
                 node: raft.config().node,
                 what: format!(
                     "skips the new outputs of its state machine up to number {appended}, which the log has already: the state has lost \
@@ -139,7 +139,7 @@ impl MachineOutputFetcher {
         self.retry = Some(now + RETRY_DELAY);
         if self.missing != number {
             self.missing = number;
-            outputs.push(NodeOutput::Notice(NodeLogNotice::Warning {
+            outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::Warning {
                 node: raft.config().node,
                 what: format!(
                     "cannot append output {number}, which its state machine has reported but does not provide; trying again. If that \

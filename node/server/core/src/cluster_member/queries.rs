@@ -13,26 +13,26 @@ use raftlog_raft::ids::{OperationIndex, RequestId, Term};
 use raftlog_time::MonotonicTime;
 
 use crate::api::{
-    ExecutorQueryRejection, LeaderInfo, NodeOutput, NodeQueryError, QueryRejectionKind, QueryResult,
-    StateMachineQuery, ToReplicator,
+    ExecutorQueryRejection, LeaderInfo, NodeOutput, QueryRejectionKind, StateMachineQuery,
+    StateMachineQueryError, StateMachineQueryResult, ToReplicator,
 };
 
 /// Queries without a response, [`QUERIES_MAX`] at most. A query that was sent to the replicator counts until the replicator responds, even
 /// after its client has timed out.
 #[derive(Debug, Default)]
-pub(super) struct PendingQueryTracker {
-    pending: BTreeMap<RequestId, PendingQuery>,
+pub(super) struct StateMachineQueryTracker {
+    pending: BTreeMap<RequestId, PendingStateMachineQuery>,
 }
 
 #[derive(Debug)]
-struct PendingQuery {
+struct PendingStateMachineQuery {
     query: Bytes,
     deadline: MonotonicTime,
-    stage: QueryStage,
+    stage: StateMachineQueryPhase,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum QueryStage {
+enum StateMachineQueryPhase {
     /// Waits for the read index.
     ReadIndex,
     /// Waits until the replicator has executed this operation.
@@ -43,9 +43,9 @@ enum QueryStage {
     TimedOut,
 }
 
-impl PendingQueryTracker {
+impl StateMachineQueryTracker {
     /// Accepts a query, unless too many are pending.
-    pub(super) fn begin(&mut self, query: StateMachineQuery) -> Result<(), NodeQueryError> {
+    pub(super) fn begin(&mut self, query: StateMachineQuery) -> Result<(), StateMachineQueryError> {
         let StateMachineQuery {
             id,
             query,
@@ -53,14 +53,14 @@ impl PendingQueryTracker {
             until,
         } = query;
         if self.pending.len() >= QUERIES_MAX {
-            return Err(NodeQueryError::Backpressure);
+            return Err(StateMachineQueryError::Backpressure);
         }
         let stage = if allow_stale {
-            QueryStage::Executing(OperationIndex(0))
+            StateMachineQueryPhase::Executing(OperationIndex(0))
         } else {
-            QueryStage::ReadIndex
+            StateMachineQueryPhase::ReadIndex
         };
-        let pending = PendingQuery {
+        let pending = PendingStateMachineQuery {
             query,
             deadline: until,
             stage,
@@ -86,17 +86,17 @@ impl PendingQueryTracker {
         index: Result<OperationIndex, Option<LeaderInfo>>,
     ) -> Option<NodeOutput> {
         let query = self.pending.get_mut(&id)?;
-        if query.stage != QueryStage::ReadIndex {
+        if query.stage != StateMachineQueryPhase::ReadIndex {
             return None;
         }
         match index {
             Ok(index) => {
-                query.stage = QueryStage::Executing(index);
+                query.stage = StateMachineQueryPhase::Executing(index);
                 None
             }
             Err(leader) => {
                 self.pending.remove(&id);
-                Some(rejected(id, NodeQueryError::NoLeader { leader }))
+                Some(rejected(id, StateMachineQueryError::NoLeader { leader }))
             }
         }
     }
@@ -107,8 +107,8 @@ impl PendingQueryTracker {
             return self.replicator_lost(outputs);
         };
         for (&id, pending) in &mut self.pending {
-            if matches!(pending.stage, QueryStage::Executing(index) if index <= executed) {
-                pending.stage = QueryStage::Sent(executed);
+            if matches!(pending.stage, StateMachineQueryPhase::Executing(index) if index <= executed) {
+                pending.stage = StateMachineQueryPhase::Sent(executed);
                 let query = std::mem::take(&mut pending.query);
                 outputs.push(NodeOutput::Replicator(ToReplicator::Query { id, query }));
             }
@@ -118,12 +118,12 @@ impl PendingQueryTracker {
     /// The replicator disconnected, or is not fed.
     pub(super) fn replicator_lost(&mut self, outputs: &mut Vec<NodeOutput>) {
         self.pending.retain(|&id, query| match query.stage {
-            QueryStage::ReadIndex => true,
-            QueryStage::Executing(_) | QueryStage::Sent(_) => {
-                outputs.push(rejected(id, NodeQueryError::NoReplicator));
+            StateMachineQueryPhase::ReadIndex => true,
+            StateMachineQueryPhase::Executing(_) | StateMachineQueryPhase::Sent(_) => {
+                outputs.push(rejected(id, StateMachineQueryError::NoReplicator));
                 false
             }
-            QueryStage::TimedOut => false,
+            StateMachineQueryPhase::TimedOut => false,
         });
     }
 
@@ -138,24 +138,24 @@ impl PendingQueryTracker {
         let stage = self.pending.get(&id).map(|query| query.stage);
         let response = match stage {
             // The state machine restarted after the query was sent, and executes operations again.
-            Some(QueryStage::Sent(executed)) if index < executed => {
+            Some(StateMachineQueryPhase::Sent(executed)) if index < executed => {
                 let message = format!(
                     "the executor restarted and has executed operations up to index {index} so far, but {executed} before: try again later"
                 );
                 let why = QueryRejectionKind::Busy;
                 Some(rejected(
                     id,
-                    NodeQueryError::Executor(ExecutorQueryRejection { why, message }),
+                    StateMachineQueryError::Executor(ExecutorQueryRejection { why, message }),
                 ))
             }
-            Some(QueryStage::Sent(_)) => Some(NodeOutput::QueryResponse {
+            Some(StateMachineQueryPhase::Sent(_)) => Some(NodeOutput::QueryResponse {
                 id,
                 result: result
-                    .map(|result| QueryResult { result, index, term })
-                    .map_err(NodeQueryError::Executor),
+                    .map(|result| StateMachineQueryResult { result, index, term })
+                    .map_err(StateMachineQueryError::Executor),
             }),
-            Some(QueryStage::TimedOut) => None,
-            Some(QueryStage::ReadIndex | QueryStage::Executing(_)) | None => {
+            Some(StateMachineQueryPhase::TimedOut) => None,
+            Some(StateMachineQueryPhase::ReadIndex | StateMachineQueryPhase::Executing(_)) | None => {
                 bail!("the replicator answered a query that it was not asked");
             }
         };
@@ -175,21 +175,23 @@ impl PendingQueryTracker {
                 return true;
             }
             let why = match query.stage {
-                QueryStage::ReadIndex => NodeQueryError::NotReadInTime,
-                QueryStage::Executing(index) => NodeQueryError::NotExecutedInTime { index, executed },
-                QueryStage::Sent(_) => NodeQueryError::NotAnsweredInTime,
-                QueryStage::TimedOut => return true,
+                StateMachineQueryPhase::ReadIndex => StateMachineQueryError::NotReadInTime,
+                StateMachineQueryPhase::Executing(index) => {
+                    StateMachineQueryError::NotExecutedInTime { index, executed }
+                }
+                StateMachineQueryPhase::Sent(_) => StateMachineQueryError::NotAnsweredInTime,
+                StateMachineQueryPhase::TimedOut => return true,
             };
-            let was_sent = why == NodeQueryError::NotAnsweredInTime;
+            let was_sent = why == StateMachineQueryError::NotAnsweredInTime;
             outputs.push(rejected(id, why));
-            query.stage = QueryStage::TimedOut;
+            query.stage = StateMachineQueryPhase::TimedOut;
             query.deadline = MonotonicTime::NEVER;
             was_sent
         });
     }
 }
 
-fn rejected(id: RequestId, why: NodeQueryError) -> NodeOutput {
+fn rejected(id: RequestId, why: StateMachineQueryError) -> NodeOutput {
     NodeOutput::QueryResponse { id, result: Err(why) }
 }
 
@@ -224,15 +226,15 @@ mod tests {
         outputs.into_iter().map(summary).collect()
     }
 
-    fn poll(queries: &mut PendingQueryTracker, executed: Option<OperationIndex>) -> Vec<String> {
+    fn poll(queries: &mut StateMachineQueryTracker, executed: Option<OperationIndex>) -> Vec<String> {
         let mut outputs = Vec::new();
         queries.poll(executed, &mut outputs);
         summary(outputs)
     }
 
     /// Pending queries, each with whether it may be stale.
-    fn pending(ids: &[(RequestId, bool)]) -> PendingQueryTracker {
-        let mut queries = PendingQueryTracker::default();
+    fn pending(ids: &[(RequestId, bool)]) -> StateMachineQueryTracker {
+        let mut queries = StateMachineQueryTracker::default();
         for (id, allow_stale) in ids {
             queries.begin(query(*id, *allow_stale)).unwrap();
         }
@@ -250,7 +252,7 @@ mod tests {
             poll(&mut queries, Some(OperationIndex(9))).is_empty(),
             "it is sent once"
         );
-        let respond = |queries: &mut PendingQueryTracker, id, index| {
+        let respond = |queries: &mut StateMachineQueryTracker, id, index| {
             let response = queries.response(id, index, Term(3), Ok("x".into()));
             response.map(summary)
         };
@@ -296,7 +298,7 @@ mod tests {
         assert!(queries.read_ready(2, Ok(OperationIndex(9))).is_none());
         poll(&mut queries, Some(OperationIndex(4)));
         assert_eq!(queries.deadline(), MonotonicTime(1_001));
-        let expire = |queries: &mut PendingQueryTracker, at| {
+        let expire = |queries: &mut StateMachineQueryTracker, at| {
             let mut outputs = Vec::new();
             queries.expire(MonotonicTime(at), Some(OperationIndex(4)), &mut outputs);
             summary(outputs)
@@ -327,7 +329,7 @@ mod tests {
 
     #[test]
     fn number_of_pending_queries_is_limited() {
-        let mut queries = PendingQueryTracker::default();
+        let mut queries = StateMachineQueryTracker::default();
         for id in 1..=QUERIES_MAX as u64 {
             queries.begin(query(id, true)).unwrap();
         }
@@ -335,7 +337,7 @@ mod tests {
         queries.expire(MonotonicTime(1 << 40), Some(OperationIndex(1)), &mut Vec::new());
         assert_eq!(
             queries.begin(query(1_000, true)),
-            Err(NodeQueryError::Backpressure),
+            Err(StateMachineQueryError::Backpressure),
             "unanswered queries count after they have timed out"
         );
         queries

@@ -25,7 +25,7 @@ pub(crate) struct MemberRemovalState {
 
 /// Versions of configurations in the member's own log.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LoggedConfigVersions {
+pub(super) struct MembershipVersionsInLog {
     /// The latest configuration.
     pub(super) latest: LogIndex,
     /// The latest configuration that lists the member, is committed and on disk; 0 for none.
@@ -60,7 +60,7 @@ impl MemberRemovalState {
     }
 
     /// The version to write to disk now, if it has to change.
-    pub(super) fn next(&mut self, now: MonotonicTime, logged: LoggedConfigVersions) -> Option<LogIndex> {
+    pub(super) fn next(&mut self, now: MonotonicTime, logged: MembershipVersionsInLog) -> Option<LogIndex> {
         let if_later = |version: LogIndex, than| if version > than { version } else { NOT_REMOVED };
         let wanted = if_later(self.reported, logged.latest).max(if_later(self.stored, logged.member_since));
         if wanted == self.stored || self.storing.is_some() || now < self.retry_at {
@@ -90,8 +90,8 @@ mod tests {
 
     const NOW: MonotonicTime = MonotonicTime(5_000_000);
 
-    fn logged(latest: LogIndex, member_since: LogIndex) -> LoggedConfigVersions {
-        LoggedConfigVersions { latest, member_since }
+    fn logged(latest: LogIndex, member_since: LogIndex) -> MembershipVersionsInLog {
+        MembershipVersionsInLog { latest, member_since }
     }
 
     #[test]

@@ -7,18 +7,21 @@ use raftlog_application::RaftReplica;
 use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
-use super::commit_throttle::CommitReportThrottle;
+use super::commit_throttle::CommitNotificationThrottle;
 use super::epochs::ConsumerEpochManager;
 use super::execution_health::ExecutionHealth;
 use super::machine_health::StateMachineMonitor;
-use super::outputs::MachineOutputFetcher;
-use super::retroactive_outputs::RetroactiveOutputDetector;
+use super::outputs::StateMachineOutputFetcher;
+use super::retroactive_outputs::ReplayEmittedOutputDetector;
 use super::wal_io::{WalReadPurpose, WalReadRange};
-use super::{ClusterMember, feed_context};
+use super::{JoinedNodeCore, feed_context};
 use crate::api::{
-    FeedCloseReason, FromReplicator, NodeOutput, ReplicatorEvent, StateMachineHealth, ToReplicator,
+    FromReplicator, NodeOutput, ReplicatorStreamCloseReason, ReplicatorStreamEvent, StateMachineHealth,
+    ToReplicator,
 };
-use crate::feed::{FeedHistoryContext, ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect};
+use crate::feed::{
+    NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderHistoryContext,
+};
 use crate::snapshot::builder::SnapshotBuilderContext;
 use crate::store::NodeStorage;
 
@@ -28,15 +31,15 @@ const READS_MAX: usize = 1_024;
 const FIRST_READ_ID: RequestId = 1 << 63;
 
 #[derive(Debug)]
-pub(super) struct ReplicatorLinkState {
-    pub(super) feed: ReplicatorFeed,
-    pub(super) throttle: CommitReportThrottle,
+pub(super) struct ReplicatorConnectionState {
+    pub(super) feed: NodeToReplicatorSender,
+    pub(super) throttle: CommitNotificationThrottle,
     pub(super) epochs: ConsumerEpochManager,
-    pub(super) output_fetcher: MachineOutputFetcher,
+    pub(super) output_fetcher: StateMachineOutputFetcher,
     reads: ReadIndexRequestTracker,
     pub(super) health: ExecutionHealth,
     pub(super) machine: StateMachineMonitor,
-    retroactive_outputs: RetroactiveOutputDetector,
+    retroactive_outputs: ReplayEmittedOutputDetector,
     /// The last snapshot that this process has taken is of a state machine.
     pub(super) has_saved_state: bool,
     /// When the next execution mark may be appended.
@@ -47,17 +50,17 @@ pub(super) struct ReplicatorLinkState {
     pub(super) reconnect_deadline: MonotonicTime,
 }
 
-impl ReplicatorLinkState {
+impl ReplicatorConnectionState {
     pub(super) fn new(cluster: ClusterId) -> Self {
         Self {
-            feed: ReplicatorFeed::new(cluster),
-            throttle: CommitReportThrottle::default(),
+            feed: NodeToReplicatorSender::new(cluster),
+            throttle: CommitNotificationThrottle::default(),
             epochs: ConsumerEpochManager::default(),
-            output_fetcher: MachineOutputFetcher::default(),
+            output_fetcher: StateMachineOutputFetcher::default(),
             reads: ReadIndexRequestTracker::default(),
             health: ExecutionHealth::default(),
             machine: StateMachineMonitor::default(),
-            retroactive_outputs: RetroactiveOutputDetector::default(),
+            retroactive_outputs: ReplayEmittedOutputDetector::default(),
             has_saved_state: false,
             next_mark: MonotonicTime::default(),
             next_tick: MonotonicTime::NEVER,
@@ -136,26 +139,26 @@ impl ReadIndexRequestTracker {
     }
 }
 
-impl ClusterMember {
+impl JoinedNodeCore {
     pub(crate) fn replicator_event(
         &mut self,
         now: MonotonicTime,
-        event: ReplicatorEvent,
+        event: ReplicatorStreamEvent,
         store: &mut NodeStorage,
         outputs: &mut Vec<NodeOutput>,
     ) {
         match event {
-            ReplicatorEvent::Opened => {
+            ReplicatorStreamEvent::Opened => {
                 self.replicator.feed.opened();
                 self.replicator.epochs.stream_ended();
                 self.replicator.output_fetcher.stream_opened();
             }
-            ReplicatorEvent::Received(message) => self.replicator_message(now, message, store, outputs),
-            ReplicatorEvent::RestoreTaken => self.replicator.feed.restore_taken(),
-            ReplicatorEvent::LoadTaken => self.replicator.epochs.part_taken(),
-            ReplicatorEvent::Watched(is_watched) => self.raft.set_watched(is_watched),
-            ReplicatorEvent::Compared(compared) => self.replicator.machine.verdict = compared,
-            ReplicatorEvent::Closed => {
+            ReplicatorStreamEvent::Received(message) => self.replicator_message(now, message, store, outputs),
+            ReplicatorStreamEvent::RestoreTaken => self.replicator.feed.restore_taken(),
+            ReplicatorStreamEvent::LoadTaken => self.replicator.epochs.part_taken(),
+            ReplicatorStreamEvent::Watched(is_watched) => self.raft.set_watched(is_watched),
+            ReplicatorStreamEvent::Compared(compared) => self.replicator.machine.verdict = compared,
+            ReplicatorStreamEvent::Closed => {
                 self.raft.set_watched(false);
                 self.replicator.feed.closed();
                 self.snapshot_builder.stream_closed(&mut store.snapshots);
@@ -252,7 +255,9 @@ impl ClusterMember {
     ) {
         self.replicator.feed.closed();
         self.snapshot_builder.stream_closed(&mut store.snapshots);
-        outputs.push(NodeOutput::EndReplicatorStream(FeedCloseReason::Close { why }));
+        outputs.push(NodeOutput::EndReplicatorStream(
+            ReplicatorStreamCloseReason::Close { why },
+        ));
     }
 
     /// Feeds the replicator. Returns whether entries were read from memory, so that there may be more to do.
@@ -263,8 +268,8 @@ impl ClusterMember {
         outputs: &mut Vec<NodeOutput>,
     ) -> bool {
         let awaited = self.transfers.deferred_install.as_ref();
-        let view = ReplicatorFeedContext {
-            history: &FeedHistoryContext {
+        let view = ReplicatorSenderContext {
+            history: &ReplicatorSenderHistoryContext {
                 retain_all: self.raft.config().retain_all,
                 moved_after: store.history.stored().map(|start| start.position),
                 is_changing: store.history.is_changing(),
@@ -291,21 +296,21 @@ impl ClusterMember {
         }
         for step in steps {
             match step {
-                ReplicatorFeedEffect::Copy(request) => outputs.push(NodeOutput::CopyHistory(request)),
-                ReplicatorFeedEffect::Send(message) => {
+                ReplicatorSenderEffect::Copy(request) => outputs.push(NodeOutput::CopyHistory(request)),
+                ReplicatorSenderEffect::Send(message) => {
                     let is_start = matches!(message, ToReplicator::Start { .. });
                     outputs.push(NodeOutput::Replicator(message));
                     if is_start {
                         self.report_compacted(outputs);
                     }
                 }
-                ReplicatorFeedEffect::End(end) => outputs.push(NodeOutput::EndReplicatorStream(end)),
-                ReplicatorFeedEffect::ReadState { last, offset } => {
+                ReplicatorSenderEffect::End(end) => outputs.push(NodeOutput::EndReplicatorStream(end)),
+                ReplicatorSenderEffect::ReadState { last, offset } => {
                     if !self.snapshot_reads.restore(last, offset, &mut store.snapshots) {
                         self.replicator.feed.state_read(None);
                     }
                 }
-                ReplicatorFeedEffect::Read {
+                ReplicatorSenderEffect::Read {
                     first,
                     last,
                     bytes_max,

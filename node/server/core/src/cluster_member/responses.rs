@@ -3,10 +3,10 @@
 use raftlog_raft::effect;
 use raftlog_raft::ids::{MemberId, RequestId};
 
-use super::ClusterMember;
+use super::JoinedNodeCore;
 use crate::api::{LeaderTransferError, LeaderTransferResponse, NodeOutput};
 
-impl ClusterMember {
+impl JoinedNodeCore {
     pub(super) fn transfer_response(
         &self,
         id: RequestId,

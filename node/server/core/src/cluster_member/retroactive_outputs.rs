@@ -4,24 +4,28 @@
 use raftlog_application::RaftReplica;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::feed::ReplicatorFeed;
-use crate::notice::NodeLogNotice;
+use crate::feed::NodeToReplicatorSender;
+use crate::notice::NodeDiagnosticNotice;
 
 #[derive(Debug, Default)]
-pub(super) struct RetroactiveOutputDetector {
+pub(super) struct ReplayEmittedOutputDetector {
     /// The operations up to here were executed without outputs, or are older than the state machine's connection.
     history: OperationIndex,
     has_emitted: bool,
 }
 
-impl RetroactiveOutputDetector {
+impl ReplayEmittedOutputDetector {
     /// A replicator has connected with that commit index.
     pub(super) fn replicator_connected(&mut self, commit: OperationIndex) {
         self.history = self.history.max(commit);
     }
 
     /// Takes the replicator's latest progress, and returns the warning if that is due.
-    pub(super) fn warning(&mut self, feed: &ReplicatorFeed, raft: &RaftReplica) -> Option<NodeLogNotice> {
+    pub(super) fn warning(
+        &mut self,
+        feed: &NodeToReplicatorSender,
+        raft: &RaftReplica,
+    ) -> Option<NodeDiagnosticNotice> {
         let progress = feed.reported_progress();
         let had_emitted = self.has_emitted;
         self.has_emitted = progress.last_output > 0;
@@ -34,9 +38,11 @@ impl RetroactiveOutputDetector {
             return None;
         }
         let is_first = !had_emitted && raft.log().replicated_state().outputs == 0;
-        (is_first && progress.executed_index <= self.history).then(|| NodeLogNotice::OutputsForHistory {
-            node: raft.config().node,
-            through: self.history,
+        (is_first && progress.executed_index <= self.history).then(|| {
+            NodeDiagnosticNotice::OutputsForHistory {
+                node: raft.config().node,
+                through: self.history,
+            }
         })
     }
 }

@@ -4,7 +4,7 @@
 use raftlog_application::RaftReplica;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::SnapshotStore;
 
@@ -30,23 +30,27 @@ impl SnapshotConsistencyCheck {
     }
 
     /// The end of the next snapshot to compare. The caller reads that entry and passes it to [`SnapshotConsistencyCheck::finish`].
-    pub(super) fn begin(&mut self, raft: &RaftReplica, snapshots: &SnapshotStore) -> Option<LogBase> {
+    pub(super) fn begin(
+        &mut self,
+        raft: &RaftReplica,
+        snapshots: &SnapshotStore,
+    ) -> Option<LastCompactedEntryInfo> {
         if self.is_reading {
             return None;
         }
         let held = raft.commit().min(raft.persisted_index());
         let checked = raft.log().base().position.index.max(self.checked_through);
-        let is_next = |base: &LogBase| (checked + 1..=held).contains(&base.position.index);
+        let is_next = |base: &LastCompactedEntryInfo| (checked + 1..=held).contains(&base.position.index);
         let next = snapshots.manifests().flat_map(contents::base).find(is_next)?;
         self.is_reading = true;
         Some(next)
     }
 
     /// Compares the end of a snapshot with the entry on disk. There is no entry if the log was compacted beyond it meanwhile.
-    pub(super) fn finish(&mut self, snapshot: LogBase, entry: Option<&LogEntry>) {
+    pub(super) fn finish(&mut self, snapshot: LastCompactedEntryInfo, entry: Option<&LogEntry>) {
         self.is_reading = false;
         let Some(entry) = entry else { return };
-        let LogBase {
+        let LastCompactedEntryInfo {
             position: LogPosition { index, term },
             operation_index,
             running_hash,

@@ -5,20 +5,20 @@ use std::time::Duration;
 use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_raft::message::NO_SNAPSHOT_HELPS;
 use raftlog_replicate_log::STATE_HEADER_BYTES;
-use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
+use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotStoreEvent};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::snapshot_reads::SnapshotReadRecipient;
 use super::wal_io::{WalReadPurpose, WalReadRange};
-use super::{ClusterMember, feed_context};
+use super::{JoinedNodeCore, feed_context};
 use crate::api::{NodeOutput, SnapshotId, StateMachineHealth};
-use crate::notice::NodeLogNotice;
+use crate::notice::NodeDiagnosticNotice;
 use crate::snapshot::builder::{SnapshotBuilderContext, SnapshotBuilderEffect, last_submission_boundary};
 use crate::store::NodeStorage;
 
 const STATE_DIVERGED: &str = "this node's state machine has dropped values or differs while another member is sound (see raftctl health)";
 
-impl ClusterMember {
+impl JoinedNodeCore {
     /// Takes a request for a snapshot of everything that is executed now.
     pub(crate) fn take_snapshot(&mut self, now: MonotonicTime, id: RequestId, within: Duration) {
         let feed = &self.replicator.feed;
@@ -59,17 +59,17 @@ impl ClusterMember {
     pub(crate) fn snapshot_event(
         &mut self,
         now: MonotonicTime,
-        event: SnapshotEvent,
+        event: SnapshotStoreEvent,
         store: &NodeStorage,
         outputs: &mut Vec<NodeOutput>,
     ) {
         let (id, data) = match event {
-            SnapshotEvent::Saved(index) => {
+            SnapshotStoreEvent::Saved(index) => {
                 if let Some((index, took)) = self.snapshot_builder.saved(index, now) {
                     self.replicator.has_saved_state =
                         self.replicator.machine_health() != StateMachineHealth::NoStateMachine;
                     let bytes = store.snapshots.newest().map_or(0, |newest| newest.checksum.bytes);
-                    outputs.push(NodeOutput::Notice(NodeLogNotice::SnapshotTaken {
+                    outputs.push(NodeOutput::Notice(NodeDiagnosticNotice::SnapshotTaken {
                         node: self.raft.config().node,
                         index,
                         bytes,
@@ -78,11 +78,11 @@ impl ClusterMember {
                 }
                 return;
             }
-            SnapshotEvent::Full(_) => return self.schedule_disk_retry(now, store),
-            SnapshotEvent::Fsynced(_) => return,
-            SnapshotEvent::Read { id, data } => (id, Some(data)),
-            SnapshotEvent::Gone { id } => (id, None),
-            SnapshotEvent::Corrupt { id, corruption } => {
+            SnapshotStoreEvent::Full(_) => return self.schedule_disk_retry(now, store),
+            SnapshotStoreEvent::Fsynced(_) => return,
+            SnapshotStoreEvent::Read { id, data } => (id, Some(data)),
+            SnapshotStoreEvent::Gone { id } => (id, None),
+            SnapshotStoreEvent::Corrupt { id, corruption } => {
                 outputs.push(self.warning(format!("goes on without a snapshot: {corruption}")));
                 let lost = store.lost_history(corruption.index, self.raft.log());
                 outputs.extend(lost.map(|line| self.warning(line)));

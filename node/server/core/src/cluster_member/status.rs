@@ -6,7 +6,7 @@ use raftlog_raft::RaftRole;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_time::MonotonicTime;
 
-use super::ClusterMember;
+use super::JoinedNodeCore;
 use crate::api::{
     AppendConditionStats, ConsumerTableStats, DiskProblems, IdempotencyKeyStats, LogRetentionStatus,
     MemberProgress, NodeCoreStatus, NodeRole, NodeSoftState, NodeStatusSummary, SessionStats,
@@ -14,7 +14,7 @@ use crate::api::{
 };
 use crate::store::NodeStorage;
 
-impl ClusterMember {
+impl JoinedNodeCore {
     pub(crate) fn summary(&self, now: MonotonicTime) -> NodeStatusSummary {
         let raft = &self.raft;
         let log = self.raft.log();

@@ -1,12 +1,12 @@
 //! Passes the deadline of the own state machine to consensus, which appends a tick when it is due.
 
 use raftlog_application::RaftReplica;
-use raftlog_application::TimerWakeOutcome;
+use raftlog_application::StateMachineWakeOutcome;
 use raftlog_time::MonotonicTime;
 
-use super::replicator::ReplicatorLinkState;
+use super::replicator::ReplicatorConnectionState;
 
-impl ReplicatorLinkState {
+impl ReplicatorConnectionState {
     /// Appends a tick if one is due. Returns whether it did.
     ///
     /// The last report counts even while the replicator is away: it is a fact about the state after its executed index, and the state
@@ -18,8 +18,8 @@ impl ReplicatorLinkState {
             return false;
         };
         match raft.wake_state_machine(now, wake_at, progress.executed_index) {
-            TimerWakeOutcome::Appended => true,
-            TimerWakeOutcome::Later(time) => {
+            StateMachineWakeOutcome::Appended => true,
+            StateMachineWakeOutcome::Later(time) => {
                 self.next_tick = time;
                 false
             }

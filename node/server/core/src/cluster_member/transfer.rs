@@ -4,10 +4,10 @@ use anyhow::{Error, anyhow};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::{FollowerProgress, RaftRole, SnapshotInstallOutcome};
-use raftlog_storage::snapshots::{SnapshotEvent, StoredSnapshotManifest};
+use raftlog_storage::snapshots::{SnapshotStoreEvent, StoredSnapshotManifest};
 use raftlog_time::MonotonicTime;
 
-use super::ClusterMember;
+use super::JoinedNodeCore;
 use super::moved_history::DeferredSnapshotInstall;
 use super::newest_snapshot::{NewestSnapshotRequest, no_snapshot};
 use crate::api::{
@@ -27,7 +27,7 @@ pub(super) struct SnapshotTransfers {
     pub(super) deferred_install: Option<DeferredSnapshotInstall>,
 }
 
-impl ClusterMember {
+impl JoinedNodeCore {
     /// Consensus reports that a follower needs entries that this log no longer holds.
     pub(super) fn send_snapshot(
         &mut self,
@@ -149,14 +149,16 @@ impl ClusterMember {
     pub(crate) fn transfer_event(
         &mut self,
         now: MonotonicTime,
-        event: &SnapshotEvent,
+        event: &SnapshotStoreEvent,
         store: &mut NodeStorage,
         outputs: &mut Vec<NodeOutput>,
     ) -> anyhow::Result<()> {
         let sender = &mut self.transfers.sender;
         let to_send = match event {
-            SnapshotEvent::Read { id, data } => sender.read_done(*id, Some(data.clone())),
-            SnapshotEvent::Gone { id } | SnapshotEvent::Corrupt { id, .. } => sender.read_done(*id, None),
+            SnapshotStoreEvent::Read { id, data } => sender.read_done(*id, Some(data.clone())),
+            SnapshotStoreEvent::Gone { id } | SnapshotStoreEvent::Corrupt { id, .. } => {
+                sender.read_done(*id, None)
+            }
             _ => None,
         };
         if let Some((member, part)) = to_send {

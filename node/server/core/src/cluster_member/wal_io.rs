@@ -6,7 +6,7 @@ use raftlog_application::consensus::ReplicaPersistRequest;
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::durability::PersistTicket;
 use raftlog_raft::ids::{LogIndex, MemberId, RequestId};
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::message::RunningHashAtEntry;
 use raftlog_storage::{Wal, WalAppend};
 
@@ -36,7 +36,7 @@ pub(super) enum WalReadPurpose {
     /// To compare it with the operation of this proposal, which has the same sequence.
     CompareOperations(RequestId),
     /// To compare the log with a snapshot that ends at this entry.
-    CheckSnapshot(LogBase),
+    CheckSnapshot(LastCompactedEntryInfo),
 }
 
 /// Entries from `first` through `last`, as many as fit into `bytes_max`, but at least one.

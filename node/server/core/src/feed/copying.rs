@@ -12,7 +12,7 @@ use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations};
 use raftlog_time::MonotonicTime;
 
-use super::ReplicatorFeedEffect;
+use super::ReplicatorSenderEffect;
 use crate::api::{HistoryCopyRequest, HistoryState, ToReplicator};
 
 /// This many ranges may be requested or wait for their turn. Each response has up to [`COPIED_BYTES_MAX`].
@@ -27,7 +27,7 @@ const FIRST_RANGE_OPERATIONS: u64 = 64;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
-pub(super) struct HistoryCopyState {
+pub(super) struct HistoryBackfillState {
     /// The last operation that the replicator has or was sent.
     pub(super) sent: OperationIndex,
     /// The last operation to copy.
@@ -35,7 +35,7 @@ pub(super) struct HistoryCopyState {
     /// The replicator's log was to begin after this operation. It takes no operation until it has confirmed that.
     began_after: OperationIndex,
     /// Contiguous ranges, the first of which follows `sent`.
-    ranges: VecDeque<HistoryCopyRange>,
+    ranges: VecDeque<HistoryBackfillRange>,
     /// The last operation of each response that the replicator has not confirmed.
     unconfirmed: VecDeque<OperationIndex>,
     range_operations: u64,
@@ -47,21 +47,21 @@ pub(super) struct HistoryCopyState {
 }
 
 #[derive(Debug)]
-struct HistoryCopyRange {
+struct HistoryBackfillRange {
     first: OperationIndex,
     last: OperationIndex,
-    stage: RangeFetchState,
+    stage: BackfillRangeFetchState,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum RangeFetchState {
+enum BackfillRangeFetchState {
     Wanted,
     Requested(u64),
     Received(CopiedOperations),
     Failed,
 }
 
-impl HistoryCopyState {
+impl HistoryBackfillState {
     pub(super) fn new(after: OperationIndex, target: OperationIndex, source_cursor: usize) -> Self {
         Self {
             sent: after,
@@ -90,23 +90,23 @@ impl HistoryCopyState {
         let Some(at) = self
             .ranges
             .iter()
-            .position(|range| range.stage == RangeFetchState::Requested(id))
+            .position(|range| range.stage == BackfillRangeFetchState::Requested(id))
         else {
             return;
         };
         let range = &mut self.ranges[at];
         if operations.first != range.first || !(range.first..=range.last).contains(&operations.last) {
-            range.stage = RangeFetchState::Failed;
+            range.stage = BackfillRangeFetchState::Failed;
             return;
         }
         self.range_operations = (operations.count() * RANGE_BYTES).div_ceil(operations.weight());
-        let rest = HistoryCopyRange {
+        let rest = HistoryBackfillRange {
             first: operations.last + 1,
             last: range.last,
-            stage: RangeFetchState::Wanted,
+            stage: BackfillRangeFetchState::Wanted,
         };
         range.last = rest.first - 1;
-        range.stage = RangeFetchState::Received(operations);
+        range.stage = BackfillRangeFetchState::Received(operations);
         if rest.first <= rest.last {
             self.ranges.insert(at + 1, rest);
         }
@@ -117,25 +117,25 @@ impl HistoryCopyState {
         &mut self,
         now: MonotonicTime,
         confirmed: OperationIndex,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         while self.unconfirmed.pop_front_if(|last| *last <= confirmed).is_some() {}
-        let is_answered = |range: &mut HistoryCopyRange| {
+        let is_answered = |range: &mut HistoryBackfillRange| {
             matches!(
                 range.stage,
-                RangeFetchState::Received(_) | RangeFetchState::Failed
+                BackfillRangeFetchState::Received(_) | BackfillRangeFetchState::Failed
             )
         };
         while confirmed >= self.began_after
             && self.unconfirmed.len() < UNCONFIRMED_MAX
             && let Some(range) = self.ranges.pop_front_if(is_answered)
         {
-            if let RangeFetchState::Received(mut operations) = range.stage {
+            if let BackfillRangeFetchState::Received(mut operations) = range.stage {
                 operations.more_follow = range.last < self.target;
                 self.sent = range.last;
                 self.unconfirmed.push_back(range.last);
                 self.consecutive_failures = 0;
-                steps.push(ReplicatorFeedEffect::Send(ToReplicator::Copied(operations)));
+                steps.push(ReplicatorSenderEffect::Send(ToReplicator::Copied(operations)));
             } else {
                 self.ranges.clear();
                 self.source_cursor += 1;
@@ -151,7 +151,7 @@ impl HistoryCopyState {
         now: MonotonicTime,
         sources: &[RaftMember],
         last_id: &mut u64,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         self.is_stalled = self.consecutive_failures >= sources.len();
         self.paused_until.take_if(|until| *until <= now);
@@ -168,17 +168,17 @@ impl HistoryCopyState {
         while self.ranges.len() < ranges_max && planned < self.target {
             let first = planned + 1;
             planned = self.target.min(planned.saturating_add(self.range_operations));
-            self.ranges.push_back(HistoryCopyRange {
+            self.ranges.push_back(HistoryBackfillRange {
                 first,
                 last: planned,
-                stage: RangeFetchState::Wanted,
+                stage: BackfillRangeFetchState::Wanted,
             });
         }
         let in_window = self.ranges.iter_mut().take(ranges_max);
-        for range in in_window.filter(|range| range.stage == RangeFetchState::Wanted) {
+        for range in in_window.filter(|range| range.stage == BackfillRangeFetchState::Wanted) {
             *last_id += 1;
-            range.stage = RangeFetchState::Requested(*last_id);
-            steps.push(ReplicatorFeedEffect::Copy(Box::new(HistoryCopyRequest {
+            range.stage = BackfillRangeFetchState::Requested(*last_id);
+            steps.push(ReplicatorSenderEffect::Copy(Box::new(HistoryCopyRequest {
                 id: *last_id,
                 source: sources[self.source_cursor % sources.len()].clone(),
                 first: range.first,

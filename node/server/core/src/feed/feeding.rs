@@ -6,15 +6,15 @@ use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_replicate_log::PackedOperations;
 
-use super::read_back::FeedReadBuffer;
-use super::{BATCH_BYTES_MAX, ReplicatorFeedContext, ReplicatorFeedEffect};
+use super::read_back::ReplicatorSenderWalBuffer;
+use super::{BATCH_BYTES_MAX, ReplicatorSenderContext, ReplicatorSenderEffect};
 use crate::api::ToReplicator;
 
 /// Operations that were sent and that the replicator has not reported as received, in bytes of [`LogEntry::weight`].
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug)]
-pub(super) struct FeedSendWindow {
+pub(super) struct ReplicatorSendWindow {
     /// The next operation to send.
     next: OperationIndex,
     /// The entry from which to search for `next`; no earlier entry has it. The search is needed only before the base of the log, where the
@@ -29,7 +29,7 @@ pub(super) struct FeedSendWindow {
 /// The next operation was compacted.
 pub(super) struct OperationCompactedError;
 
-impl FeedSendWindow {
+impl ReplicatorSendWindow {
     /// Continues after operation `agreed`, up to which both logs are equal. The replicator received `commit` at the start. No
     /// entry before `from` has a later operation.
     pub(super) fn after(agreed: OperationIndex, commit: OperationIndex, from: LogIndex) -> Self {
@@ -64,9 +64,9 @@ impl FeedSendWindow {
     /// Feeds one message. Returns whether there may be another.
     pub(super) fn feed_next(
         &mut self,
-        view: ReplicatorFeedContext<'_>,
-        read_back: &mut FeedReadBuffer,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        view: ReplicatorSenderContext<'_>,
+        read_back: &mut ReplicatorSenderWalBuffer,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) -> Result<bool, OperationCompactedError> {
         let mut operations = PackedOperations::default();
         let mut bytes = 0;
@@ -92,7 +92,7 @@ impl FeedSendWindow {
         }
         steps.extend(
             self.message(operations, bytes, view.committed())
-                .map(ReplicatorFeedEffect::Send),
+                .map(ReplicatorSenderEffect::Send),
         );
         // Entries before the base may have had no new operation.
         Ok(bytes > 0)

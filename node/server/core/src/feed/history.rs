@@ -1,6 +1,6 @@
 //! The feed's part in a history that moves to the replicator: it asks for the replicator's promise, and decides when to copy.
 
-use raftlog_application::replicated_state::ParentCluster;
+use raftlog_application::replicated_state::RecoverySourceCluster;
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
@@ -9,15 +9,15 @@ use raftlog_raft::membership::RaftMember;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_time::MonotonicTime;
 
-use super::copying::HistoryCopyState;
-use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect, ReplicatorFeedState};
+use super::copying::HistoryBackfillState;
+use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderPhase};
 use crate::api::{
     HistoryOffer, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorStartAction, ToReplicator,
 };
 
 /// The facts about the member's history that the feed needs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FeedHistoryContext<'a> {
+pub(crate) struct ReplicatorSenderHistoryContext<'a> {
     /// The node keeps all operations.
     pub(crate) retain_all: bool,
     /// The history begins after this operation, if it has moved.
@@ -30,7 +30,7 @@ pub(crate) struct FeedHistoryContext<'a> {
     pub(crate) offer: Option<&'a HistoryOffer>,
 }
 
-impl FeedHistoryContext<'static> {
+impl ReplicatorSenderHistoryContext<'static> {
     /// The facts about a member that drops old operations.
     pub(crate) const NONE: Self = Self {
         retain_all: false,
@@ -41,9 +41,9 @@ impl FeedHistoryContext<'static> {
     };
 }
 
-impl ReplicatorFeedContext<'_> {
+impl ReplicatorSenderContext<'_> {
     /// The cluster that this cluster was recovered from.
-    pub(super) fn parent(&self) -> Option<ParentCluster> {
+    pub(super) fn parent(&self) -> Option<RecoverySourceCluster> {
         self.history
             .offer
             .map_or(self.log.replicated_state().parent, |offer| offer.parent)
@@ -62,7 +62,7 @@ impl ReplicatorFeedContext<'_> {
     }
 }
 
-impl ReplicatorFeed {
+impl NodeToReplicatorSender {
     /// The history that the replicator on this stream has promised to keep, if it has all operations after `after`.
     pub(crate) fn kept_after(&self, after: OperationIndex) -> Option<RetainedHistory> {
         self.progress
@@ -83,20 +83,20 @@ impl ReplicatorFeed {
     /// The progress of a copy.
     pub(crate) fn copying(&self) -> Option<HistoryState> {
         match &self.state {
-            ReplicatorFeedState::Copying(copying) => Some(copying.state()),
+            ReplicatorSenderPhase::Copying(copying) => Some(copying.state()),
             _ => None,
         }
     }
 
     pub(crate) fn deadline(&self) -> MonotonicTime {
         match &self.state {
-            ReplicatorFeedState::Copying(copying) => copying.paused_until.unwrap_or(MonotonicTime::NEVER),
+            ReplicatorSenderPhase::Copying(copying) => copying.paused_until.unwrap_or(MonotonicTime::NEVER),
             _ => MonotonicTime::NEVER,
         }
     }
 
     pub(crate) fn copied(&mut self, id: u64, operations: CopiedOperations) {
-        if let ReplicatorFeedState::Copying(copying) = &mut self.state {
+        if let ReplicatorSenderPhase::Copying(copying) = &mut self.state {
             copying.handle_response(id, operations);
         }
     }
@@ -104,18 +104,18 @@ impl ReplicatorFeed {
     /// Tells the replicator, once on each stream, that the cluster has the feature level for chunks.
     pub(super) fn permit_sealing(
         &mut self,
-        view: ReplicatorFeedContext<'_>,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         if self.has_permitted_sealing || self.replicator_level() < Some(FeatureLevel::CHUNKS) {
             return;
         }
-        if let ReplicatorFeedState::Comparing { position, .. } = &self.state
+        if let ReplicatorSenderPhase::Comparing { position, .. } = &self.state
             && !self.is_own_cluster(position, view)
         {
             return;
         }
-        let FeedHistoryContext {
+        let ReplicatorSenderHistoryContext {
             retain_all,
             moved_after,
             offer,
@@ -128,7 +128,7 @@ impl ReplicatorFeed {
                 // Without `retain_all`, the node still relies on a replicator that has it, and needs a new promise if that replicator was
                 // emptied.
                 let retain_all = retain_all || moved_after.is_some() && self.retain_all;
-                steps.push(ReplicatorFeedEffect::Send(ToReplicator::SealHistory {
+                steps.push(ReplicatorSenderEffect::Send(ToReplicator::SealHistory {
                     retain_all,
                 }));
             }
@@ -140,8 +140,8 @@ impl ReplicatorFeed {
     pub(super) fn begin_copy(
         &mut self,
         position: &ReplicatorPosition,
-        view: ReplicatorFeedContext<'_>,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) -> bool {
         let commit = position.commit.index;
         let (Some(after), Some(target)) = (view.history.moved_after, view.copy_target(commit)) else {
@@ -167,9 +167,12 @@ impl ReplicatorFeed {
         self.gap = None;
         // The replicator drops its uncommitted operations, so they confirm no part of the copy.
         self.progress.last_index = commit;
-        self.state =
-            ReplicatorFeedState::Copying(HistoryCopyState::new(reached, target, self.copy_source_cursor));
-        steps.push(ReplicatorFeedEffect::Send(ToReplicator::Start {
+        self.state = ReplicatorSenderPhase::Copying(HistoryBackfillState::new(
+            reached,
+            target,
+            self.copy_source_cursor,
+        ));
+        steps.push(ReplicatorSenderEffect::Send(ToReplicator::Start {
             action,
             commit: target.max(view.committed()),
             attributes_from: view.log.state().committed_attributes_from(),
@@ -181,8 +184,8 @@ impl ReplicatorFeed {
     /// Starts the stream over if the replicator has got all that this node's log has, and has to copy the rest.
     pub(super) fn switch_to_copy(
         &mut self,
-        view: ReplicatorFeedContext<'_>,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         if self.is_fed()
             && self.retain_all
@@ -200,8 +203,8 @@ impl ReplicatorFeed {
     /// erasure cannot wait for those.
     pub(super) fn truncate_for_erasure(
         &mut self,
-        view: ReplicatorFeedContext<'_>,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         let is_erasing = self
             .progress
@@ -219,11 +222,11 @@ impl ReplicatorFeed {
     pub(crate) fn poll_copy(
         &mut self,
         now: MonotonicTime,
-        view: ReplicatorFeedContext<'_>,
+        view: ReplicatorSenderContext<'_>,
         sources: &[RaftMember],
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
-        let ReplicatorFeedState::Copying(copying) = &mut self.state else {
+        let ReplicatorSenderPhase::Copying(copying) = &mut self.state else {
             return;
         };
         // The commit index waits for the end of a submission, which may take many responses.

@@ -9,11 +9,11 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ParkedOperationsReport;
 
-use super::parking::ParkedSetSync;
-use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect, ReplicatorFeedState};
+use super::parking::ParkedOperationSetSync;
+use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderPhase};
 use crate::api::{LeadershipUpdate, ToReplicator};
 
-impl ReplicatorFeed {
+impl NodeToReplicatorSender {
     /// Whether the replicator executes only while its node leads.
     pub(crate) fn executes_only_on_leader(&self) -> bool {
         self.leading.is_some()
@@ -44,7 +44,7 @@ impl ReplicatorFeed {
     }
 
     /// The last operation that this leader's replicator has executed in this leader's term, as far as the log may record it.
-    pub(crate) fn executed_as_leader(&self, view: ReplicatorFeedContext<'_>) -> Option<OperationIndex> {
+    pub(crate) fn executed_as_leader(&self, view: ReplicatorSenderContext<'_>) -> Option<OperationIndex> {
         let term = view.executes_in?;
         let leading = self.leading.filter(|_| self.is_fed())?;
         if leading.leads != Some(term) || self.progress.leading_term != Some(term) {
@@ -63,7 +63,7 @@ impl ReplicatorFeed {
     pub(crate) fn parking_reported(
         &mut self,
         report: ParkedOperationsReport,
-        view: ReplicatorFeedContext<'_>,
+        view: ReplicatorSenderContext<'_>,
     ) -> anyhow::Result<()> {
         let last = report.set.last();
         let committed = view.committed();
@@ -87,13 +87,13 @@ impl ReplicatorFeed {
     /// executed before this cluster began.
     pub(super) fn send_executed_by_parent(
         &mut self,
-        view: ReplicatorFeedContext<'_>,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         if self.executes_only_on_leader()
             || matches!(
                 self.state,
-                ReplicatorFeedState::Closed | ReplicatorFeedState::Opened
+                ReplicatorSenderPhase::Closed | ReplicatorSenderPhase::Opened
             )
         {
             return;
@@ -102,7 +102,7 @@ impl ReplicatorFeed {
         let execute_after = view.history.offer.map_or(own, |offer| offer.executed_by_parent);
         if execute_after > self.progress.executed_index.max(self.executed_by_parent) {
             self.executed_by_parent = execute_after;
-            steps.push(ReplicatorFeedEffect::Send(ToReplicator::Leading(
+            steps.push(ReplicatorSenderEffect::Send(ToReplicator::Leading(
                 LeadershipUpdate {
                     leads: None,
                     execute_after,
@@ -115,10 +115,10 @@ impl ReplicatorFeed {
     /// do not pile up for a replicator that does not read them.
     pub(super) fn send_leading(
         &mut self,
-        view: ReplicatorFeedContext<'_>,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
-        let ReplicatorFeedState::Feeding(feeding) = &self.state else {
+        let ReplicatorSenderPhase::Feeding(feeding) = &self.state else {
             return;
         };
         let Some(last) = self.leading else { return };
@@ -127,7 +127,7 @@ impl ReplicatorFeed {
         // A replicator must know all marked operations before it begins to execute.
         let leads = view.executes_in.filter(|&term| {
             view.mark <= known
-                && (last.leads == Some(term) || ParkedSetSync::can_begin_epoch(view.log, known))
+                && (last.leads == Some(term) || ParkedOperationSetSync::can_begin_epoch(view.log, known))
         });
         if leads.is_some() && leads != last.leads {
             self.parking.begin_epoch();
@@ -145,10 +145,10 @@ impl ReplicatorFeed {
         if now.leads != last.leads || (has_news && has_reached_last) {
             if has_parking {
                 let parking = self.parking.next_message(view.log, known);
-                steps.push(ReplicatorFeedEffect::Send(ToReplicator::Parking(parking)));
+                steps.push(ReplicatorSenderEffect::Send(ToReplicator::Parking(parking)));
             }
             self.leading = Some(now);
-            steps.push(ReplicatorFeedEffect::Send(ToReplicator::Leading(now)));
+            steps.push(ReplicatorSenderEffect::Send(ToReplicator::Leading(now)));
         }
     }
 }

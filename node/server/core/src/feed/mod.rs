@@ -33,18 +33,18 @@ use raftlog_application::entry::LogEntry;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 
 use super::api::{
-    FeedCloseReason, HistoryCopyRequest, LeadershipUpdate, ObservedReplicatorStatus, ReplicatorPosition,
-    ReplicatorProgress, ToReplicator,
+    HistoryCopyRequest, LeadershipUpdate, ObservedReplicatorStatus, ReplicatorPosition, ReplicatorProgress,
+    ReplicatorStreamCloseReason, ToReplicator,
 };
 use super::snapshot::SnapshotContentsInfo;
-use copying::HistoryCopyState;
-use feeding::FeedSendWindow;
-pub(crate) use history::FeedHistoryContext;
-use parking::ParkedSetSync;
-use read_back::FeedReadBuffer;
+use copying::HistoryBackfillState;
+use feeding::ReplicatorSendWindow;
+pub(crate) use history::ReplicatorSenderHistoryContext;
+use parking::ParkedOperationSetSync;
+use read_back::ReplicatorSenderWalBuffer;
 use restoring::SnapshotRestoreSender;
 
 /// Maximum size of the operations in one message, in bytes of [`LogEntry::weight`]. A single larger operation is sent alone.
@@ -52,9 +52,9 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(super) struct ReplicatorFeed {
+pub(super) struct NodeToReplicatorSender {
     cluster: ClusterId,
-    state: ReplicatorFeedState,
+    state: ReplicatorSenderPhase,
     /// The replicator's last report. It outlasts the stream, so it may be outdated while the replicator is not fed.
     progress: ReplicatorProgress,
     executor: Option<Arc<ExecutorStatus>>,
@@ -85,14 +85,14 @@ pub(super) struct ReplicatorFeed {
     gap: Option<String>,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
     leading: Option<LeadershipUpdate>,
-    parking: ParkedSetSync,
+    parking: ParkedOperationSetSync,
     /// The replicator on this stream knows that the parent cluster has executed the operations up to this index.
     executed_by_parent: OperationIndex,
-    read_back: FeedReadBuffer,
+    read_back: ReplicatorSenderWalBuffer,
 }
 
 #[derive(Debug)]
-enum ReplicatorFeedState {
+enum ReplicatorSenderPhase {
     /// No stream is open, or the node has ended it.
     Closed,
     /// A stream is open, and the replicator has not sent its position.
@@ -103,39 +103,39 @@ enum ReplicatorFeedState {
         was_told_to_wait: bool,
     },
     Restoring(SnapshotRestoreSender),
-    Copying(HistoryCopyState),
-    Feeding(FeedSendWindow),
+    Copying(HistoryBackfillState),
+    Feeding(ReplicatorSendWindow),
 }
 
 /// The next action for the feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ReplicatorFeedEffect {
+pub(super) enum ReplicatorSenderEffect {
     /// Send this to the replicator.
     Send(ToReplicator),
-    /// Ask another member for operations, then call [`ReplicatorFeed::copied`].
+    /// Ask another member for operations, then call [`NodeToReplicatorSender::copied`].
     Copy(Box<HistoryCopyRequest>),
     /// End the stream.
-    End(FeedCloseReason),
-    /// Read these entries, as many as fit into `bytes_max`, then call [`ReplicatorFeed::entries_read`].
+    End(ReplicatorStreamCloseReason),
+    /// Read these entries, as many as fit into `bytes_max`, then call [`NodeToReplicatorSender::entries_read`].
     Read {
         first: LogIndex,
         last: LogIndex,
         bytes_max: usize,
     },
-    /// Read the snapshot that ends with the entry `last`, from `offset` on, then call [`ReplicatorFeed::state_read`].
+    /// Read the snapshot that ends with the entry `last`, from `offset` on, then call [`NodeToReplicatorSender::state_read`].
     ReadState { last: LogIndex, offset: u64 },
 }
 
 /// The part of the node that the feed may show to the replicator.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ReplicatorFeedContext<'a> {
+pub(super) struct ReplicatorSenderContext<'a> {
     pub(super) log: &'a ReplicaLog,
     pub(super) commit: LogIndex,
     pub(super) persisted: LogIndex,
     /// The newest snapshot: the last entry that it covers, and its contents.
     pub(super) snapshot: Option<(LogIndex, SnapshotContentsInfo)>,
     /// The log on disk begins after this entry, which is at or before the base.
-    pub(super) start: LogBase,
+    pub(super) start: LastCompactedEntryInfo,
     /// The snapshot that ends there, if the node keeps its whole log.
     pub(super) first_snapshot: Option<(LogIndex, SnapshotContentsInfo)>,
     /// Operations may wait for later operations and share a message with them.
@@ -144,10 +144,10 @@ pub(super) struct ReplicatorFeedContext<'a> {
     pub(super) executes_in: Option<Term>,
     /// The committed execution mark.
     pub(super) mark: OperationIndex,
-    pub(super) history: &'a FeedHistoryContext<'a>,
+    pub(super) history: &'a ReplicatorSenderHistoryContext<'a>,
 }
 
-impl ReplicatorFeedContext<'_> {
+impl ReplicatorSenderContext<'_> {
     /// The last operation on this node's disk.
     fn last_persisted(&self) -> OperationIndex {
         self.log.operation_index_at(self.persisted)
@@ -159,11 +159,11 @@ impl ReplicatorFeedContext<'_> {
     }
 }
 
-impl ReplicatorFeed {
+impl NodeToReplicatorSender {
     pub(super) fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
-            state: ReplicatorFeedState::Closed,
+            state: ReplicatorSenderPhase::Closed,
             progress: ReplicatorProgress::default(),
             executor: None,
             client_port: 0,
@@ -180,9 +180,9 @@ impl ReplicatorFeed {
             awaits_leaders_snapshot: false,
             gap: None,
             leading: None,
-            parking: ParkedSetSync::default(),
+            parking: ParkedOperationSetSync::default(),
             executed_by_parent: OperationIndex(0),
-            read_back: FeedReadBuffer::default(),
+            read_back: ReplicatorSenderWalBuffer::default(),
         }
     }
 
@@ -191,7 +191,7 @@ impl ReplicatorFeed {
         self.has_newest_snapshot = false;
     }
 
-    /// Whether a new state machine waits for [`ReplicatorFeed::newest_snapshot_known`].
+    /// Whether a new state machine waits for [`NodeToReplicatorSender::newest_snapshot_known`].
     pub(super) fn awaits_leaders_snapshot(&self) -> bool {
         self.awaits_leaders_snapshot
     }
@@ -207,15 +207,15 @@ impl ReplicatorFeed {
         self.read_back.clear();
         self.executed_by_parent = OperationIndex(0);
         self.has_permitted_sealing = false;
-        self.state = ReplicatorFeedState::Opened;
+        self.state = ReplicatorSenderPhase::Opened;
     }
 
     pub(super) fn closed(&mut self) {
-        if let ReplicatorFeedState::Copying(copying) = &self.state {
+        if let ReplicatorSenderPhase::Copying(copying) = &self.state {
             // The replicator may have rejected the operations of that member, and would reject them again.
             self.copy_source_cursor = copying.source_cursor + 1;
         }
-        self.state = ReplicatorFeedState::Closed;
+        self.state = ReplicatorSenderPhase::Closed;
     }
 
     /// Takes the replicator's position. It sends another position after a restore if its log continues after the
@@ -223,7 +223,7 @@ impl ReplicatorFeed {
     pub(super) fn position(&mut self, position: ReplicatorPosition) {
         if matches!(
             self.state,
-            ReplicatorFeedState::Opened | ReplicatorFeedState::Restoring(_)
+            ReplicatorSenderPhase::Opened | ReplicatorSenderPhase::Restoring(_)
         ) {
             self.progress = ReplicatorProgress {
                 last_index: position.last.index,
@@ -245,8 +245,8 @@ impl ReplicatorFeed {
             self.directory_level = position.directory_level;
             self.leading = position.on_leader.then(LeadershipUpdate::default);
             self.executes_all = Some(position.executes_all);
-            self.parking = ParkedSetSync::default();
-            self.state = ReplicatorFeedState::Comparing {
+            self.parking = ParkedOperationSetSync::default();
+            self.state = ReplicatorSenderPhase::Comparing {
                 position,
                 was_told_to_wait: false,
             };
@@ -260,10 +260,10 @@ impl ReplicatorFeed {
     pub(super) fn progress(&mut self, progress: ReplicatorProgress) {
         self.progress = progress;
         match &mut self.state {
-            ReplicatorFeedState::Feeding(feeding) => feeding.received(progress.last_index),
-            ReplicatorFeedState::Restoring(restoring) => {
+            ReplicatorSenderPhase::Feeding(feeding) => feeding.received(progress.last_index),
+            ReplicatorSenderPhase::Restoring(restoring) => {
                 if let Some(index) = restoring.restored_through(progress.executed_index) {
-                    self.state = ReplicatorFeedState::Feeding(FeedSendWindow::after(
+                    self.state = ReplicatorSenderPhase::Feeding(ReplicatorSendWindow::after(
                         index,
                         index,
                         restoring.last() + 1,
@@ -276,19 +276,19 @@ impl ReplicatorFeed {
 
     /// Whether the replicator is ready to get operations. Unlike `is_connected`, this is false while it is restored from a snapshot.
     pub(super) fn is_fed(&self) -> bool {
-        matches!(self.state, ReplicatorFeedState::Feeding(_))
+        matches!(self.state, ReplicatorSenderPhase::Feeding(_))
     }
 
     /// The stream has taken a chunk of the state.
     pub(super) fn restore_taken(&mut self) {
-        if let ReplicatorFeedState::Restoring(restoring) = &mut self.state {
+        if let ReplicatorSenderPhase::Restoring(restoring) = &mut self.state {
             restoring.chunk_taken();
         }
     }
 
     /// Takes data of the snapshot that is being restored; `None` if it was removed.
     pub(super) fn state_read(&mut self, data: Option<Bytes>) {
-        if let ReplicatorFeedState::Restoring(restoring) = &mut self.state {
+        if let ReplicatorSenderPhase::Restoring(restoring) = &mut self.state {
             restoring.chunk_read(data);
         }
     }
@@ -297,7 +297,7 @@ impl ReplicatorFeed {
     pub(super) fn is_connected(&self) -> bool {
         matches!(
             self.state,
-            ReplicatorFeedState::Feeding(_) | ReplicatorFeedState::Restoring(_)
+            ReplicatorSenderPhase::Feeding(_) | ReplicatorSenderPhase::Restoring(_)
         )
     }
 
@@ -306,7 +306,7 @@ impl ReplicatorFeed {
         self.level.filter(|_| {
             !matches!(
                 self.state,
-                ReplicatorFeedState::Closed | ReplicatorFeedState::Opened
+                ReplicatorSenderPhase::Closed | ReplicatorSenderPhase::Opened
             )
         })
     }
@@ -365,7 +365,7 @@ impl ReplicatorFeed {
     /// The replicator's commit index, if the replicator waits until this node's log reaches it.
     pub(super) fn waits_for(&self) -> Option<OperationIndex> {
         match &self.state {
-            ReplicatorFeedState::Comparing {
+            ReplicatorSenderPhase::Comparing {
                 position,
                 was_told_to_wait: true,
             } => Some(position.commit.index),
@@ -375,20 +375,20 @@ impl ReplicatorFeed {
 
     /// Whether the replicator waits for a newer snapshot than this node has.
     pub(super) fn waits_for_snapshot(&self) -> bool {
-        matches!(&self.state, ReplicatorFeedState::Comparing { position, was_told_to_wait: true } if position.needs_state)
+        matches!(&self.state, ReplicatorSenderPhase::Comparing { position, was_told_to_wait: true } if position.needs_state)
     }
 
     /// The log was truncated after this operation. Later operations are sent again and replace those that the
     /// replicator has.
     pub(super) fn truncated(&mut self, last: OperationIndex) {
         self.read_back.clear();
-        if let ReplicatorFeedState::Feeding(feeding) = &mut self.state {
+        if let ReplicatorSenderPhase::Feeding(feeding) = &mut self.state {
             feeding.truncated(last);
         }
     }
 
     pub(super) fn entries_read(&mut self, entries: Vec<LogEntry>) {
-        let is_comparing = matches!(self.state, ReplicatorFeedState::Comparing { .. });
+        let is_comparing = matches!(self.state, ReplicatorSenderPhase::Comparing { .. });
         // Two positions may have to be compared. If the second read displaced the first, both would be read again and again.
         if !is_comparing {
             self.read_back.clear();
@@ -397,7 +397,7 @@ impl ReplicatorFeed {
     }
 
     /// Returns everything that can be sent or has to be read now.
-    pub(super) fn poll(&mut self, mut view: ReplicatorFeedContext<'_>) -> Vec<ReplicatorFeedEffect> {
+    pub(super) fn poll(&mut self, mut view: ReplicatorSenderContext<'_>) -> Vec<ReplicatorSenderEffect> {
         if !self.retain_all {
             view.start = *view.log.base();
             view.first_snapshot = None;
@@ -413,10 +413,10 @@ impl ReplicatorFeed {
         self.switch_to_copy(view, &mut steps);
         self.truncate_for_erasure(view, &mut steps);
         self.send_executed_by_parent(view, &mut steps);
-        if let ReplicatorFeedState::Comparing { .. } = self.state {
+        if let ReplicatorSenderPhase::Comparing { .. } = self.state {
             self.compare(view, &mut steps);
         }
-        if let ReplicatorFeedState::Restoring(_) = self.state {
+        if let ReplicatorSenderPhase::Restoring(_) = self.state {
             self.restore_next(&mut steps);
         }
         if self.is_fed()
@@ -432,7 +432,7 @@ impl ReplicatorFeed {
             };
             self.restart_stream(why, &mut steps);
         }
-        if let ReplicatorFeedState::Feeding(_) = self.state {
+        if let ReplicatorSenderPhase::Feeding(_) = self.state {
             while !view.may_delay && self.feed_next(view, &mut steps) {}
             self.send_leading(view, &mut steps);
         }
@@ -440,20 +440,20 @@ impl ReplicatorFeed {
     }
 
     /// Whether more operations may be executed than the replicator knows.
-    pub(super) fn has_unsent_commits(&self, view: ReplicatorFeedContext<'_>) -> bool {
+    pub(super) fn has_unsent_commits(&self, view: ReplicatorSenderContext<'_>) -> bool {
         self.commit_sent().is_some_and(|commit| commit < view.committed())
     }
 
     /// The commit index that was last sent to the replicator, while it is fed.
     pub(super) fn commit_sent(&self) -> Option<OperationIndex> {
         match &self.state {
-            ReplicatorFeedState::Feeding(feeding) => Some(feeding.commit_sent()),
+            ReplicatorSenderPhase::Feeding(feeding) => Some(feeding.commit_sent()),
             _ => None,
         }
     }
 
-    fn restore_next(&mut self, steps: &mut Vec<ReplicatorFeedEffect>) {
-        let ReplicatorFeedState::Restoring(restoring) = &mut self.state else {
+    fn restore_next(&mut self, steps: &mut Vec<ReplicatorSenderEffect>) {
+        let ReplicatorSenderPhase::Restoring(restoring) = &mut self.state else {
             return;
         };
         if restoring.is_snapshot_removed() {
@@ -466,8 +466,12 @@ impl ReplicatorFeed {
     }
 
     /// Feeds one message. Returns whether there may be another.
-    fn feed_next(&mut self, view: ReplicatorFeedContext<'_>, steps: &mut Vec<ReplicatorFeedEffect>) -> bool {
-        let ReplicatorFeedState::Feeding(feeding) = &mut self.state else {
+    fn feed_next(
+        &mut self,
+        view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
+    ) -> bool {
+        let ReplicatorSenderPhase::Feeding(feeding) = &mut self.state else {
             return false;
         };
         if let Ok(has_more) = feeding.feed_next(view, &mut self.read_back, steps) {
@@ -481,15 +485,19 @@ impl ReplicatorFeed {
     }
 
     /// Ends the stream. The runtime prints the reason in the node's log and tries again later.
-    fn close(&mut self, why: String, steps: &mut Vec<ReplicatorFeedEffect>) {
-        self.state = ReplicatorFeedState::Closed;
-        steps.push(ReplicatorFeedEffect::End(FeedCloseReason::Close { why }));
+    fn close(&mut self, why: String, steps: &mut Vec<ReplicatorSenderEffect>) {
+        self.state = ReplicatorSenderPhase::Closed;
+        steps.push(ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Close {
+            why,
+        }));
     }
 
     /// Ends the stream so that another begins at once. The runtime prints the reason in the node's log.
-    fn restart_stream(&mut self, why: &str, steps: &mut Vec<ReplicatorFeedEffect>) {
-        self.state = ReplicatorFeedState::Closed;
+    fn restart_stream(&mut self, why: &str, steps: &mut Vec<ReplicatorSenderEffect>) {
+        self.state = ReplicatorSenderPhase::Closed;
         let why = why.to_owned();
-        steps.push(ReplicatorFeedEffect::End(FeedCloseReason::Restart { why }));
+        steps.push(ReplicatorSenderEffect::End(
+            ReplicatorStreamCloseReason::Restart { why },
+        ));
     }
 }

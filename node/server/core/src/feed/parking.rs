@@ -15,7 +15,7 @@ use raftlog_replicate_log::{CommittedParkedOperations, ParkedOperationsReport};
 
 /// The exchange on one stream.
 #[derive(Debug, Default)]
-pub(super) struct ParkedSetSync {
+pub(super) struct ParkedOperationSetSync {
     epoch: u64,
     /// The latest report of this epoch.
     report: Option<ParkedOperationsReport>,
@@ -24,12 +24,12 @@ pub(super) struct ParkedSetSync {
     /// The version of the last report of this epoch that is committed.
     confirmed: u64,
     /// The last message to the replicator. Before the first, the replicator assumes the default.
-    sent: ParkedSetVersion,
+    sent: ParkedOperationSetVersion,
 }
 
 /// Identifies a [`CommittedParkedOperations`].
 #[derive(Debug, Clone, Copy, Default)]
-struct ParkedSetVersion {
+struct ParkedOperationSetVersion {
     /// The revision of the committed parked set; `None` below feature level 3.
     revision: Option<u64>,
     epoch: u64,
@@ -43,7 +43,7 @@ fn revision(log: &ReplicaLog) -> Option<u64> {
         .then(|| log.state().committed_parked_revision())
 }
 
-impl ParkedSetSync {
+impl ParkedOperationSetSync {
     /// Whether a replicator that knows of commits up to `known` can start from the committed set.
     pub(super) fn can_begin_epoch(log: &ReplicaLog, known: OperationIndex) -> bool {
         revision(log).is_none()
@@ -84,7 +84,7 @@ impl ParkedSetSync {
         self.confirmed = self.recorded;
     }
 
-    /// Whether the replicator lacks anything that [`ParkedSetSync::next_message`] would tell it.
+    /// Whether the replicator lacks anything that [`ParkedOperationSetSync::next_message`] would tell it.
     pub(super) fn has_update(&self, log: &ReplicaLog, known: OperationIndex) -> bool {
         let sent = self.sent;
         (sent.revision, sent.epoch, sent.confirmed) != (revision(log), self.epoch, self.confirmed)
@@ -105,7 +105,7 @@ impl ParkedSetSync {
         });
         let epoch = self.epoch;
         let confirmed = self.confirmed;
-        self.sent = ParkedSetVersion {
+        self.sent = ParkedOperationSetVersion {
             revision,
             epoch,
             confirmed,

@@ -3,23 +3,23 @@
 use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
-use super::{BATCH_BYTES_MAX, ReplicatorFeedEffect};
+use super::{BATCH_BYTES_MAX, ReplicatorSenderEffect};
 
 #[derive(Debug, Default)]
-pub(super) struct FeedReadBuffer {
+pub(super) struct ReplicatorSenderWalBuffer {
     is_reading: bool,
     /// Entries that were read and not used yet.
     entries: Vec<LogEntry>,
 }
 
-impl FeedReadBuffer {
+impl ReplicatorSenderWalBuffer {
     /// Starts a read, unless a read is pending.
-    pub(super) fn request(&mut self, first: LogIndex, last: LogIndex) -> Option<ReplicatorFeedEffect> {
+    pub(super) fn request(&mut self, first: LogIndex, last: LogIndex) -> Option<ReplicatorSenderEffect> {
         if self.is_reading {
             return None;
         }
         self.is_reading = true;
-        Some(ReplicatorFeedEffect::Read {
+        Some(ReplicatorSenderEffect::Read {
             first,
             last,
             bytes_max: BATCH_BYTES_MAX,
@@ -79,7 +79,7 @@ impl FeedReadBuffer {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
+    use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
     use raftlog_application::entry::{Payload, Submission, SubmissionOperations};
     use raftlog_application::replicated_state::ReplicatedState;
     use raftlog_raft::ids::Term;
@@ -90,11 +90,12 @@ mod tests {
     #[test]
     fn submissions_that_are_small_on_disk_take_several_messages() {
         let operations =
-            SubmissionOperations::new(&vec![(OperationEnvelope::default(), "x".into()); 1_024]).unwrap();
+            SubmissionOperations::new(&vec![(EncodedSubjectAndHeaders::default(), "x".into()); 1_024])
+                .unwrap();
         let submitter = SubmitterIdentity::new("c".repeat(400).into()).unwrap();
         let payload = Payload::Submission(Submission::new(operations, submitter, UnixMicros(1)));
         let entry = |at| ReplicatedState::default().next_entry(LogIndex(at), Term(1), payload.clone());
-        let mut read_back = FeedReadBuffer::default();
+        let mut read_back = ReplicatorSenderWalBuffer::default();
         read_back.finish((1..=5).map(entry).collect());
         let counts =
             [1, 3, 5, 6].map(|first| read_back.take_from(LogIndex(first)).map(|entries| entries.len()));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
-use super::ReplicatorFeedEffect;
+use super::ReplicatorSenderEffect;
 use crate::api::ToReplicator;
 use crate::snapshot::SnapshotContentsInfo;
 
@@ -14,12 +14,12 @@ pub(super) struct SnapshotRestoreSender {
     contents: SnapshotContentsInfo,
     /// Bytes of the state that were sent.
     offset: u64,
-    chunk: RestoreChunkState,
+    chunk: SnapshotRestoreChunkState,
 }
 
 /// The state of the current chunk.
 #[derive(Debug)]
-enum RestoreChunkState {
+enum SnapshotRestoreChunkState {
     /// Has to be read.
     Unread,
     Reading,
@@ -38,7 +38,7 @@ impl SnapshotRestoreSender {
             last,
             contents,
             offset: 0,
-            chunk: RestoreChunkState::Unread,
+            chunk: SnapshotRestoreChunkState::Unread,
         }
     }
 
@@ -47,21 +47,21 @@ impl SnapshotRestoreSender {
     }
 
     pub(super) fn is_snapshot_removed(&self) -> bool {
-        matches!(self.chunk, RestoreChunkState::Removed)
+        matches!(self.chunk, SnapshotRestoreChunkState::Removed)
     }
 
-    pub(super) fn next_step(&mut self) -> Option<ReplicatorFeedEffect> {
-        let data = match std::mem::replace(&mut self.chunk, RestoreChunkState::Sent) {
-            RestoreChunkState::Unread if self.contents.state_bytes > 0 => {
-                self.chunk = RestoreChunkState::Reading;
-                return Some(ReplicatorFeedEffect::ReadState {
+    pub(super) fn next_step(&mut self) -> Option<ReplicatorSenderEffect> {
+        let data = match std::mem::replace(&mut self.chunk, SnapshotRestoreChunkState::Sent) {
+            SnapshotRestoreChunkState::Unread if self.contents.state_bytes > 0 => {
+                self.chunk = SnapshotRestoreChunkState::Reading;
+                return Some(ReplicatorSenderEffect::ReadState {
                     last: self.last,
                     offset: self.offset,
                 });
             }
             // An empty state is sent as one empty chunk.
-            RestoreChunkState::Unread => Bytes::new(),
-            RestoreChunkState::Read(data) => data,
+            SnapshotRestoreChunkState::Unread => Bytes::new(),
+            SnapshotRestoreChunkState::Read(data) => data,
             unchanged => {
                 self.chunk = unchanged;
                 return None;
@@ -69,31 +69,34 @@ impl SnapshotRestoreSender {
         };
         let offset = self.offset;
         self.offset += data.len() as u64;
-        Some(ReplicatorFeedEffect::Send(ToReplicator::Restore { offset, data }))
+        Some(ReplicatorSenderEffect::Send(ToReplicator::Restore {
+            offset,
+            data,
+        }))
     }
 
     /// Takes the data of a read; `None` if the snapshot was removed.
     pub(super) fn chunk_read(&mut self, data: Option<Bytes>) {
-        if !matches!(self.chunk, RestoreChunkState::Reading) {
+        if !matches!(self.chunk, SnapshotRestoreChunkState::Reading) {
             return;
         }
         let Some(data) = data else {
-            self.chunk = RestoreChunkState::Removed;
+            self.chunk = SnapshotRestoreChunkState::Removed;
             return;
         };
         // The replicated state follows the replicator's state in the same data.
         let left = self.contents.state_bytes - self.offset;
         let length = data.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        self.chunk = RestoreChunkState::Read(data.slice(..length));
+        self.chunk = SnapshotRestoreChunkState::Read(data.slice(..length));
     }
 
     /// The stream has taken the chunk that was sent.
     pub(super) fn chunk_taken(&mut self) {
-        if matches!(self.chunk, RestoreChunkState::Sent) {
+        if matches!(self.chunk, SnapshotRestoreChunkState::Sent) {
             self.chunk = if self.offset < self.contents.state_bytes {
-                RestoreChunkState::Unread
+                SnapshotRestoreChunkState::Unread
             } else {
-                RestoreChunkState::Complete
+                SnapshotRestoreChunkState::Complete
             };
         }
     }
@@ -101,7 +104,7 @@ impl SnapshotRestoreSender {
     /// The last operation in the snapshot, once all chunks were taken and the replicator has executed that far.
     pub(super) fn restored_through(&self, executed: OperationIndex) -> Option<OperationIndex> {
         let last = self.contents.position.index;
-        let is_restored = matches!(self.chunk, RestoreChunkState::Complete) && executed >= last;
+        let is_restored = matches!(self.chunk, SnapshotRestoreChunkState::Complete) && executed >= last;
         is_restored.then_some(last)
     }
 }

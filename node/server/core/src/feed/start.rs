@@ -3,19 +3,19 @@
 use raftlog_application::entry::LogEntry;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_replicate_log::LogOperation;
 
-use super::feeding::FeedSendWindow;
-use super::read_back::FeedReadBuffer;
+use super::feeding::ReplicatorSendWindow;
+use super::read_back::ReplicatorSenderWalBuffer;
 use super::restoring::SnapshotRestoreSender;
-use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect, ReplicatorFeedState};
+use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderPhase};
 use crate::api::{
     ExecutorSnapshotDescriptor, OperationPosition, ReplicatorPosition, ReplicatorStartAction, ToReplicator,
 };
 
 /// Why it is not decided where the replicator continues.
-enum FeedStartBlocker {
+enum ReplicatorResumeBlocker {
     /// This entry has to be read back from disk first.
     Unread(LogIndex),
     /// The replicator has committed another operation at this position than the cluster.
@@ -36,14 +36,14 @@ enum LogPositionMatch {
     Compacted,
 }
 
-impl ReplicatorFeed {
+impl NodeToReplicatorSender {
     /// Tells the replicator where it continues, or closes the stream if it cannot.
     pub(super) fn compare(
         &mut self,
-        mut view: ReplicatorFeedContext<'_>,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        mut view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
-        let ReplicatorFeedState::Comparing {
+        let ReplicatorSenderPhase::Comparing {
             position,
             was_told_to_wait,
         } = self.state
@@ -87,12 +87,12 @@ impl ReplicatorFeed {
         ) {
             Ok(ReplicatorStartAction::WaitUntil(_)) if was_told_to_wait => {}
             Ok(action) => self.start(position, action, snapshot_follows, view, steps),
-            Err(FeedStartBlocker::Unread(index)) => steps.extend(self.read_back.request(index, index)),
-            Err(FeedStartBlocker::Diverged(position)) => {
+            Err(ReplicatorResumeBlocker::Unread(index)) => steps.extend(self.read_back.request(index, index)),
+            Err(ReplicatorResumeBlocker::Diverged(position)) => {
                 let why = describe_divergence(position, view, &self.read_back);
                 self.close(why, steps);
             }
-            Err(FeedStartBlocker::Gap) => {
+            Err(ReplicatorResumeBlocker::Gap) => {
                 let why = format!(
                     "its replicator keeps all operations and has those up to index {}, but this node's log begins with index {}: \
                      they may be the only copy; if you can lose them, start the replicator with an empty directory, or replace this member \
@@ -103,7 +103,7 @@ impl ReplicatorFeed {
                 self.gap = Some(why.clone());
                 self.close(why, steps);
             }
-            Err(FeedStartBlocker::NoSnapshot) => {
+            Err(ReplicatorResumeBlocker::NoSnapshot) => {
                 let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are damaged, or of \
                            another member's log; if you can lose the operations that no other member has, replace this member with \
                            'raftctl member replace NODE'";
@@ -117,7 +117,7 @@ impl ReplicatorFeed {
     pub(super) fn is_own_cluster(
         &self,
         position: &ReplicatorPosition,
-        view: ReplicatorFeedContext<'_>,
+        view: ReplicatorSenderContext<'_>,
     ) -> bool {
         let shared = view
             .parent()
@@ -132,12 +132,12 @@ impl ReplicatorFeed {
         position: ReplicatorPosition,
         action: ReplicatorStartAction,
         snapshot_follows: bool,
-        view: ReplicatorFeedContext<'_>,
-        steps: &mut Vec<ReplicatorFeedEffect>,
+        view: ReplicatorSenderContext<'_>,
+        steps: &mut Vec<ReplicatorSenderEffect>,
     ) {
         let commit = view.committed();
         let feeding = |agreed| {
-            ReplicatorFeedState::Feeding(FeedSendWindow::after(
+            ReplicatorSenderPhase::Feeding(ReplicatorSendWindow::after(
                 agreed,
                 commit,
                 entry_to_feed(agreed, view, &self.read_back),
@@ -145,12 +145,12 @@ impl ReplicatorFeed {
         };
         self.gap = None;
         self.state = match (action, view.snapshot) {
-            (ReplicatorStartAction::WaitUntil(_), _) => ReplicatorFeedState::Comparing {
+            (ReplicatorStartAction::WaitUntil(_), _) => ReplicatorSenderPhase::Comparing {
                 position,
                 was_told_to_wait: true,
             },
             (ReplicatorStartAction::Restore(_), Some((last, contents))) => {
-                ReplicatorFeedState::Restoring(SnapshotRestoreSender::new(last, contents))
+                ReplicatorSenderPhase::Restoring(SnapshotRestoreSender::new(last, contents))
             }
             (ReplicatorStartAction::Restore(_), None) => {
                 unreachable!("only an existing snapshot is restored")
@@ -168,7 +168,7 @@ impl ReplicatorFeed {
             // These entries were read to compare positions, and need not be the next to feed.
             self.read_back.clear();
         }
-        steps.push(ReplicatorFeedEffect::Send(ToReplicator::Start {
+        steps.push(ReplicatorSenderEffect::Send(ToReplicator::Start {
             action,
             commit,
             attributes_from: view.log.state().committed_attributes_from(),
@@ -179,9 +179,9 @@ impl ReplicatorFeed {
 
 fn find_start(
     position: &ReplicatorPosition,
-    view: ReplicatorFeedContext<'_>,
-    read_back: &FeedReadBuffer,
-) -> Result<ReplicatorStartAction, FeedStartBlocker> {
+    view: ReplicatorSenderContext<'_>,
+    read_back: &ReplicatorSenderWalBuffer,
+) -> Result<ReplicatorStartAction, ReplicatorResumeBlocker> {
     let ReplicatorPosition { last, commit, .. } = *position;
     if position.needs_state {
         return match view.snapshot {
@@ -199,7 +199,7 @@ fn find_start(
     }
     let replace_log = || {
         if position.retain_all && commit.index > position.log_begins_after() {
-            return Err(FeedStartBlocker::Gap);
+            return Err(ReplicatorResumeBlocker::Gap);
         }
         restore(view)
     };
@@ -207,7 +207,7 @@ fn find_start(
         match compare_position(last, view, read_back) {
             LogPositionMatch::Equal => return Ok(ReplicatorStartAction::ResumeFrom(last.index + 1)),
             LogPositionMatch::Compacted => return replace_log(),
-            LogPositionMatch::Unread(index) => return Err(FeedStartBlocker::Unread(index)),
+            LogPositionMatch::Unread(index) => return Err(ReplicatorResumeBlocker::Unread(index)),
             LogPositionMatch::Different => {}
         }
     }
@@ -218,18 +218,18 @@ fn find_start(
     match compare_position(commit, view, read_back) {
         LogPositionMatch::Equal => return Ok(ReplicatorStartAction::TruncateTo(commit.index)),
         LogPositionMatch::Compacted => return replace_log(),
-        LogPositionMatch::Unread(index) => return Err(FeedStartBlocker::Unread(index)),
+        LogPositionMatch::Unread(index) => return Err(ReplicatorResumeBlocker::Unread(index)),
         LogPositionMatch::Different => {}
     }
     if commit.index <= view.committed() {
-        return Err(FeedStartBlocker::Diverged(commit));
+        return Err(ReplicatorResumeBlocker::Diverged(commit));
     }
     // This node's log has another, uncommitted entry there, which the leader will replace.
     Ok(ReplicatorStartAction::WaitUntil(commit.index))
 }
 
-fn restore(view: ReplicatorFeedContext<'_>) -> Result<ReplicatorStartAction, FeedStartBlocker> {
-    let (_, contents) = view.snapshot.ok_or(FeedStartBlocker::NoSnapshot)?;
+fn restore(view: ReplicatorSenderContext<'_>) -> Result<ReplicatorStartAction, ReplicatorResumeBlocker> {
+    let (_, contents) = view.snapshot.ok_or(ReplicatorResumeBlocker::NoSnapshot)?;
     Ok(ReplicatorStartAction::Restore(ExecutorSnapshotDescriptor {
         position: contents.position,
         size: contents.state_bytes,
@@ -238,8 +238,8 @@ fn restore(view: ReplicatorFeedContext<'_>) -> Result<ReplicatorStartAction, Fee
 
 fn compare_position(
     position: OperationPosition,
-    view: ReplicatorFeedContext<'_>,
-    read_back: &FeedReadBuffer,
+    view: ReplicatorSenderContext<'_>,
+    read_back: &ReplicatorSenderWalBuffer,
 ) -> LogPositionMatch {
     if position.index < view.start.operation_index {
         return LogPositionMatch::Compacted;
@@ -260,7 +260,7 @@ fn compare_position(
 }
 
 /// The base or the start of the log, if `operation` is the last operation that it covers.
-fn known_end(operation: OperationIndex, view: ReplicatorFeedContext<'_>) -> Option<LogBase> {
+fn known_end(operation: OperationIndex, view: ReplicatorSenderContext<'_>) -> Option<LastCompactedEntryInfo> {
     let ends = [*view.log.base(), view.start];
     ends.into_iter().find(|end| end.operation_index == operation)
 }
@@ -268,8 +268,8 @@ fn known_end(operation: OperationIndex, view: ReplicatorFeedContext<'_>) -> Opti
 /// The entry with an operation after the start of the log; `None` beyond its end. The error is an entry to read back first.
 fn entry_with<'a>(
     operation: OperationIndex,
-    view: ReplicatorFeedContext<'a>,
-    read_back: &'a FeedReadBuffer,
+    view: ReplicatorSenderContext<'a>,
+    read_back: &'a ReplicatorSenderWalBuffer,
 ) -> Result<Option<&'a LogEntry>, LogIndex> {
     let base = view.log.base();
     if operation <= base.operation_index {
@@ -286,8 +286,8 @@ fn entry_with<'a>(
 /// The entry from which the feed searches for the operation after `agreed`. Both logs were found to be equal up to `agreed`.
 fn entry_to_feed(
     agreed: OperationIndex,
-    view: ReplicatorFeedContext<'_>,
-    read_back: &FeedReadBuffer,
+    view: ReplicatorSenderContext<'_>,
+    read_back: &ReplicatorSenderWalBuffer,
 ) -> LogIndex {
     let base = view.log.base();
     if agreed >= base.operation_index {
@@ -310,8 +310,8 @@ fn position_in(entry: &LogEntry, index: OperationIndex) -> Option<OperationPosit
 /// The reason for closing the stream to a replicator that has committed another operation at this position than the cluster.
 fn describe_divergence(
     position: OperationPosition,
-    view: ReplicatorFeedContext<'_>,
-    read_back: &FeedReadBuffer,
+    view: ReplicatorSenderContext<'_>,
+    read_back: &ReplicatorSenderWalBuffer,
 ) -> String {
     let index = position.index;
     let entry = entry_with(index, view, read_back).ok().flatten();

@@ -11,7 +11,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::RaftMember;
 use raftlog_time::{ExponentialBackoff, MonotonicTime};
 
-use crate::api::PeerFormationState;
+use crate::api::PeerBootstrapState;
 
 /// The interval between two rounds of requests to all peers begins at this minimum, and doubles up to the maximum.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(200);
@@ -26,16 +26,16 @@ pub(crate) struct ClusterFormationState {
     /// A member with this data directory was removed from a cluster, so this node does not form another cluster.
     was_removed: bool,
     /// The reports of the current round.
-    reports: BTreeMap<NodeNumber, PeerFormationState>,
+    reports: BTreeMap<NodeNumber, PeerBootstrapState>,
     /// The reports of the round before, for [`ClusterFormationState::waiting_for`].
-    last_reports: BTreeMap<NodeNumber, PeerFormationState>,
+    last_reports: BTreeMap<NodeNumber, PeerBootstrapState>,
     due: MonotonicTime,
     round_intervals: ExponentialBackoff,
 }
 
 /// The result of a round.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum FormationDecision {
+pub(crate) enum ClusterFormationDecision {
     Wait,
     /// Form a cluster of these members, under a new cluster ID.
     Form(Vec<RaftMember>),
@@ -87,17 +87,17 @@ impl ClusterFormationState {
     }
 
     /// Takes a peer's response.
-    pub(crate) fn report(&mut self, node: NodeNumber, report: PeerFormationState) {
+    pub(crate) fn report(&mut self, node: NodeNumber, report: PeerBootstrapState) {
         if self.peers.contains_key(&node) {
             self.reports.insert(node, report);
         }
     }
 
     /// Decides by the reports of this round.
-    pub(crate) fn decide(&self) -> FormationDecision {
+    pub(crate) fn decide(&self) -> ClusterFormationDecision {
         for report in self.reports.values() {
             // The cluster lists this member if it missed the Bootstrap request, or was added since.
-            if let PeerFormationState::Formed {
+            if let PeerBootstrapState::Formed {
                 cluster_id,
                 member_ids,
                 bootstrap,
@@ -105,13 +105,13 @@ impl ClusterFormationState {
                 && member_ids.contains(&self.own.id)
                 && !bootstrap.is_empty()
             {
-                return FormationDecision::Join(*cluster_id, bootstrap.clone());
+                return ClusterFormationDecision::Join(*cluster_id, bootstrap.clone());
             }
         }
         let mut members = vec![self.own.clone()];
         for &node in self.peers.keys() {
             match self.reports.get(&node) {
-                Some(PeerFormationState::Unformed {
+                Some(PeerBootstrapState::Unformed {
                     member_id,
                     peer_address,
                     client_address,
@@ -124,14 +124,14 @@ impl ClusterFormationState {
                         voter: true,
                     });
                 }
-                _ => return FormationDecision::Wait,
+                _ => return ClusterFormationDecision::Wait,
             }
         }
         let lowest = self.peers.keys().all(|&node| self.own.node < node);
         if lowest && self.has_peers && !self.was_removed {
-            FormationDecision::Form(members)
+            ClusterFormationDecision::Form(members)
         } else {
-            FormationDecision::Wait
+            ClusterFormationDecision::Wait
         }
     }
 
@@ -152,20 +152,20 @@ impl ClusterFormationState {
         let mut seen: Vec<(NodeNumber, MemberId)> = vec![(self.own.node, self.own.id)];
         for (&node, address) in &self.peers {
             match reports.get(&node) {
-                Some(PeerFormationState::Formed {
+                Some(PeerBootstrapState::Formed {
                     cluster_id,
                     member_ids,
                     ..
                 }) => {
                     return self.not_listed(*cluster_id, node, member_ids);
                 }
-                Some(PeerFormationState::Unformed { member_id, .. }) => {
+                Some(PeerBootstrapState::Unformed { member_id, .. }) => {
                     if let Some((other, _)) = seen.iter().find(|(_, id)| id == member_id) {
                         duplicates.push(format!("nodes {other} and {node} are both member {member_id}"));
                     }
                     seen.push((node, *member_id));
                 }
-                Some(PeerFormationState::WasRemoved) => removed.push(format!("Node {node}")),
+                Some(PeerBootstrapState::WasRemoved) => removed.push(format!("Node {node}")),
                 _ => missing.push(format!("Node {node} at {address}")),
             }
         }
@@ -231,14 +231,14 @@ mod tests {
         }
     }
 
-    fn unformed(node: NodeNumber) -> PeerFormationState {
+    fn unformed(node: NodeNumber) -> PeerBootstrapState {
         let RaftMember {
             id,
             peer_address,
             client_address,
             ..
         } = member(node);
-        PeerFormationState::Unformed {
+        PeerBootstrapState::Unformed {
             member_id: id,
             peer_address,
             client_address,
@@ -249,10 +249,10 @@ mod tests {
         ClusterId::new(99).unwrap()
     }
 
-    fn formed(nodes: &[NodeNumber]) -> PeerFormationState {
+    fn formed(nodes: &[NodeNumber]) -> PeerBootstrapState {
         let bootstrap: Vec<RaftMember> = nodes.iter().map(|&node| member(node)).collect();
         let member_ids = bootstrap.iter().map(|member| member.id).collect();
-        PeerFormationState::Formed {
+        PeerBootstrapState::Formed {
             cluster_id: cluster(),
             member_ids,
             bootstrap,
@@ -260,23 +260,23 @@ mod tests {
     }
 
     /// Node 1 was added to a cluster of nodes 2 and 3.
-    fn added() -> PeerFormationState {
-        PeerFormationState::Formed {
+    fn added() -> PeerBootstrapState {
+        PeerBootstrapState::Formed {
             cluster_id: cluster(),
             member_ids: (1..=3).map(|node| member(node).id).collect(),
             bootstrap: vec![member(2), member(3)],
         }
     }
 
-    fn formed_without_bootstrap() -> PeerFormationState {
-        PeerFormationState::Formed {
+    fn formed_without_bootstrap() -> PeerBootstrapState {
+        PeerBootstrapState::Formed {
             cluster_id: cluster(),
             member_ids: vec![member(1).id],
             bootstrap: Vec::new(),
         }
     }
 
-    fn formation(node: NodeNumber, reports: &[(NodeNumber, PeerFormationState)]) -> ClusterFormationState {
+    fn formation(node: NodeNumber, reports: &[(NodeNumber, PeerBootstrapState)]) -> ClusterFormationState {
         let peers = (1..=3).map(|node| (node, format!("node{node}:5002"))).collect();
         let mut formation = ClusterFormationState::new(member(node), peers, MonotonicTime(0));
         assert_eq!(
@@ -293,31 +293,31 @@ mod tests {
     #[test]
     fn lowest_node_forms_the_cluster_and_listed_members_join_it() {
         let all: Vec<RaftMember> = (1..=3).map(member).collect();
-        let join = FormationDecision::Join(cluster(), all.clone());
+        let join = ClusterFormationDecision::Join(cluster(), all.clone());
         let cases = [
             (
                 "all unformed, lowest node",
                 1,
                 vec![(2, unformed(2)), (3, unformed(3))],
-                FormationDecision::Form(all),
+                ClusterFormationDecision::Form(all),
             ),
             (
                 "all unformed, other node",
                 2,
                 vec![(1, unformed(1)), (3, unformed(3))],
-                FormationDecision::Wait,
+                ClusterFormationDecision::Wait,
             ),
             (
                 "no answer yet",
                 1,
                 vec![(2, unformed(2))],
-                FormationDecision::Wait,
+                ClusterFormationDecision::Wait,
             ),
             (
                 "peer unreachable",
                 1,
-                vec![(2, unformed(2)), (3, PeerFormationState::Unreachable)],
-                FormationDecision::Wait,
+                vec![(2, unformed(2)), (3, PeerBootstrapState::Unreachable)],
+                ClusterFormationDecision::Wait,
             ),
             (
                 "initial member of a formed cluster",
@@ -328,14 +328,14 @@ mod tests {
             (
                 "added to a formed cluster",
                 1,
-                vec![(2, added()), (3, PeerFormationState::Unreachable)],
-                FormationDecision::Join(cluster(), vec![member(2), member(3)]),
+                vec![(2, added()), (3, PeerBootstrapState::Unreachable)],
+                ClusterFormationDecision::Join(cluster(), vec![member(2), member(3)]),
             ),
             (
                 "formed, without its initial members",
                 1,
                 vec![(2, formed_without_bootstrap())],
-                FormationDecision::Wait,
+                ClusterFormationDecision::Wait,
             ),
             (
                 "formed, another peer unformed",
@@ -347,19 +347,19 @@ mod tests {
                 "formed without this member",
                 1,
                 vec![(2, unformed(2)), (3, formed(&[2, 3]))],
-                FormationDecision::Wait,
+                ClusterFormationDecision::Wait,
             ),
             (
                 "two peers with the same member ID",
                 1,
                 vec![(2, unformed(2)), (3, unformed(2))],
-                FormationDecision::Wait,
+                ClusterFormationDecision::Wait,
             ),
             (
                 "peer with the own member ID",
                 1,
                 vec![(2, unformed(1)), (3, unformed(3))],
-                FormationDecision::Wait,
+                ClusterFormationDecision::Wait,
             ),
         ];
         for (name, node, reports, decision) in cases {
@@ -371,22 +371,22 @@ mod tests {
     fn removed_members_form_no_cluster() {
         let others = [(2, unformed(2)), (3, unformed(3))];
         let mut lowest = formation(1, &others);
-        assert!(matches!(lowest.decide(), FormationDecision::Form(_)));
+        assert!(matches!(lowest.decide(), ClusterFormationDecision::Form(_)));
         lowest.forbid_forming();
-        assert_eq!(lowest.decide(), FormationDecision::Wait);
+        assert_eq!(lowest.decide(), ClusterFormationDecision::Wait);
         let reason = lowest.waiting_for();
         assert!(
             reason.contains("removed-") && reason.contains("waits to be added"),
             "{reason}"
         );
-        let peer = formation(1, &[(2, unformed(2)), (3, PeerFormationState::WasRemoved)]);
-        assert_eq!(peer.decide(), FormationDecision::Wait);
+        let peer = formation(1, &[(2, unformed(2)), (3, PeerBootstrapState::WasRemoved)]);
+        assert_eq!(peer.decide(), ClusterFormationDecision::Wait);
         let reason = peer.waiting_for();
         assert!(reason.contains("removed from a cluster: Node 3"), "{reason}");
         // A cluster may list it again.
-        let mut added_again = formation(1, &[(2, added()), (3, PeerFormationState::WasRemoved)]);
+        let mut added_again = formation(1, &[(2, added()), (3, PeerBootstrapState::WasRemoved)]);
         added_again.forbid_forming();
-        assert!(matches!(added_again.decide(), FormationDecision::Join(..)));
+        assert!(matches!(added_again.decide(), ClusterFormationDecision::Join(..)));
     }
 
     #[test]
@@ -396,7 +396,7 @@ mod tests {
         formation.report(3, unformed(3));
         assert_eq!(
             formation.decide(),
-            FormationDecision::Wait,
+            ClusterFormationDecision::Wait,
             "Node 2 may have changed since"
         );
     }
@@ -405,7 +405,7 @@ mod tests {
     fn waiting_for_names_the_reason() {
         let cases = [
             (
-                vec![(2, unformed(2)), (3, PeerFormationState::Unreachable)],
+                vec![(2, unformed(2)), (3, PeerBootstrapState::Unreachable)],
                 "missing: Node 3 at node3:5002",
             ),
             (

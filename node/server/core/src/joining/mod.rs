@@ -14,7 +14,7 @@ use formation::ClusterFormationState;
 pub(super) struct ClusterJoinState {
     pub(super) formation: ClusterFormationState,
     /// The membership that is being stored.
-    pub(super) pending: Option<PendingMembership>,
+    pub(super) pending: Option<UnpersistedClusterJoin>,
     /// Why the node declined an invitation.
     pub(super) declined: Option<String>,
     /// When writes to a full disk are tried again.
@@ -25,7 +25,7 @@ pub(super) struct ClusterJoinState {
 
 /// Membership of a cluster that is not on disk yet.
 #[derive(Debug)]
-pub(super) struct PendingMembership {
+pub(super) struct UnpersistedClusterJoin {
     pub(super) cluster: ClusterId,
     pub(super) members: Vec<RaftMember>,
     /// This node forms the cluster: it bootstraps the other members once its own membership is on disk.
@@ -34,7 +34,7 @@ pub(super) struct PendingMembership {
     pub(super) requests: Vec<RequestId>,
 }
 
-impl PendingMembership {
+impl UnpersistedClusterJoin {
     /// Membership of a cluster that another node has formed.
     pub(super) fn of_formed(cluster: ClusterId, members: Vec<RaftMember>) -> Self {
         Self {
@@ -79,7 +79,7 @@ impl ClusterJoinState {
         id: RequestId,
         cluster: ClusterId,
         members: Vec<RaftMember>,
-    ) -> Result<Option<PendingMembership>, BootstrapRejection> {
+    ) -> Result<Option<UnpersistedClusterJoin>, BootstrapRejection> {
         check_members(own_id, &members)?;
         match &mut self.pending {
             Some(pending) if is_same_cluster(pending.cluster, &pending.members, cluster, &members) => {
@@ -87,9 +87,9 @@ impl ClusterJoinState {
                 Ok(None)
             }
             Some(pending) => Err(BootstrapRejection::AlreadyFormed(pending.cluster)),
-            None => Ok(Some(PendingMembership {
+            None => Ok(Some(UnpersistedClusterJoin {
                 requests: vec![id],
-                ..PendingMembership::of_formed(cluster, members)
+                ..UnpersistedClusterJoin::of_formed(cluster, members)
             })),
         }
     }

@@ -13,7 +13,7 @@ use raftlog_planted::plant;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::membership::MembershipConfig;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::identity::DataDirectoryIdentity;
@@ -39,7 +39,7 @@ pub(super) struct RecoveredNodeState {
     pub(super) log: ReplicaLog,
     pub(super) hard_state: HardState,
     /// See [`NodeStorage::history_start`].
-    pub(super) history_start: LogBase,
+    pub(super) history_start: LastCompactedEntryInfo,
     /// Some configuration of this log lists this member.
     pub(super) was_listed: bool,
     /// Acknowledged entries may be missing at the end.
@@ -67,7 +67,7 @@ impl RecoveredNodeState {
         Self {
             log: ReplicaLog::new(replicated_state.clone(), bounds.recent_bytes_max),
             hard_state: HardState::default(),
-            history_start: LogBase::default(),
+            history_start: LastCompactedEntryInfo::default(),
             was_listed: false,
             suspect: false,
             appends: 1,

@@ -193,7 +193,7 @@ mod tests {
         )
     }
 
-    struct ReplayTestCase {
+    struct WalReplayTestCase {
         name: &'static str,
         compacted: LogIndex,
         visits: Vec<Vec<WalReplayItem<LogEntry>>>,
@@ -203,13 +203,13 @@ mod tests {
     }
 
     /// Cases over a base at entry 7 of term 2.
-    fn cases() -> [ReplayTestCase; 10] {
+    fn cases() -> [WalReplayTestCase; 10] {
         let records = |range: std::ops::RangeInclusive<u64>, term| {
             range
                 .map(move |index| WalReplayItem::Record(entry(index, term)))
                 .collect::<Vec<_>>()
         };
-        let case = |name, compacted, visits, has_base_entry, last, is_mismatch| ReplayTestCase {
+        let case = |name, compacted, visits, has_base_entry, last, is_mismatch| WalReplayTestCase {
             name,
             compacted,
             visits,

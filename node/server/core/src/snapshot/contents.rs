@@ -9,7 +9,7 @@ use anyhow::bail;
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_application::entry::OPERATIONS_MAX;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::StoredSnapshotManifest;
 
@@ -130,11 +130,11 @@ pub(crate) fn position(manifest: &StoredSnapshotManifest) -> LogPosition {
 }
 
 /// The base of a log that is compacted up to a snapshot.
-pub(crate) fn base(manifest: &StoredSnapshotManifest) -> anyhow::Result<LogBase> {
+pub(crate) fn base(manifest: &StoredSnapshotManifest) -> anyhow::Result<LastCompactedEntryInfo> {
     let OperationPosition {
         index, running_hash, ..
     } = SnapshotContentsInfo::of(manifest)?.position;
-    Ok(LogBase {
+    Ok(LastCompactedEntryInfo {
         position: position(manifest),
         operation_index: index,
         running_hash,

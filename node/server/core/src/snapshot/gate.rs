@@ -10,7 +10,7 @@ use super::contents::{self, SnapshotContentsInfo};
 
 /// Where the operations before a snapshot have to be.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum SnapshotInstallGate {
+pub(crate) enum SnapshotInstallPrecondition {
     /// In the node's log, if it keeps all operations.
     Log,
     /// On the disk of the replicator.
@@ -30,7 +30,7 @@ pub(crate) enum SnapshotInstallDecision {
     Reject,
 }
 
-impl SnapshotInstallGate {
+impl SnapshotInstallPrecondition {
     pub(crate) fn decide(
         self,
         raft: &RaftReplica,

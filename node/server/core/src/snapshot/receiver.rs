@@ -13,12 +13,12 @@ use raftlog_raft::durability::PersistTicket;
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_storage::snapshots::{
-    SnapshotEvent, SnapshotLengthMode, SnapshotStore, SnapshotStoreRejection, StoredSnapshotManifest,
+    SnapshotLengthMode, SnapshotStore, SnapshotStoreEvent, SnapshotStoreRejection, StoredSnapshotManifest,
 };
 use raftlog_time::MonotonicTime;
 
 use super::contents::{self, SnapshotContentsInfo};
-use super::gate::{SnapshotInstallDecision, SnapshotInstallGate};
+use super::gate::{SnapshotInstallDecision, SnapshotInstallPrecondition};
 use super::replicated_state::{self, ReplicatedStateError};
 use crate::api::{InstallSnapshot, InstallSnapshotStatus, SnapshotId, SnapshotPart};
 
@@ -105,7 +105,7 @@ impl SnapshotReceiver {
         &mut self,
         now: MonotonicTime,
         message: InstallSnapshot,
-        gate: SnapshotInstallGate,
+        gate: SnapshotInstallPrecondition,
         raft: &mut RaftReplica,
         snapshots: &mut SnapshotStore,
     ) -> Vec<SnapshotReceiverEffect> {
@@ -138,7 +138,7 @@ impl SnapshotReceiver {
         &mut self,
         from: MemberId,
         manifest: StoredSnapshotManifest,
-        gate: SnapshotInstallGate,
+        gate: SnapshotInstallPrecondition,
         raft: &RaftReplica,
         snapshots: &mut SnapshotStore,
     ) -> Option<InstallSnapshotStatus> {
@@ -212,7 +212,7 @@ impl SnapshotReceiver {
     pub(crate) fn truncate_log(
         &mut self,
         now: MonotonicTime,
-        gate: SnapshotInstallGate,
+        gate: SnapshotInstallPrecondition,
         raft: &mut RaftReplica,
         snapshots: &mut SnapshotStore,
     ) -> Option<SnapshotReceiverEffect> {
@@ -315,16 +315,16 @@ impl SnapshotReceiver {
     /// Takes an event of the snapshot store.
     pub(crate) fn snapshot_event(
         &mut self,
-        event: &SnapshotEvent,
+        event: &SnapshotStoreEvent,
         snapshots: &SnapshotStore,
     ) -> Option<SnapshotReceiverEffect> {
         let own_read = READ_ID_BIT | self.last_read;
         let incoming = self.incoming.as_mut()?;
         match event {
-            SnapshotEvent::Fsynced(bytes) if incoming.is_received_by(snapshots) => {
+            SnapshotStoreEvent::Fsynced(bytes) if incoming.is_received_by(snapshots) => {
                 Some(incoming.respond(InstallSnapshotStatus::Received(*bytes)))
             }
-            SnapshotEvent::Saved(index) if *index == incoming.manifest.index => {
+            SnapshotStoreEvent::Saved(index) if *index == incoming.manifest.index => {
                 incoming.stage = SnapshotInstallStage::ReadingReplicatedState {
                     decoder: Box::new(ReplicatedStateDecoder::new(*index)),
                     bytes: 0,
@@ -332,7 +332,7 @@ impl SnapshotReceiver {
                 };
                 None
             }
-            SnapshotEvent::Read { id, data } if *id == own_read => {
+            SnapshotStoreEvent::Read { id, data } if *id == own_read => {
                 if let SnapshotInstallStage::ReadingReplicatedState {
                     decoder,
                     bytes,
@@ -345,7 +345,7 @@ impl SnapshotReceiver {
                 }
                 None
             }
-            SnapshotEvent::Corrupt { id, corruption } if *id == own_read => {
+            SnapshotStoreEvent::Corrupt { id, corruption } if *id == own_read => {
                 Some(SnapshotReceiverEffect::Stop(corruption.to_string()))
             }
             _ => None,

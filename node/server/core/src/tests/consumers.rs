@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::{ReplicatedTableDelta, TableGroup, TableGroupChange};
+use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTableDelta, TableGroup};
 use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumerStateDeltaCheckpoint;
@@ -14,8 +14,8 @@ use super::node::{TestNode, config, empty_disk};
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use super::saved_snapshot::{member, random, start_restored};
 use crate::{
-    FromReplicator, NodeConfig, NodeInput, OfflineMember, ReplicatorEvent, ReplicatorPosition, SavedSnapshot,
-    SnapshotPolicy,
+    FromReplicator, NodeConfig, NodeInput, OfflineMember, ReplicatorPosition, ReplicatorStreamEvent,
+    SnapshotPolicy, VerifiedSnapshotBackup,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -27,17 +27,17 @@ pub(super) fn at_level_4(config: NodeConfig) -> NodeConfig {
 }
 
 /// Replaces a group by one of this many values of 50,000 bytes.
-pub(super) fn replace_group(name: &str, values: u8) -> Arc<ReplicatedTableDelta> {
+pub(super) fn replace_group(name: &str, values: u8) -> Arc<ReplicatedKvTableDelta> {
     let group: TableGroup = (0..values)
         .map(|key| (vec![key].into(), vec![key; 50_000].into()))
         .collect();
-    Arc::new(ReplicatedTableDelta(vec![TableGroupChange::replacing(
+    Arc::new(ReplicatedKvTableDelta(vec![KvTableGroupChange::replacing(
         &name.into(),
         &group,
     )]))
 }
 
-pub(super) fn checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) -> FromReplicator {
+pub(super) fn checkpoint(epoch: u64, changes: Arc<ReplicatedKvTableDelta>) -> FromReplicator {
     FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
         epoch,
         changes,
@@ -45,7 +45,7 @@ pub(super) fn checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) -> From
     })
 }
 
-pub(super) fn last_checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) -> FromReplicator {
+pub(super) fn last_checkpoint(epoch: u64, changes: Arc<ReplicatedKvTableDelta>) -> FromReplicator {
     FromReplicator::Checkpoint(ConsumerStateDeltaCheckpoint {
         epoch,
         changes,
@@ -54,7 +54,7 @@ pub(super) fn last_checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) ->
 }
 
 pub(super) fn received(message: FromReplicator) -> NodeInput {
-    NodeInput::Replicator(ReplicatorEvent::Received(message))
+    NodeInput::Replicator(ReplicatorStreamEvent::Received(message))
 }
 
 pub(super) fn groups(node: &TestNode) -> Vec<String> {
@@ -142,12 +142,12 @@ fn large_table_is_loaded_part_by_part() {
     assert_controls(&pod.sent_controls(), &[Load(replace_group("a", 11))]);
     pod.node.run(SECOND);
     assert_controls(&pod.sent_controls(), &[]);
-    pod.event(ReplicatorEvent::LoadTaken);
+    pod.event(ReplicatorStreamEvent::LoadTaken);
     assert_controls(&pod.sent_controls(), &[Load(replace_group("b", 11))]);
     pod.connect();
     assert_controls(&pod.sent_controls(), &[Load(replace_group("a", 11))]);
-    pod.event(ReplicatorEvent::LoadTaken);
-    pod.event(ReplicatorEvent::LoadTaken);
+    pod.event(ReplicatorStreamEvent::LoadTaken);
+    pod.event(ReplicatorStreamEvent::LoadTaken);
     assert_controls(
         &pod.sent_controls(),
         &[
@@ -192,7 +192,7 @@ fn violation_of_the_protocol_closes_the_stream() {
 #[test]
 fn replicator_of_level_3_is_fed_at_that_level_and_refused_at_level_4() {
     let connect = |pod: &mut NodeReplicatorFixture| {
-        pod.event(ReplicatorEvent::Opened);
+        pod.event(ReplicatorStreamEvent::Opened);
         pod.send(FromReplicator::Position(ReplicatorPosition {
             feature_level: FeatureLevel::ATTRIBUTES,
             ..pod.replicator.position()
@@ -304,7 +304,7 @@ fn backup_and_recovery_keep_the_latest_table() {
     assert_eq!(pod.save(&path), taken, "nothing has changed since");
 
     let mut disk = empty_disk();
-    let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
+    let saved = VerifiedSnapshotBackup::open(&path, &mut |_| {}).unwrap();
     saved.restore(&mut disk, member(1), &mut random()).unwrap();
     assert_controls(
         &start_restored(disk, 10).sent_controls(),
@@ -349,7 +349,7 @@ fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consu
 fn time_of_the_log_is_sent_ten_times_a_second_only_while_a_consumer_has_a_delay() {
     let mut pod = NodeReplicatorFixture::in_epoch(config(1));
     let group = TableGroup::from([("d".into(), vec![1; 8].into())]);
-    let delayed = Arc::new(ReplicatedTableDelta(vec![TableGroupChange::replacing(
+    let delayed = Arc::new(ReplicatedKvTableDelta(vec![KvTableGroupChange::replacing(
         &"a".into(),
         &group,
     )]));

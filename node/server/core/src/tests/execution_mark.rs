@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use raftlog_application::parked::{ParkedOperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationSet, ParkedOperationState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ParkedOperationsReport;
 
 use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through, proposal};
-use crate::{FromReplicator, NodeInput, ProposalBatch, ReplicatorEvent, ReplicatorProgress, ToReplicator};
+use crate::{
+    FromReplicator, NodeInput, ProposalBatch, ReplicatorProgress, ReplicatorStreamEvent, ToReplicator,
+};
 
 /// The only voter of its cluster, with three operations. Its replicator is connected and empty.
 fn node_with_replicator(execute_on: TestExecutionMode) -> TestNode {
@@ -78,7 +80,7 @@ fn progress_counts_only_after_the_replicator_knows_the_term() {
     let term = node.status().term;
     execute(&mut node, 3, Some(term.0));
     node.submit(4..=5);
-    node.replicator_event(ReplicatorEvent::Closed);
+    node.replicator_event(ReplicatorStreamEvent::Closed);
     leading_messages(&mut node);
     node.connect_replicator(TestExecutionMode::Leader);
     assert_eq!(leading_messages(&mut node), [(Some(term.0), 3)]);
@@ -129,7 +131,7 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
     let term = node.status().term;
     assert_eq!(parking_messages(&mut node), [(0, 1, 0)]);
     let report = |node: &mut TestNode, (epoch, version), state| {
-        let mut set = ParkedSet::default();
+        let mut set = ParkedOperationSet::default();
         set.set(OperationIndex(2), Some(state));
         let progress = ReplicatorProgress {
             parking_version: version,

@@ -9,7 +9,7 @@ use raftlog_storage::{DiskBackend as _, StorageOpenError};
 
 use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
-use crate::{FromReplicator, NodeConfig, NodeInput, ReplicatorEvent, ReplicatorPosition};
+use crate::{FromReplicator, NodeConfig, NodeInput, ReplicatorPosition, ReplicatorStreamEvent};
 
 const REJECTION: &str = "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version \
                        that supports level 7";
@@ -26,8 +26,8 @@ fn start(disk: &MemoryDisk, supports: FeatureLevelRange) -> Result<TestNode, Sto
             feature_level: FeatureLevel::LATEST,
             ..ReplicatorPosition::default()
         };
-        node.handle(NodeInput::Replicator(ReplicatorEvent::Opened));
-        node.handle(NodeInput::Replicator(ReplicatorEvent::Received(
+        node.handle(NodeInput::Replicator(ReplicatorStreamEvent::Opened));
+        node.handle(NodeInput::Replicator(ReplicatorStreamEvent::Received(
             FromReplicator::Position(position),
         )));
         node.run(Duration::from_secs(1));

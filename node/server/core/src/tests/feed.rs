@@ -6,7 +6,7 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::follower::FollowerFixture;
 use super::node::{TestExecutionMode, TestNode, empty_disk, proposal};
-use crate::{NodeInput, ProposalBatch, ReplicatorEvent, StateMachineQuery};
+use crate::{NodeInput, ProposalBatch, ReplicatorStreamEvent, StateMachineQuery};
 
 #[test]
 fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
@@ -49,14 +49,14 @@ fn watched_replicator_learns_of_each_commit_at_once() {
     follower.node.connect_replicator(TestExecutionMode::EveryNode);
     follower
         .node
-        .handle(NodeInput::Replicator(ReplicatorEvent::Watched(true)));
+        .handle(NodeInput::Replicator(ReplicatorStreamEvent::Watched(true)));
     for index in 1..=5 {
         follower.append_operation();
         assert_eq!(follower.reported_commits(), [index]);
     }
     follower
         .node
-        .handle(NodeInput::Replicator(ReplicatorEvent::Watched(false)));
+        .handle(NodeInput::Replicator(ReplicatorStreamEvent::Watched(false)));
     follower.append_operation();
     assert_eq!(follower.reported_commits(), [0; 0]);
 }

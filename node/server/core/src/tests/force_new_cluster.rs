@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::{Payload, PlainOperation, SessionStamp};
+use raftlog_application::entry::{ClientSessionSequence, Payload, PlainOperation};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
@@ -30,7 +30,7 @@ fn follower_disk() -> MemoryDisk {
 }
 
 fn operation(sequence: u64) -> PlainOperation {
-    let stamp = SessionStamp {
+    let stamp = ClientSessionSequence {
         client_id: "client".into(),
         sequence,
         acknowledged_through: 0,

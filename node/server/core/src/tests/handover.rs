@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::consensus::ReplicaMessageBody;
-use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta};
+use raftlog_application::table::{ReplicatedKvTable, ReplicatedKvTableDelta};
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, End, Handover, Load, LogTime};
 
 use super::consumers::{
@@ -15,7 +15,7 @@ use super::pair::{LeaderLearnerFixture, compact, pair_config, raft, take_snapsho
 use super::pod::{MockReplicator, NodeReplicatorFixture};
 use crate::{
     FromReplicator, HANDOVER_WAIT_MAX, MemberChangeStep, MembershipChange, NodeConfig, NodeInput, NodeRole,
-    ReplicatorEvent, ToReplicator,
+    ReplicatorStreamEvent, ToReplicator,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ impl LeaderLearnerFixture {
     fn connect_other_replicator(&mut self) {
         let position = MockReplicator::default().position();
         self.learner
-            .handle(NodeInput::Replicator(ReplicatorEvent::Opened));
+            .handle(NodeInput::Replicator(ReplicatorStreamEvent::Opened));
         self.learner.handle(received(FromReplicator::Position(position)));
         self.sent_controls(2 * SECOND);
     }
@@ -119,10 +119,10 @@ impl NodeReplicatorFixture {
 
 /// The message that loads the groups `a` and `b`.
 fn load_of_both() -> ConsumersControl {
-    let mut table = ReplicatedTable::default();
+    let mut table = ReplicatedKvTable::default();
     table.apply(&replace_group("a", 1));
     table.apply(&replace_group("b", 1));
-    Load(Arc::new(ReplicatedTableDelta(table.groups_after("").collect())))
+    Load(Arc::new(ReplicatedKvTableDelta(table.groups_after("").collect())))
 }
 
 #[test]
@@ -241,7 +241,8 @@ fn leader_whose_replicator_stops_hands_over_at_once() {
     pair.leader
         .handle(received(last_checkpoint(1, replace_group("b", 1))));
     assert_eq!(pair.sent_controls(MOMENT).first(), Some(&Committed));
-    pair.leader.handle(NodeInput::Replicator(ReplicatorEvent::Closed));
+    pair.leader
+        .handle(NodeInput::Replicator(ReplicatorStreamEvent::Closed));
     pair.run(MOMENT);
     assert!(pair.has_moved());
     assert_eq!(groups(&pair.learner), ["a", "b"]);
@@ -252,7 +253,8 @@ fn consumers_wait_only_seconds_for_a_dead_replicator() {
     for (names, moves) in [(&["a"][..], true), (&[], false)] {
         let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), names);
         pair.connect_other_replicator();
-        pair.leader.handle(NodeInput::Replicator(ReplicatorEvent::Closed));
+        pair.leader
+            .handle(NodeInput::Replicator(ReplicatorStreamEvent::Closed));
         pair.run(2 * SECOND);
         assert!(!pair.has_moved(), "it may be restarting");
         pair.run(3 * SECOND);
@@ -264,7 +266,8 @@ fn consumers_wait_only_seconds_for_a_dead_replicator() {
 fn leader_stays_if_no_replicator_is_there() {
     let mut pair = LeaderLearnerFixture::with_groups(pair_config(1), &["a"]);
     let term = raft(&pair.leader).term();
-    pair.leader.handle(NodeInput::Replicator(ReplicatorEvent::Closed));
+    pair.leader
+        .handle(NodeInput::Replicator(ReplicatorStreamEvent::Closed));
     pair.run(120 * SECOND);
     assert_eq!(raft(&pair.leader).term(), term);
 }

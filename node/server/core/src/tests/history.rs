@@ -73,9 +73,9 @@ fn first_indexes(pod: &NodeReplicatorFixture) -> (u64, u64) {
 }
 
 /// The pods that run. Messages for others are lost.
-struct HistoryTestCluster(BTreeMap<NodeNumber, NodeReplicatorFixture>);
+struct HistoryRetentionTestCluster(BTreeMap<NodeNumber, NodeReplicatorFixture>);
 
-impl HistoryTestCluster {
+impl HistoryRetentionTestCluster {
     fn of(first: NodeReplicatorFixture) -> Self {
         Self(BTreeMap::from([(1, first)]))
     }
@@ -180,7 +180,7 @@ impl HistoryTestCluster {
 
 #[test]
 fn new_member_gets_every_entry() {
-    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::All));
+    let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::All));
     cluster.submit(100, 100);
     let (on_disk, in_memory) = first_indexes(cluster.pod(1));
     assert!(on_disk == 1 && in_memory > 70, "{on_disk}, {in_memory}");
@@ -207,7 +207,7 @@ fn new_member_gets_every_entry() {
 fn new_state_machine_starts_from_the_leaders_newest_snapshot_and_gets_every_entry() {
     // The leader has no snapshot, a single one, and a log that is compacted in memory.
     for operations in [3, 15, 55] {
-        let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::All));
+        let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::All));
         cluster.submit(operations, 100);
         let has_snapshot = cluster.pod(1).status().retention.snapshot_index.0 > 0;
         assert_eq!(has_snapshot, operations > 3);
@@ -226,7 +226,7 @@ fn new_state_machine_starts_from_the_leaders_newest_snapshot_and_gets_every_entr
 
 #[test]
 fn member_that_was_away_gets_the_entries_that_it_lacks() {
-    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::All));
+    let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::All));
     cluster.add_learner(pod(2, TestRetentionMode::All));
     cluster.submit(25, 100);
     let away = cluster.0.remove(&2).unwrap();
@@ -280,7 +280,7 @@ fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
         pod.config.snapshots.every_bytes = Some(20_000);
         pod.restart().unwrap()
     };
-    let mut cluster = HistoryTestCluster::of(small(1));
+    let mut cluster = HistoryRetentionTestCluster::of(small(1));
     cluster.submit(100, 1_000);
     let mut stuck = small(2);
     stuck.replicator.is_stuck = true;
@@ -298,7 +298,7 @@ fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
 
 #[test]
 fn leader_without_the_history_hands_over() {
-    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::Recent));
+    let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::Recent));
     cluster.add_voter(pod(2, TestRetentionMode::All));
     cluster.add_voter(pod(3, TestRetentionMode::Recent));
     cluster.submit(50, 100);
@@ -316,7 +316,7 @@ fn leader_without_the_history_hands_over() {
 
 #[test]
 fn voter_that_the_quorum_needs_does_not_wait_for_history() {
-    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::Recent));
+    let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::Recent));
     cluster.add_voter(pod(2, TestRetentionMode::All));
     cluster.add_voter(pod(3, TestRetentionMode::Recent));
     let away = cluster.0.remove(&3).unwrap();
@@ -334,7 +334,7 @@ fn voter_that_the_quorum_needs_does_not_wait_for_history() {
 
 #[test]
 fn nobody_waits_for_a_voter_that_is_being_replaced() {
-    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::Recent));
+    let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::Recent));
     cluster.add_voter(pod(2, TestRetentionMode::All));
     cluster.add_voter(pod(3, TestRetentionMode::Recent));
     cluster.submit(50, 100);
@@ -352,7 +352,7 @@ fn nobody_waits_for_a_voter_that_is_being_replaced() {
 
 #[test]
 fn member_refuses_a_snapshot_that_would_leave_a_gap() {
-    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::Recent));
+    let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::Recent));
     cluster.add_learner(pod(2, TestRetentionMode::All));
     cluster.submit(5, 100);
     let away = cluster.0.remove(&2).unwrap();
@@ -382,7 +382,7 @@ fn history_that_began_later_survives_restarts_recovery_and_replacement() {
     let member = OfflineMember::open(&mut first.node.disk).unwrap();
     let random = &mut ChaCha8Rng::seed_from_u64(5);
     member.force_new_cluster(&mut first.node.disk, random).unwrap();
-    let mut cluster = HistoryTestCluster::of(restart(first, TestRetentionMode::All));
+    let mut cluster = HistoryRetentionTestCluster::of(restart(first, TestRetentionMode::All));
     assert_eq!(cluster.pod(1).snapshot_files().len(), 3);
     for node in [2, 3] {
         cluster.add_voter(pod(node, TestRetentionMode::All));
@@ -474,7 +474,7 @@ fn full_disk_of_the_replicator_refuses_submissions() {
 
 #[test]
 fn corrupt_end_of_the_log_does_not_cost_the_history() {
-    let mut cluster = HistoryTestCluster::of(pod(1, TestRetentionMode::All));
+    let mut cluster = HistoryRetentionTestCluster::of(pod(1, TestRetentionMode::All));
     cluster.add_voter(pod(2, TestRetentionMode::All));
     cluster.submit(25, 100);
     let follower = cluster.pod(2);

@@ -18,11 +18,11 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::open::own_member;
 use crate::{
-    CommittedProposal, CompletedSnapshot, FeedCloseReason, FromReplicator, LeaderTransferError,
-    LeaderTransferResponse, NodeConfig, NodeCore, NodeCoreStatus, NodeInput, NodeLimits, NodeOutput,
-    NodeQueryError, OperationPosition, Proposal, ProposalBatch, ProposalRejection, QueryResult,
-    ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, RequestId, SnapshotPolicy, TakeSnapshotError,
-    ToReplicator,
+    CommittedProposal, CompletedSnapshot, FromReplicator, LeaderTransferError, LeaderTransferResponse,
+    NodeConfig, NodeCore, NodeCoreStatus, NodeInput, NodeLimits, NodeOutput, OperationPosition, Proposal,
+    ProposalBatch, ProposalRejection, ReplicatorPosition, ReplicatorProgress, ReplicatorStreamCloseReason,
+    ReplicatorStreamEvent, RequestId, SnapshotPolicy, StateMachineQueryError, StateMachineQueryResult,
+    TakeSnapshotError, ToReplicator,
 };
 
 pub(super) struct TestNode {
@@ -31,11 +31,11 @@ pub(super) struct TestNode {
     pub(super) now: MonotonicTime,
     pub(super) to_replicator: Vec<ToReplicator>,
     /// How the node ended streams to its replicator.
-    pub(super) stream_ends: Vec<FeedCloseReason>,
+    pub(super) stream_ends: Vec<ReplicatorStreamCloseReason>,
     pub(super) responses: BTreeMap<RequestId, Result<CommittedProposal, ProposalRejection>>,
     pub(super) snapshots: BTreeMap<RequestId, Result<CompletedSnapshot, TakeSnapshotError>>,
     pub(super) snapshot_data: BTreeMap<RequestId, Option<Bytes>>,
-    pub(super) query_results: BTreeMap<RequestId, Result<QueryResult, NodeQueryError>>,
+    pub(super) query_results: BTreeMap<RequestId, Result<StateMachineQueryResult, StateMachineQueryError>>,
     pub(super) commit_indexes: Vec<Option<OperationIndex>>,
     pub(super) transfers: Vec<Result<LeaderTransferResponse, LeaderTransferError>>,
     pub(super) notices: Vec<String>,
@@ -203,10 +203,10 @@ impl TestNode {
 
     /// The replicator sends a message.
     pub(super) fn replicator_message(&mut self, message: FromReplicator) {
-        self.replicator_event(ReplicatorEvent::Received(message));
+        self.replicator_event(ReplicatorStreamEvent::Received(message));
     }
 
-    pub(super) fn replicator_event(&mut self, event: ReplicatorEvent) {
+    pub(super) fn replicator_event(&mut self, event: ReplicatorStreamEvent) {
         self.handle(NodeInput::Replicator(event));
         self.run(Duration::from_millis(10));
     }
@@ -214,7 +214,7 @@ impl TestNode {
     /// An empty replicator connects. With `on_leader` it executes only while this node leads.
     pub(super) fn connect_replicator(&mut self, execute_on: TestExecutionMode) {
         let on_leader = execute_on == TestExecutionMode::Leader;
-        self.replicator_event(ReplicatorEvent::Opened);
+        self.replicator_event(ReplicatorStreamEvent::Opened);
         self.replicator_message(FromReplicator::Position(empty_position(on_leader)));
     }
 }

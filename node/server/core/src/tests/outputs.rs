@@ -10,7 +10,7 @@ use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_thro
 use super::pair::{LeaderLearnerFixture, raft};
 use crate::{
     FromReplicator, MemberChangeStep, MembershipChange, NodeConfig, NodeInput, ProposalBatch,
-    ReplicatorEvent, ReplicatorProgress, ToReplicator,
+    ReplicatorProgress, ReplicatorStreamEvent, ToReplicator,
 };
 
 /// The only voter of its cluster, with one operation.
@@ -191,7 +191,7 @@ fn leader_that_differs_appends_outputs_only_without_a_successor() {
     respond(&mut pair.leader, 0, 1);
     assert_eq!(raft(&pair.leader).appends_outputs_after(), Some(0));
 
-    pair.learner.replicator_event(ReplicatorEvent::Closed);
+    pair.learner.replicator_event(ReplicatorStreamEvent::Closed);
     pair.run(Duration::from_secs(2));
     assert_eq!(requests(&mut pair.leader), [0]);
     respond(&mut pair.leader, 0, 1);

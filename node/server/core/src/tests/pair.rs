@@ -7,7 +7,7 @@ use raftlog_application::RaftReplica;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, NodeNumber};
-use raftlog_raft::log::LogBase;
+use raftlog_raft::log::LastCompactedEntryInfo;
 use raftlog_raft::membership::RaftMember;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::DiskBackend as _;
@@ -18,7 +18,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::node::{TestNode, config, empty_disk, proposal};
-use crate::cluster_member::ClusterMember;
+use crate::cluster_member::JoinedNodeCore;
 use crate::snapshot::contents::{self, SnapshotContentsInfo, SnapshotOrigin};
 use crate::store::NodeStorage;
 use crate::{
@@ -71,7 +71,7 @@ pub(super) fn raft(node: &TestNode) -> &RaftReplica {
     node.node.raft().expect("the node is a member")
 }
 
-pub(super) fn parts(node: &mut TestNode) -> (&mut ClusterMember, &mut NodeStorage) {
+pub(super) fn parts(node: &mut TestNode) -> (&mut JoinedNodeCore, &mut NodeStorage) {
     match &mut node.node.state {
         NodeMembershipPhase::Member(member) => (member, &mut node.node.store),
         NodeMembershipPhase::Joining(_) => panic!("the node is not a member"),
@@ -140,7 +140,7 @@ pub(super) fn take_snapshot(node: &mut TestNode, byte: u8) -> LogPosition {
 pub(super) fn compact(node: &mut TestNode) {
     let (member, store) = parts(node);
     let oldest = store.snapshots.manifests().next().unwrap();
-    let base: LogBase = contents::base(oldest).unwrap();
+    let base: LastCompactedEntryInfo = contents::base(oldest).unwrap();
     store.wal.compact(base.position.index);
     member.raft_mut().compact_to(base);
     node.run(Duration::ZERO);

@@ -3,7 +3,7 @@
 use raftlog_raft::feature::FeatureLevel;
 use std::time::Duration;
 
-use raftlog_application::entry::{PlainOperation, SessionStamp, running_hash};
+use raftlog_application::entry::{ClientSessionSequence, PlainOperation, running_hash};
 use raftlog_raft::feature::FeatureLevelRange;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, LogOperation};
@@ -12,9 +12,9 @@ use raftlog_storage::{DataFileName, StorageOpenError};
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
-    CommittedProposal, ExecutorSnapshotDescriptor, FeedCloseReason, FromReplicator, NodeConfig,
-    NodeCoreStatus, NodeInput, OperationPosition, Proposal, ProposalBatch, ProposalRejection,
-    ReplicatorEvent, ReplicatorPosition, ReplicatorStartAction, RequestId, SnapshotChunk, SnapshotPolicy,
+    CommittedProposal, ExecutorSnapshotDescriptor, FromReplicator, NodeConfig, NodeCoreStatus, NodeInput,
+    OperationPosition, Proposal, ProposalBatch, ProposalRejection, ReplicatorPosition, ReplicatorStartAction,
+    ReplicatorStreamCloseReason, ReplicatorStreamEvent, RequestId, SnapshotChunk, SnapshotPolicy,
     ToReplicator,
 };
 
@@ -297,22 +297,22 @@ impl NodeReplicatorFixture {
 
     /// The replicator sends a message.
     pub(super) fn send(&mut self, message: FromReplicator) {
-        self.event(ReplicatorEvent::Received(message));
+        self.event(ReplicatorStreamEvent::Received(message));
     }
 
-    pub(super) fn event(&mut self, event: ReplicatorEvent) {
+    pub(super) fn event(&mut self, event: ReplicatorStreamEvent) {
         self.node.handle(NodeInput::Replicator(event));
         self.node.run(Duration::ZERO);
     }
 
     /// The replicator opens a new stream.
     pub(super) fn connect(&mut self) {
-        self.event(ReplicatorEvent::Closed);
+        self.event(ReplicatorStreamEvent::Closed);
         self.node.to_replicator.clear();
         self.node.stream_ends.clear();
         self.replicator.snapshot_request = None;
         self.replicator.restoring = None;
-        self.event(ReplicatorEvent::Opened);
+        self.event(ReplicatorStreamEvent::Opened);
         self.send(FromReplicator::Position(self.replicator.position()));
         self.settle();
     }
@@ -322,7 +322,7 @@ impl NodeReplicatorFixture {
         while !self.node.to_replicator.is_empty() {
             for message in std::mem::take(&mut self.node.to_replicator) {
                 if matches!(message, ToReplicator::Restore { .. }) {
-                    self.event(ReplicatorEvent::RestoreTaken);
+                    self.event(ReplicatorStreamEvent::RestoreTaken);
                 }
                 for response in self.replicator.handle(message) {
                     self.send(response);
@@ -330,7 +330,8 @@ impl NodeReplicatorFixture {
             }
         }
         for end in std::mem::take(&mut self.node.stream_ends) {
-            let (FeedCloseReason::Restart { why } | FeedCloseReason::Close { why }) = end;
+            let (ReplicatorStreamCloseReason::Restart { why } | ReplicatorStreamCloseReason::Close { why }) =
+                end;
             self.replicator.closed.push(why);
         }
     }
@@ -338,7 +339,7 @@ impl NodeReplicatorFixture {
     pub(super) fn submit(
         &mut self,
         data: Vec<u8>,
-        session: Option<SessionStamp>,
+        session: Option<ClientSessionSequence>,
     ) -> Result<CommittedProposal, ProposalRejection> {
         let data = data.into();
         self.propose(Proposal::plain(0, PlainOperation { data, session }))
@@ -387,8 +388,8 @@ impl NodeReplicatorFixture {
     }
 }
 
-pub(super) fn stamp(sequence: u64) -> SessionStamp {
-    SessionStamp {
+pub(super) fn stamp(sequence: u64) -> ClientSessionSequence {
+    ClientSessionSequence {
         client_id: "c".into(),
         sequence,
         acknowledged_through: 0,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::node::{TestExecutionMode, TestNode, empty_disk, executed_through};
 use crate::{
-    FeedCloseReason, FromReplicator, NodeInput, NodeQueryError, ReplicatorEvent, ReplicatorProgress,
-    RequestId, StateMachineQuery, ToReplicator,
+    FromReplicator, NodeInput, ReplicatorProgress, ReplicatorStreamCloseReason, ReplicatorStreamEvent,
+    RequestId, StateMachineQuery, StateMachineQueryError, ToReplicator,
 };
 use raftlog_raft::ids::{OperationIndex, Term};
 
@@ -99,12 +99,15 @@ fn queries_time_out_while_the_replicator_is_stuck() {
     node.run(Duration::from_secs(2));
     assert_eq!(
         node.query_results[&11],
-        Err(NodeQueryError::NotExecutedInTime {
+        Err(StateMachineQueryError::NotExecutedInTime {
             index: OperationIndex(5),
             executed: Some(OperationIndex(3))
         })
     );
-    assert_eq!(node.query_results[&12], Err(NodeQueryError::NotAnsweredInTime));
+    assert_eq!(
+        node.query_results[&12],
+        Err(StateMachineQueryError::NotAnsweredInTime)
+    );
     respond(&mut node, 12, 3);
     execute(&mut node, 5);
     query(&mut node, 13);
@@ -121,17 +124,17 @@ fn queries_are_refused_without_a_replicator() {
     query(&mut node, 12);
     assert_eq!(
         node.query_results[&10],
-        Err(NodeQueryError::NoLeader { leader: None })
+        Err(StateMachineQueryError::NoLeader { leader: None })
     );
     for id in [11, 12] {
-        assert_eq!(node.query_results[&id], Err(NodeQueryError::NoReplicator));
+        assert_eq!(node.query_results[&id], Err(StateMachineQueryError::NoReplicator));
     }
 
     let mut node = node_with_replicator();
     execute(&mut node, 5);
     query(&mut node, 11);
-    node.replicator_event(ReplicatorEvent::Closed);
-    assert_eq!(node.query_results[&11], Err(NodeQueryError::NoReplicator));
+    node.replicator_event(ReplicatorStreamEvent::Closed);
+    assert_eq!(node.query_results[&11], Err(StateMachineQueryError::NoReplicator));
 }
 
 #[test]
@@ -140,13 +143,13 @@ fn response_of_a_restarted_executor_is_refused_and_an_unknown_response_closes_th
     execute(&mut node, 5);
     query(&mut node, 11);
     respond(&mut node, 11, 4);
-    let Err(NodeQueryError::Executor(rejected)) = &node.query_results[&11] else {
+    let Err(StateMachineQueryError::Executor(rejected)) = &node.query_results[&11] else {
         panic!("{:?}", node.query_results)
     };
     assert!(rejected.message.contains("but 5 before"), "{}", rejected.message);
     query(&mut node, 12);
     respond(&mut node, 99, 5);
-    assert_eq!(node.query_results[&12], Err(NodeQueryError::NoReplicator));
+    assert_eq!(node.query_results[&12], Err(StateMachineQueryError::NoReplicator));
     let last = node.stream_ends.last();
-    assert!(matches!(last, Some(FeedCloseReason::Close { why }) if why.contains("not asked")));
+    assert!(matches!(last, Some(ReplicatorStreamCloseReason::Close { why }) if why.contains("not asked")));
 }

@@ -16,8 +16,8 @@ use super::force_new_cluster::FailingDisk;
 use super::node::{TestNode, config, empty_disk, executed_through, waiting_config};
 use super::pod::{MockReplicator, NodeReplicatorFixture, stamp};
 use crate::{
-    CompletedSnapshot, FromReplicator, NodeInput, NodeRole, ProposalBatch, ReplicatorEvent,
-    ReplicatorProgress, RequestId, SavedSnapshot, SnapshotId, TakeSnapshotError,
+    CompletedSnapshot, FromReplicator, NodeInput, NodeRole, ProposalBatch, ReplicatorProgress,
+    ReplicatorStreamEvent, RequestId, SnapshotId, TakeSnapshotError, VerifiedSnapshotBackup,
 };
 
 const REQUEST: RequestId = 1 << 40;
@@ -138,7 +138,7 @@ fn request_is_refused_with_the_reason() {
     pod.node.run(Duration::from_secs(2));
     assert_eq!(pod.response(), Some(Err(TakeSnapshotError::TimedOut)));
     assert_eq!(pod.request(Duration::from_secs(1)), None);
-    pod.event(ReplicatorEvent::Closed);
+    pod.event(ReplicatorStreamEvent::Closed);
     assert!(matches!(pod.response(), Some(Err(TakeSnapshotError::Failed(_)))));
     assert_eq!(
         pod.request(Duration::from_secs(1)),
@@ -189,7 +189,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
         let hash = taken.position.running_hash;
         pod.submit_many(3);
         let mut seen = 0;
-        let saved = SavedSnapshot::open(&path, &mut |bytes| seen = bytes).unwrap();
+        let saved = VerifiedSnapshotBackup::open(&path, &mut |bytes| seen = bytes).unwrap();
         assert_eq!((seen, saved.bytes), (taken.manifest.checksum.bytes, seen));
         assert_eq!(
             (Some(saved.cluster), saved.member, saved.parent),
@@ -231,7 +231,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
             "the old session is forgotten"
         );
         let own = restored.save(&path);
-        let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
+        let saved = VerifiedSnapshotBackup::open(&path, &mut |_| {}).unwrap();
         assert_eq!((saved.cluster, saved.position), (voter.cluster, own.position));
         assert_eq!(saved.parent, Some(parent));
         assert!(restored.restart().is_ok());
@@ -248,11 +248,11 @@ fn first_snapshot_after_a_restore_belongs_to_the_new_cluster() {
     pod.submit_many(3);
     pod.save(&path);
     let mut disk = empty_disk();
-    let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
+    let saved = VerifiedSnapshotBackup::open(&path, &mut |_| {}).unwrap();
     let voter = saved.restore(&mut disk, member(1), &mut random()).unwrap();
     let mut restored = start_restored(disk, 10);
     restored.save(&path);
-    let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
+    let saved = VerifiedSnapshotBackup::open(&path, &mut |_| {}).unwrap();
     assert_eq!(
         (saved.cluster, saved.position.index),
         (voter.cluster, OperationIndex(3))
@@ -267,7 +267,7 @@ fn interrupted_restore_leaves_an_unusable_or_a_complete_directory() {
     let mut pod = NodeReplicatorFixture::new(0, CHUNK_BYTES);
     pod.submit_many(3);
     pod.save(&path);
-    let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
+    let saved = VerifiedSnapshotBackup::open(&path, &mut |_| {}).unwrap();
     let mut seen = [0, 0];
     for left in 0.. {
         let mut disk = FailingDisk {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::{PlainOperation, SessionStamp};
+use raftlog_application::entry::{ClientSessionSequence, PlainOperation};
 use raftlog_raft::ids::OperationIndex;
 
 use super::node::{TestNode, empty_disk};
@@ -21,7 +21,7 @@ fn session_id_does_not_depend_on_entries_in_memory() {
         node.responses[&id].clone().unwrap()
     };
     let opened = submit(1, Proposal::open_session(0));
-    let session = SessionStamp {
+    let session = ClientSessionSequence {
         client_id: opened.session_id().into(),
         sequence: 1,
         acknowledged_through: 0,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::attributes::EncodedSubjectAndHeaders;
 use raftlog_application::entry::SubmissionOperations;
 use raftlog_raft::ids::OperationIndex;
 
@@ -18,7 +18,7 @@ const LARGE: usize = STATE_BYTES;
 
 /// A submission of 1,000 operations, which count about 68 bytes each.
 fn thousand() -> Proposal {
-    let operations = vec![(OperationEnvelope::default(), Bytes::from_static(b"x")); 1_000];
+    let operations = vec![(EncodedSubjectAndHeaders::default(), Bytes::from_static(b"x")); 1_000];
     Proposal {
         operations: Some(SubmissionOperations::new(&operations).unwrap()),
         ..Proposal::default()

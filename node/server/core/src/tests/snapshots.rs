@@ -11,7 +11,7 @@ use raftlog_storage::{DiskBackend as _, DiskIoOp};
 
 use super::node::TestNode;
 use super::pod::{NodeReplicatorFixture, stamp};
-use crate::{FromReplicator, NodeInput, ReplicatorEvent, SnapshotChunk, SnapshotPolicy};
+use crate::{FromReplicator, NodeInput, ReplicatorStreamEvent, SnapshotChunk, SnapshotPolicy};
 
 #[test]
 fn snapshots_are_taken_and_the_log_is_compacted_to_the_older_snapshot() {
@@ -73,7 +73,7 @@ fn snapshot_that_fills_the_disk_is_given_up_and_retried() {
         pod.node.disk.limit_to(used + space);
         for chunk in pod.replicator.snapshot(order) {
             pod.node
-                .handle(NodeInput::Replicator(ReplicatorEvent::Received(chunk)));
+                .handle(NodeInput::Replicator(ReplicatorStreamEvent::Received(chunk)));
             if !pod.node.node.is_ready_for_chunk() {
                 pod.node.run(Duration::from_secs(1));
                 assert!(
@@ -157,7 +157,7 @@ fn replicator_waits_for_the_disk_while_it_sends_a_large_state() {
         most = most.max(in_a_row);
         // The disk completes nothing until the node lets the replicator wait.
         pod.node
-            .handle(NodeInput::Replicator(ReplicatorEvent::Received(chunk)));
+            .handle(NodeInput::Replicator(ReplicatorStreamEvent::Received(chunk)));
         if !pod.node.node.is_ready_for_chunk() {
             pod.node.run(Duration::from_mins(5));
             assert!(pod.node.node.is_ready_for_chunk());
@@ -180,7 +180,7 @@ fn snapshot_is_given_up_if_the_replicator_does_not_wait_for_the_disk() {
     let (mut pod, order) = pod_with_snapshot_request();
     for chunk in pod.replicator.snapshot(order) {
         pod.node
-            .handle(NodeInput::Replicator(ReplicatorEvent::Received(chunk)));
+            .handle(NodeInput::Replicator(ReplicatorStreamEvent::Received(chunk)));
     }
     assert!(pod.node.node.is_ready_for_chunk(), "nothing is held in memory");
     pod.node.run(Duration::from_secs(1));

@@ -8,7 +8,9 @@ use raftlog_raft::feature::{FeatureLevel, FeatureLevelRange};
 use raftlog_time::UnixMicros;
 
 use super::node::{TestExecutionMode, TestNode, config, empty_disk, executed_through};
-use crate::{FromReplicator, NodeConfig, NodeInput, ProposalBatch, ReplicatorEvent, ReplicatorProgress};
+use crate::{
+    FromReplicator, NodeConfig, NodeInput, ProposalBatch, ReplicatorProgress, ReplicatorStreamEvent,
+};
 
 const SECOND: u64 = 1_000_000;
 /// The wall clock when [`leader`] returns.
@@ -32,7 +34,7 @@ fn report(node: &mut TestNode, applied: u64, wake_at: Option<u64>) {
         wake_at: wake_at.map(UnixMicros),
         ..executed_through(applied, None)
     });
-    node.handle(NodeInput::Replicator(ReplicatorEvent::Received(progress)));
+    node.handle(NodeInput::Replicator(ReplicatorStreamEvent::Received(progress)));
     node.run(Duration::ZERO);
 }
 
@@ -101,7 +103,7 @@ fn deadline_that_never_goes_away_causes_100_ticks_a_second() {
 fn deadline_outlasts_the_stream_to_the_replicator() {
     let mut node = leader(config(1));
     report(&mut node, 1, Some(START + SECOND));
-    node.replicator_event(ReplicatorEvent::Closed);
+    node.replicator_event(ReplicatorStreamEvent::Closed);
     node.run(Duration::from_mins(1));
     assert_eq!(ticks(&node), 1);
 }

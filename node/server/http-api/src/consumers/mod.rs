@@ -18,7 +18,7 @@ use raftlog_proto::v1::consumer_call::Request as Call;
 use crate::backend::HttpCaller;
 use crate::model::route::ApiRoute;
 use crate::model::{endpoints, parameters};
-use crate::parameters::{QueryParameters, invalid_parameter, percent_decoded};
+use crate::parameters::{UrlQueryParameters, invalid_parameter, percent_decoded};
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
 use crate::{body, read};
@@ -27,7 +27,7 @@ use crate::{body, read};
 const PULL_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Makes the call from the name of the consumer, the parameters and the body.
-type ConsumerCallParser = fn(String, &QueryParameters<'_>, Bytes) -> Result<Call, HttpProblem>;
+type ConsumerCallParser = fn(String, &UrlQueryParameters<'_>, Bytes) -> Result<Call, HttpProblem>;
 
 pub(crate) static ROUTES: [(&ApiRoute, ConsumerCallParser); 13] = [
     (&endpoints::LIST_CONSUMERS.route, requests::list),

@@ -12,8 +12,8 @@ use crate::model::consumer_requests::{
 };
 use crate::model::consumer_values::ConsumerStartJson;
 use crate::model::{endpoints, filter, parameters};
-use crate::parameters::QueryParameters;
-use crate::parameters::typed::NamedChoices;
+use crate::parameters::UrlQueryParameters;
+use crate::parameters::typed::ApiEnumValues;
 use crate::problem::HttpProblem;
 use crate::strict::{self, BoundedJsonArray, StrictJsonObject};
 
@@ -23,7 +23,7 @@ const PULLED_BYTES_MAX: u32 = (4 << 20) / 6 - 64;
 
 type ParsedConsumerCall = Result<Call, HttpProblem>;
 
-pub(super) fn declare(name: String, query: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn declare(name: String, query: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     let given = endpoints::DECLARE_CONSUMER.parse_body(
         body,
         r#"settings such as {"prefixes": ["orders/"], "start": "first"}"#,
@@ -57,7 +57,7 @@ pub(super) fn declare(name: String, query: &QueryParameters<'_>, body: Bytes) ->
     }))
 }
 
-pub(super) fn pull(name: String, query: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn pull(name: String, query: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     let given = if body.is_empty() {
         PullRequestBody::default()
     } else {
@@ -107,13 +107,13 @@ fn worker(headers: &HeaderMap) -> Result<String, HttpProblem> {
     })
 }
 
-fn choice<V: Copy>(field: &str, choices: &NamedChoices<V>, name: &str) -> Result<V, HttpProblem> {
+fn choice<V: Copy>(field: &str, choices: &ApiEnumValues<V>, name: &str) -> Result<V, HttpProblem> {
     choices
         .find(name)
         .ok_or_else(|| HttpProblem::invalid(format!("{field} is {choices}")))
 }
 
-pub(super) fn acknowledge(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn acknowledge(name: String, _: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     let AckRequestBody {
         acks: BoundedJsonArray(acks),
     } = endpoints::ACKNOWLEDGE_LEASES.parse_body(body, r#"a list such as {"acks": [{"token": "..."}]}"#)?;
@@ -136,7 +136,7 @@ pub(super) fn acknowledge(name: String, _: &QueryParameters<'_>, body: Bytes) ->
     Ok(Call::Acknowledge(v1::AcknowledgeRequest { name, acks }))
 }
 
-pub(super) fn queues(name: String, query: &QueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
+pub(super) fn queues(name: String, query: &UrlQueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
     Ok(Call::Queues(v1::ListQueuesRequest {
         name,
         state: parameters::QUEUES_STATE.get(query)?.into(),
@@ -146,7 +146,7 @@ pub(super) fn queues(name: String, query: &QueryParameters<'_>, _: Bytes) -> Par
     }))
 }
 
-pub(super) fn retry(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn retry(name: String, _: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     let RetryRequestBody { subjects, all, force } =
         endpoints::RETRY_QUEUES.parse_body(body, r#"{"subjects": [...]} or {"all": true}"#)?;
     Ok(Call::Retry(v1::RetryQueuesRequest {
@@ -157,7 +157,7 @@ pub(super) fn retry(name: String, _: &QueryParameters<'_>, body: Bytes) -> Parse
     }))
 }
 
-pub(super) fn drop_operations(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn drop_operations(name: String, _: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     let DropRequestBody {
         indexes: BoundedJsonArray(indexes),
         force,
@@ -169,7 +169,7 @@ pub(super) fn drop_operations(name: String, _: &QueryParameters<'_>, body: Bytes
     }))
 }
 
-pub(super) fn reset(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn reset(name: String, _: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     let ResetRequestBody { start } = endpoints::RESET_CONSUMER.parse_body(
         body,
         r#"a start such as {"start": "first"} or {"start": {"index": 7}}"#,
@@ -178,17 +178,17 @@ pub(super) fn reset(name: String, _: &QueryParameters<'_>, body: Bytes) -> Parse
     Ok(Call::Reset(v1::ResetConsumerRequest { name, start }))
 }
 
-pub(super) fn list(_: String, query: &QueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
+pub(super) fn list(_: String, query: &UrlQueryParameters<'_>, _: Bytes) -> ParsedConsumerCall {
     let subject = parameters::CONSUMED_SUBJECT.get(query)?.map(str::to_owned);
     Ok(Call::List(v1::ListConsumersRequest { subject }))
 }
 
-pub(super) fn pause(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn pause(name: String, _: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     check_empty(body)?;
     Ok(Call::Pause(v1::PauseConsumerRequest { name }))
 }
 
-pub(super) fn resume(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn resume(name: String, _: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     check_empty(body)?;
     Ok(Call::Resume(v1::ResumeConsumerRequest { name }))
 }
@@ -204,7 +204,7 @@ fn check_empty(body: Bytes) -> Result<(), HttpProblem> {
     Ok(())
 }
 
-pub(super) fn redeliver(name: String, _: &QueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
+pub(super) fn redeliver(name: String, _: &UrlQueryParameters<'_>, body: Bytes) -> ParsedConsumerCall {
     let RedeliverRequestBody { subject, from } = endpoints::REDELIVER.parse_body(
         body,
         r#"a subject and an index such as {"subject": "orders/42", "from": 7}"#,

@@ -8,17 +8,18 @@ use raftlog_proto::v1::{self, consumer_answer::Response as ConsumerResponse};
 
 use crate::json::{self, TimestampJson};
 use crate::model::consumer_responses::{
-    ConsumerJson, ConsumerListJson, FilterJson, LeaseJson, LeaseListJson, LostTokensJson, QueueCountJson,
-    QueueJson, QueueListJson, SubjectProgressJson,
+    AffectedQueueCountJson, ConsumerFilterJson, ConsumerJson, ConsumerLeaseJson, ConsumerLeaseListJson,
+    ConsumerListJson, ConsumerQueueJson, ConsumerQueueListJson, ConsumerSubjectProgressJson,
+    LostLeaseTokensJson,
 };
 use crate::model::consumer_values::{ConsumerStartJson, DurationJson};
 use crate::model::endpoints;
 use crate::model::operations::LoggedOperationJson;
-use crate::model::route::ApiEndpoint;
+use crate::model::route::TypedApiRoute;
 
 pub(super) fn response(response: &ConsumerResponse) -> Response {
     let ok = StatusCode::OK;
-    let count = |queues| QueueCountJson { queues };
+    let count = |queues| AffectedQueueCountJson { queues };
     match response {
         ConsumerResponse::Declare(it) => {
             let status = if it.created { StatusCode::CREATED } else { ok };
@@ -30,7 +31,7 @@ pub(super) fn response(response: &ConsumerResponse) -> Response {
         ConsumerResponse::Resume(it) => consumer(&endpoints::RESUME_CONSUMER, ok, it.consumer.as_ref()),
         ConsumerResponse::Delete(_) => StatusCode::NO_CONTENT.into_response(),
         ConsumerResponse::Acknowledge(it) => {
-            endpoints::ACKNOWLEDGE_LEASES.response(ok, &LostTokensJson { lost: &it.lost })
+            endpoints::ACKNOWLEDGE_LEASES.response(ok, &LostLeaseTokensJson { lost: &it.lost })
         }
         ConsumerResponse::Retry(it) => endpoints::RETRY_QUEUES.response(ok, &count(it.queues)),
         ConsumerResponse::Drop(it) => endpoints::DROP_OPERATIONS.response(ok, &count(it.queues)),
@@ -44,13 +45,13 @@ pub(super) fn response(response: &ConsumerResponse) -> Response {
             let leases = it
                 .leases
                 .iter()
-                .map(|lease| LeaseJson::of(lease, timeout))
+                .map(|lease| ConsumerLeaseJson::of(lease, timeout))
                 .collect();
-            endpoints::PULL_LEASES.response(ok, &LeaseListJson { leases })
+            endpoints::PULL_LEASES.response(ok, &ConsumerLeaseListJson { leases })
         }
         ConsumerResponse::Queues(it) => {
-            let list = QueueListJson {
-                queues: it.queues.iter().map(QueueJson::of).collect(),
+            let list = ConsumerQueueListJson {
+                queues: it.queues.iter().map(ConsumerQueueJson::of).collect(),
                 more: it.more,
             };
             endpoints::LIST_QUEUES.response(ok, &list)
@@ -59,7 +60,7 @@ pub(super) fn response(response: &ConsumerResponse) -> Response {
 }
 
 fn consumer<'a, B>(
-    endpoint: &ApiEndpoint<B, ConsumerJson<'a>>,
+    endpoint: &TypedApiRoute<B, ConsumerJson<'a>>,
     status: StatusCode,
     consumer: Option<&'a v1::Consumer>,
 ) -> Response {
@@ -69,7 +70,7 @@ fn consumer<'a, B>(
     }
 }
 
-impl<'a> LeaseJson<'a> {
+impl<'a> ConsumerLeaseJson<'a> {
     fn of(lease: &'a v1::Lease, lease_timeout: DurationJson) -> Self {
         Self {
             token: &lease.token,
@@ -81,7 +82,7 @@ impl<'a> LeaseJson<'a> {
     }
 }
 
-impl<'a> FilterJson<'a> {
+impl<'a> ConsumerFilterJson<'a> {
     fn of(filter: &'a v1::ConsumerFilter) -> Self {
         Self {
             subjects: &filter.subjects,
@@ -108,7 +109,11 @@ impl<'a> ConsumerJson<'a> {
         };
         Self {
             name: &consumer.name,
-            filter: settings.filter.as_ref().map(FilterJson::of).unwrap_or_default(),
+            filter: settings
+                .filter
+                .as_ref()
+                .map(ConsumerFilterJson::of)
+                .unwrap_or_default(),
             order,
             start: settings.start.and_then(ConsumerStartJson::of),
             lease_timeout: DurationJson(settings.lease_timeout_milliseconds()),
@@ -133,22 +138,24 @@ impl<'a> ConsumerJson<'a> {
             failing: status.failing,
             oldest_failing: causes
                 .and_then(|it| it.oldest_failing.as_ref())
-                .map(QueueJson::of),
+                .map(ConsumerQueueJson::of),
             longest_leased: causes
                 .and_then(|it| it.longest_leased.as_ref())
-                .map(QueueJson::of),
+                .map(ConsumerQueueJson::of),
             unserved_queues: status.unserved_queues,
-            unserved: causes.and_then(|it| it.unserved.as_ref()).map(FilterJson::of),
+            unserved: causes
+                .and_then(|it| it.unserved.as_ref())
+                .map(ConsumerFilterJson::of),
             scheduled: status.scheduled,
             next_due_time: TimestampJson(status.next_due_time_micros),
             requested_delay: status.requested_delay_milliseconds.map(DurationJson),
             paused: status.paused,
-            queue: consumer.queue.as_ref().map(SubjectProgressJson::of),
+            queue: consumer.queue.as_ref().map(ConsumerSubjectProgressJson::of),
         }
     }
 }
 
-impl<'a> QueueJson<'a> {
+impl<'a> ConsumerQueueJson<'a> {
     /// The JSON of an open queue.
     pub fn of(queue: &'a v1::Queue) -> Self {
         let state = match queue.state() {
@@ -174,7 +181,7 @@ impl<'a> QueueJson<'a> {
     }
 }
 
-impl<'a> SubjectProgressJson<'a> {
+impl<'a> ConsumerSubjectProgressJson<'a> {
     /// The JSON of a consumer's progress with one subject.
     pub fn of(progress: &'a v1::SubjectProgress) -> Self {
         let state = match progress.state() {

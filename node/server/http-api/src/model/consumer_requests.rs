@@ -9,18 +9,18 @@ use super::consumer_values::{ConsumerStartJson, DurationJson};
 use super::filter::FilterList;
 #[cfg(test)]
 use crate::openapi::schemas;
-use crate::parameters::typed::NamedChoices;
+use crate::parameters::typed::ApiEnumValues;
 use crate::strict::{BoundedJsonArray, StrictJsonObject};
 
 const ACKS_MAX: usize = 4_096;
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
 
-pub(crate) const ORDERS: NamedChoices<v1::ConsumerOrder> = NamedChoices(&[
+pub(crate) const ORDERS: ApiEnumValues<v1::ConsumerOrder> = ApiEnumValues(&[
     ("subject", v1::ConsumerOrder::Subject),
     ("log", v1::ConsumerOrder::Log),
 ]);
-pub(crate) const LEASE_ACTIONS: NamedChoices<v1::LeaseAction> = NamedChoices(&[
+pub(crate) const LEASE_ACTIONS: ApiEnumValues<v1::LeaseAction> = ApiEnumValues(&[
     ("ack", v1::LeaseAction::Ack),
     ("nack", v1::LeaseAction::Nack),
     ("park", v1::LeaseAction::Park),

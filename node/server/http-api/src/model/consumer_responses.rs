@@ -19,7 +19,7 @@ pub struct ConsumerJson<'a> {
     /// The name of the consumer.
     pub name: &'a str,
     #[serde(flatten)]
-    pub(crate) filter: FilterJson<'a>,
+    pub(crate) filter: ConsumerFilterJson<'a>,
     pub(crate) order: &'a str,
     #[cfg_attr(test, schemars(with = "ConsumerStartJson"))]
     pub(crate) start: Option<ConsumerStartJson>,
@@ -61,16 +61,16 @@ pub struct ConsumerJson<'a> {
     pub(crate) failing: u32,
     /// The failing queue with the lowest index.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
-    pub(crate) oldest_failing: Option<QueueJson<'a>>,
+    pub(crate) oldest_failing: Option<ConsumerQueueJson<'a>>,
     /// The queue whose lease has run longest.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
-    pub(crate) longest_leased: Option<QueueJson<'a>>,
+    pub(crate) longest_leased: Option<ConsumerQueueJson<'a>>,
     /// Ready queues that none of the present workers has in its filter.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) unserved_queues: u32,
     /// The entries of the filter that none of the present workers has; null if there are none, or no workers.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
-    pub(crate) unserved: Option<FilterJson<'a>>,
+    pub(crate) unserved: Option<ConsumerFilterJson<'a>>,
     /// The number of operations that wait for the delay; null until they are counted.
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) scheduled: Option<u64>,
@@ -84,13 +84,13 @@ pub struct ConsumerJson<'a> {
     #[cfg_attr(test, schemars(transform = schemas::added_later))]
     pub(crate) paused: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) queue: Option<SubjectProgressJson<'a>>,
+    pub(crate) queue: Option<ConsumerSubjectProgressJson<'a>>,
 }
 
 /// Entries of the filter of a consumer.
 #[derive(Default, Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "FilterEntries"))]
-pub(crate) struct FilterJson<'a> {
+pub(crate) struct ConsumerFilterJson<'a> {
     pub(crate) subjects: &'a [String],
     pub(crate) prefixes: &'a [String],
 }
@@ -98,7 +98,7 @@ pub(crate) struct FilterJson<'a> {
 /// An open queue.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "OpenQueue"))]
-pub struct QueueJson<'a> {
+pub struct ConsumerQueueJson<'a> {
     pub(crate) subject: &'a str,
     /// Its next operation.
     #[cfg_attr(test, schemars(range(min = 1)))]
@@ -130,7 +130,7 @@ pub struct QueueJson<'a> {
 /// How far a consumer is with the subject that the request names.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "SubjectProgress"))]
-pub struct SubjectProgressJson<'a> {
+pub struct ConsumerSubjectProgressJson<'a> {
     /// done, scheduled, behind, ready, leased, waiting or parked. Expect further values.
     pub state: &'static str,
     /// The first operation that is not done.
@@ -150,7 +150,7 @@ pub struct SubjectProgressJson<'a> {
 /// The next operations of a queue, which one worker may handle.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "Lease"))]
-pub(crate) struct LeaseJson<'a> {
+pub(crate) struct ConsumerLeaseJson<'a> {
     pub(crate) token: &'a str,
     /// The queue; empty for operations without a subject, and with the order log.
     pub(crate) subject: &'a str,
@@ -173,15 +173,15 @@ pub(crate) struct ConsumerListJson<'a> {
 /// The leases of a pull.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "LeaseList"))]
-pub(crate) struct LeaseListJson<'a> {
-    pub(crate) leases: Vec<LeaseJson<'a>>,
+pub(crate) struct ConsumerLeaseListJson<'a> {
+    pub(crate) leases: Vec<ConsumerLeaseJson<'a>>,
 }
 
 /// A page of open queues.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "QueueList"))]
-pub(crate) struct QueueListJson<'a> {
-    pub(crate) queues: Vec<QueueJson<'a>>,
+pub(crate) struct ConsumerQueueListJson<'a> {
+    pub(crate) queues: Vec<ConsumerQueueJson<'a>>,
     /// true if further queues follow the last index; otherwise absent.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) more: bool,
@@ -190,14 +190,14 @@ pub(crate) struct QueueListJson<'a> {
 /// The tokens of the acknowledgements that had no effect.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "LostTokens"))]
-pub(crate) struct LostTokensJson<'a> {
+pub(crate) struct LostLeaseTokensJson<'a> {
     pub(crate) lost: &'a [String],
 }
 
 /// The effect of a command.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "QueueCount"))]
-pub(crate) struct QueueCountJson {
+pub(crate) struct AffectedQueueCountJson {
     /// The number of queues that the command has changed.
     pub(crate) queues: u32,
 }

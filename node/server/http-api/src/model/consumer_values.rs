@@ -57,7 +57,7 @@ pub(crate) enum ConsumerStartJson {
     First,
     New,
     Index(u64),
-    Time(StartTimeJson),
+    Time(ConsumerStartTimeJson),
 }
 
 impl ConsumerStartJson {
@@ -66,7 +66,7 @@ impl ConsumerStartJson {
             At::First(_) => Self::First,
             At::New(_) => Self::New,
             At::Index(index) => Self::Index(index),
-            At::TimeMicros(micros) => Self::Time(StartTimeJson(micros)),
+            At::TimeMicros(micros) => Self::Time(ConsumerStartTimeJson(micros)),
         })
     }
 
@@ -75,7 +75,7 @@ impl ConsumerStartJson {
             Self::First => At::First(true),
             Self::New => At::New(true),
             Self::Index(index) => At::Index(index),
-            Self::Time(StartTimeJson(micros)) => At::TimeMicros(micros),
+            Self::Time(ConsumerStartTimeJson(micros)) => At::TimeMicros(micros),
         };
         ConsumerStart { at: Some(at) }
     }
@@ -109,7 +109,7 @@ impl<'de> Visitor<'de> for ConsumerStartVisitor {
         #[serde(deny_unknown_fields)]
         struct ConsumerStartFields {
             index: Option<u64>,
-            time: Option<StartTimeJson>,
+            time: Option<ConsumerStartTimeJson>,
         }
 
         let ConsumerStartFields { index, time } =
@@ -124,9 +124,9 @@ impl<'de> Visitor<'de> for ConsumerStartVisitor {
 
 /// Unix time in microseconds, as RFC 3339. A time before 1970 counts as its beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StartTimeJson(u64);
+pub(crate) struct ConsumerStartTimeJson(u64);
 
-impl Serialize for StartTimeJson {
+impl Serialize for ConsumerStartTimeJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             0 => serializer.serialize_str("1970-01-01T00:00:00.000000Z"),
@@ -135,7 +135,7 @@ impl Serialize for StartTimeJson {
     }
 }
 
-impl<'de> Deserialize<'de> for StartTimeJson {
+impl<'de> Deserialize<'de> for ConsumerStartTimeJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let time =
             UserTimestamp::parse(&String::deserialize(deserializer)?).map(|time| Self(time.start_micros()));

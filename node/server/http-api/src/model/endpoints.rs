@@ -8,12 +8,13 @@ use super::consumer_requests::{
     ResetRequestBody, RetryRequestBody,
 };
 use super::consumer_responses::{
-    ConsumerJson, ConsumerListJson, LeaseListJson, LostTokensJson, QueueCountJson, QueueListJson,
+    AffectedQueueCountJson, ConsumerJson, ConsumerLeaseListJson, ConsumerListJson, ConsumerQueueListJson,
+    LostLeaseTokensJson,
 };
 use super::erasures::{CommittedErasureJson, EraseRequestBody, ErasureProgressJson};
 use super::operations::{OperationPageJson, SubjectPageJson};
 use super::parameters;
-use super::route::{ApiEndpoint, ApiRoute, OpenApiDocumentBody, RawBytesBody};
+use super::route::{ApiRoute, OpenApiDocumentBody, RawBytesBody, TypedApiRoute};
 use super::status::NodeStatusJson;
 use super::submissions::{
     AppendedOperationJson, AppendedSubmissionJson, CloudEventBody, SubmissionRequestBody,
@@ -28,8 +29,8 @@ pub(crate) const SEARCHED_THROUGH_HEADER: &str = "raftlog-searched-through";
 pub(crate) const ERASED_HEADER: &str = "raftlog-erased";
 pub(crate) const SUBMISSION_CONTINUES_HEADER: &str = "raftlog-submission-continues";
 
-pub(crate) static APPEND_OPERATION: ApiEndpoint<RawBytesBody, AppendedOperationJson<'static>> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static APPEND_OPERATION: TypedApiRoute<RawBytesBody, AppendedOperationJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::POST,
         path: "/v1/operations",
         rpc: "/raftlog.v1.Operations/Append",
@@ -45,27 +46,28 @@ pub(crate) static APPEND_OPERATION: ApiEndpoint<RawBytesBody, AppendedOperationJ
         body_max: OPERATION_BYTES_MAX,
     });
 
-pub(crate) static READ_OPERATIONS: ApiEndpoint<(), OperationPageJson<'static>> = ApiEndpoint::new(ApiRoute {
-    method: Method::GET,
-    path: "/v1/operations",
-    rpc: "/raftlog.v1.OperationLog/Read",
-    parameters: &[
-        &parameters::READ_FROM,
-        &parameters::READ_TO,
-        &parameters::READ_LIMIT,
-        &parameters::READ_LAST,
-        &parameters::READ_SUBJECTS,
-        &parameters::READ_PREFIXES,
-        &parameters::FOLLOW,
-        &parameters::STALE,
-        &parameters::PAGE,
-        &parameters::SINCE,
-        &parameters::LAST_EVENT_ID,
-    ],
-    body_max: 0,
-});
+pub(crate) static READ_OPERATIONS: TypedApiRoute<(), OperationPageJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::GET,
+        path: "/v1/operations",
+        rpc: "/raftlog.v1.OperationLog/Read",
+        parameters: &[
+            &parameters::READ_FROM,
+            &parameters::READ_TO,
+            &parameters::READ_LIMIT,
+            &parameters::READ_LAST,
+            &parameters::READ_SUBJECTS,
+            &parameters::READ_PREFIXES,
+            &parameters::FOLLOW,
+            &parameters::STALE,
+            &parameters::PAGE,
+            &parameters::SINCE,
+            &parameters::LAST_EVENT_ID,
+        ],
+        body_max: 0,
+    });
 
-pub(crate) static READ_OPERATION: ApiEndpoint<(), RawBytesBody> = ApiEndpoint::new(ApiRoute {
+pub(crate) static READ_OPERATION: TypedApiRoute<(), RawBytesBody> = TypedApiRoute::new(ApiRoute {
     method: Method::GET,
     path: "/v1/operations/{index}",
     rpc: "/raftlog.v1.OperationLog/Read",
@@ -73,8 +75,8 @@ pub(crate) static READ_OPERATION: ApiEndpoint<(), RawBytesBody> = ApiEndpoint::n
     body_max: 0,
 });
 
-pub(crate) static APPEND_SUBMISSION: ApiEndpoint<SubmissionRequestBody, AppendedSubmissionJson<'static>> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static APPEND_SUBMISSION: TypedApiRoute<SubmissionRequestBody, AppendedSubmissionJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::POST,
         path: "/v1/submissions",
         rpc: "/raftlog.v1.Operations/Append",
@@ -88,8 +90,8 @@ pub(crate) static APPEND_SUBMISSION: ApiEndpoint<SubmissionRequestBody, Appended
         body_max: MESSAGE_BYTES_MAX,
     });
 
-pub(crate) static APPEND_CLOUD_EVENT: ApiEndpoint<CloudEventBody, AppendedOperationJson<'static>> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static APPEND_CLOUD_EVENT: TypedApiRoute<CloudEventBody, AppendedOperationJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::POST,
         path: "/v1/cloudevents",
         rpc: "/raftlog.v1.Operations/Append",
@@ -101,7 +103,7 @@ pub(crate) static APPEND_CLOUD_EVENT: ApiEndpoint<CloudEventBody, AppendedOperat
         body_max: MESSAGE_BYTES_MAX,
     });
 
-pub(crate) static LIST_SUBJECTS: ApiEndpoint<(), SubjectPageJson<'static>> = ApiEndpoint::new(ApiRoute {
+pub(crate) static LIST_SUBJECTS: TypedApiRoute<(), SubjectPageJson<'static>> = TypedApiRoute::new(ApiRoute {
     method: Method::GET,
     path: "/v1/subjects",
     rpc: "/raftlog.v1.OperationLog/ListSubjects",
@@ -116,7 +118,7 @@ pub(crate) static LIST_SUBJECTS: ApiEndpoint<(), SubjectPageJson<'static>> = Api
     body_max: 0,
 });
 
-pub(crate) static QUERY: ApiEndpoint<RawBytesBody, RawBytesBody> = ApiEndpoint::new(ApiRoute {
+pub(crate) static QUERY: TypedApiRoute<RawBytesBody, RawBytesBody> = TypedApiRoute::new(ApiRoute {
     method: Method::POST,
     path: "/v1/query",
     rpc: "/raftlog.v1.Operations/Query",
@@ -124,16 +126,17 @@ pub(crate) static QUERY: ApiEndpoint<RawBytesBody, RawBytesBody> = ApiEndpoint::
     body_max: QUERY_BYTES_MAX,
 });
 
-pub(crate) static LIST_CONSUMERS: ApiEndpoint<(), ConsumerListJson<'static>> = ApiEndpoint::new(ApiRoute {
-    method: Method::GET,
-    path: "/v1/consumers",
-    rpc: "/raftlog.v1.Consumers/ListConsumers",
-    parameters: &[&parameters::TIMEOUT, &parameters::CONSUMED_SUBJECT],
-    body_max: 0,
-});
+pub(crate) static LIST_CONSUMERS: TypedApiRoute<(), ConsumerListJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::GET,
+        path: "/v1/consumers",
+        rpc: "/raftlog.v1.Consumers/ListConsumers",
+        parameters: &[&parameters::TIMEOUT, &parameters::CONSUMED_SUBJECT],
+        body_max: 0,
+    });
 
-pub(crate) static DECLARE_CONSUMER: ApiEndpoint<DeclareConsumerBody, ConsumerJson<'static>> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static DECLARE_CONSUMER: TypedApiRoute<DeclareConsumerBody, ConsumerJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::PUT,
         path: "/v1/consumers/{name}",
         rpc: "/raftlog.v1.Consumers/DeclareConsumer",
@@ -146,7 +149,7 @@ pub(crate) static DECLARE_CONSUMER: ApiEndpoint<DeclareConsumerBody, ConsumerJso
         body_max: SHORT_BYTES_MAX,
     });
 
-pub(crate) static GET_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiEndpoint::new(ApiRoute {
+pub(crate) static GET_CONSUMER: TypedApiRoute<(), ConsumerJson<'static>> = TypedApiRoute::new(ApiRoute {
     method: Method::GET,
     path: "/v1/consumers/{name}",
     rpc: "/raftlog.v1.Consumers/GetConsumer",
@@ -154,7 +157,7 @@ pub(crate) static GET_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiEndp
     body_max: 0,
 });
 
-pub(crate) static DELETE_CONSUMER: ApiEndpoint<(), ()> = ApiEndpoint::new(ApiRoute {
+pub(crate) static DELETE_CONSUMER: TypedApiRoute<(), ()> = TypedApiRoute::new(ApiRoute {
     method: Method::DELETE,
     path: "/v1/consumers/{name}",
     rpc: "/raftlog.v1.Consumers/DeleteConsumer",
@@ -162,8 +165,8 @@ pub(crate) static DELETE_CONSUMER: ApiEndpoint<(), ()> = ApiEndpoint::new(ApiRou
     body_max: 0,
 });
 
-pub(crate) static PULL_LEASES: ApiEndpoint<PullRequestBody, LeaseListJson<'static>> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static PULL_LEASES: TypedApiRoute<PullRequestBody, ConsumerLeaseListJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/pull",
         rpc: "/raftlog.v1.Consumers/Pull",
@@ -177,8 +180,8 @@ pub(crate) static PULL_LEASES: ApiEndpoint<PullRequestBody, LeaseListJson<'stati
         body_max: SHORT_BYTES_MAX,
     });
 
-pub(crate) static ACKNOWLEDGE_LEASES: ApiEndpoint<AckRequestBody, LostTokensJson<'static>> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static ACKNOWLEDGE_LEASES: TypedApiRoute<AckRequestBody, LostLeaseTokensJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/ack",
         rpc: "/raftlog.v1.Consumers/Acknowledge",
@@ -186,31 +189,33 @@ pub(crate) static ACKNOWLEDGE_LEASES: ApiEndpoint<AckRequestBody, LostTokensJson
         body_max: MESSAGE_BYTES_MAX,
     });
 
-pub(crate) static LIST_QUEUES: ApiEndpoint<(), QueueListJson<'static>> = ApiEndpoint::new(ApiRoute {
-    method: Method::GET,
-    path: "/v1/consumers/{name}/queues",
-    rpc: "/raftlog.v1.Consumers/ListQueues",
-    parameters: &[
-        &parameters::CONSUMER_NAME,
-        &parameters::QUEUES_STATE,
-        &parameters::QUEUES_FAILING,
-        &parameters::QUEUES_AFTER,
-        &parameters::QUEUES_LIMIT,
-        &parameters::TIMEOUT,
-    ],
-    body_max: 0,
-});
+pub(crate) static LIST_QUEUES: TypedApiRoute<(), ConsumerQueueListJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::GET,
+        path: "/v1/consumers/{name}/queues",
+        rpc: "/raftlog.v1.Consumers/ListQueues",
+        parameters: &[
+            &parameters::CONSUMER_NAME,
+            &parameters::QUEUES_STATE,
+            &parameters::QUEUES_FAILING,
+            &parameters::QUEUES_AFTER,
+            &parameters::QUEUES_LIMIT,
+            &parameters::TIMEOUT,
+        ],
+        body_max: 0,
+    });
 
-pub(crate) static RETRY_QUEUES: ApiEndpoint<RetryRequestBody, QueueCountJson> = ApiEndpoint::new(ApiRoute {
-    method: Method::POST,
-    path: "/v1/consumers/{name}/retry",
-    rpc: "/raftlog.v1.Consumers/RetryQueues",
-    parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
-    body_max: MESSAGE_BYTES_MAX,
-});
+pub(crate) static RETRY_QUEUES: TypedApiRoute<RetryRequestBody, AffectedQueueCountJson> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/retry",
+        rpc: "/raftlog.v1.Consumers/RetryQueues",
+        parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+        body_max: MESSAGE_BYTES_MAX,
+    });
 
-pub(crate) static DROP_OPERATIONS: ApiEndpoint<DropRequestBody, QueueCountJson> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static DROP_OPERATIONS: TypedApiRoute<DropRequestBody, AffectedQueueCountJson> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/drop",
         rpc: "/raftlog.v1.Consumers/DropOperations",
@@ -218,8 +223,8 @@ pub(crate) static DROP_OPERATIONS: ApiEndpoint<DropRequestBody, QueueCountJson> 
         body_max: SHORT_BYTES_MAX,
     });
 
-pub(crate) static RESET_CONSUMER: ApiEndpoint<ResetRequestBody, ConsumerJson<'static>> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static RESET_CONSUMER: TypedApiRoute<ResetRequestBody, ConsumerJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::POST,
         path: "/v1/consumers/{name}/reset",
         rpc: "/raftlog.v1.Consumers/ResetConsumer",
@@ -227,7 +232,7 @@ pub(crate) static RESET_CONSUMER: ApiEndpoint<ResetRequestBody, ConsumerJson<'st
         body_max: SHORT_BYTES_MAX,
     });
 
-pub(crate) static PAUSE_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiEndpoint::new(ApiRoute {
+pub(crate) static PAUSE_CONSUMER: TypedApiRoute<(), ConsumerJson<'static>> = TypedApiRoute::new(ApiRoute {
     method: Method::POST,
     path: "/v1/consumers/{name}/pause",
     rpc: "/raftlog.v1.Consumers/PauseConsumer",
@@ -235,7 +240,7 @@ pub(crate) static PAUSE_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiEn
     body_max: SHORT_BYTES_MAX,
 });
 
-pub(crate) static RESUME_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiEndpoint::new(ApiRoute {
+pub(crate) static RESUME_CONSUMER: TypedApiRoute<(), ConsumerJson<'static>> = TypedApiRoute::new(ApiRoute {
     method: Method::POST,
     path: "/v1/consumers/{name}/resume",
     rpc: "/raftlog.v1.Consumers/ResumeConsumer",
@@ -243,16 +248,17 @@ pub(crate) static RESUME_CONSUMER: ApiEndpoint<(), ConsumerJson<'static>> = ApiE
     body_max: SHORT_BYTES_MAX,
 });
 
-pub(crate) static REDELIVER: ApiEndpoint<RedeliverRequestBody, QueueCountJson> = ApiEndpoint::new(ApiRoute {
-    method: Method::POST,
-    path: "/v1/consumers/{name}/redeliver",
-    rpc: "/raftlog.v1.Consumers/Redeliver",
-    parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
-    body_max: SHORT_BYTES_MAX,
-});
+pub(crate) static REDELIVER: TypedApiRoute<RedeliverRequestBody, AffectedQueueCountJson> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/redeliver",
+        rpc: "/raftlog.v1.Consumers/Redeliver",
+        parameters: &[&parameters::CONSUMER_NAME, &parameters::TIMEOUT],
+        body_max: SHORT_BYTES_MAX,
+    });
 
-pub(crate) static ERASE_OPERATIONS: ApiEndpoint<EraseRequestBody, CommittedErasureJson> =
-    ApiEndpoint::new(ApiRoute {
+pub(crate) static ERASE_OPERATIONS: TypedApiRoute<EraseRequestBody, CommittedErasureJson> =
+    TypedApiRoute::new(ApiRoute {
         method: Method::POST,
         path: "/v1/erasures",
         rpc: "/raftlog.v1.Erasures/Erase",
@@ -260,15 +266,16 @@ pub(crate) static ERASE_OPERATIONS: ApiEndpoint<EraseRequestBody, CommittedErasu
         body_max: OPERATION_BYTES_MAX,
     });
 
-pub(crate) static GET_ERASURE: ApiEndpoint<(), ErasureProgressJson<'static>> = ApiEndpoint::new(ApiRoute {
-    method: Method::GET,
-    path: "/v1/erasures/{index}",
-    rpc: "/raftlog.v1.Erasures/GetErasure",
-    parameters: &[&parameters::INDEX, &parameters::HURRY, &parameters::TIMEOUT],
-    body_max: 0,
-});
+pub(crate) static GET_ERASURE: TypedApiRoute<(), ErasureProgressJson<'static>> =
+    TypedApiRoute::new(ApiRoute {
+        method: Method::GET,
+        path: "/v1/erasures/{index}",
+        rpc: "/raftlog.v1.Erasures/GetErasure",
+        parameters: &[&parameters::INDEX, &parameters::HURRY, &parameters::TIMEOUT],
+        body_max: 0,
+    });
 
-pub(crate) static GET_STATUS: ApiEndpoint<(), NodeStatusJson<'static>> = ApiEndpoint::new(ApiRoute {
+pub(crate) static GET_STATUS: TypedApiRoute<(), NodeStatusJson<'static>> = TypedApiRoute::new(ApiRoute {
     method: Method::GET,
     path: "/v1/status",
     rpc: "/raftlog.v1.Operations/GetStatus",
@@ -276,7 +283,7 @@ pub(crate) static GET_STATUS: ApiEndpoint<(), NodeStatusJson<'static>> = ApiEndp
     body_max: 0,
 });
 
-pub(crate) static GET_OPEN_API: ApiEndpoint<(), OpenApiDocumentBody> = ApiEndpoint::new(ApiRoute {
+pub(crate) static GET_OPEN_API: TypedApiRoute<(), OpenApiDocumentBody> = TypedApiRoute::new(ApiRoute {
     method: Method::GET,
     path: "/openapi.json",
     rpc: "/raftlog.v1.Operations/GetStatus",
@@ -284,7 +291,7 @@ pub(crate) static GET_OPEN_API: ApiEndpoint<(), OpenApiDocumentBody> = ApiEndpoi
     body_max: 0,
 });
 
-pub(crate) static LIST_REQUESTS: ApiEndpoint<(), String> = ApiEndpoint::new(ApiRoute {
+pub(crate) static LIST_REQUESTS: TypedApiRoute<(), String> = TypedApiRoute::new(ApiRoute {
     method: Method::GET,
     path: "/",
     rpc: "/raftlog.v1.Operations/GetStatus",

@@ -46,7 +46,7 @@ pub(crate) struct ErasureProgressJson<'a> {
     pub(crate) done: bool,
     #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) index: u64,
-    pub(crate) members: Vec<MemberErasureJson<'a>>,
+    pub(crate) members: Vec<MemberErasureProgressJson<'a>>,
     /// Places that may still have the data.
     pub(crate) not_checked: &'a [&'a str],
 }
@@ -54,7 +54,7 @@ pub(crate) struct ErasureProgressJson<'a> {
 /// The progress of one member with an erasure.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "MemberErasure"))]
-pub(crate) struct MemberErasureJson<'a> {
+pub(crate) struct MemberErasureProgressJson<'a> {
     pub(crate) erased_through: u64,
     /// One line for people, unless the member is done.
     pub(crate) message: &'a str,

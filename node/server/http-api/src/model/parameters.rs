@@ -3,24 +3,25 @@
 use raftlog_proto::v1;
 
 use crate::parameters::typed::{
-    ApiParameter, ChoiceParameter, FilterParameter, FlagParameter, IndexParameter, NamedChoices,
-    NumberParameter, PullWaitParameter, TextParameter, TimeParameter, TimeoutParameter,
+    ApiEnumValues, ApiParameter, EnumApiParameter, FlagParameter, IntegerApiParameter,
+    OperationIndexApiParameter, PullWaitApiParameter, SubjectFilterApiParameter, TextParameter,
+    TimeoutApiParameter, TimestampApiParameter,
 };
 
-const WAIT_STAGES: NamedChoices<v1::WaitFor> = NamedChoices(&[
+const WAIT_STAGES: ApiEnumValues<v1::WaitFor> = ApiEnumValues(&[
     ("committed", v1::WaitFor::Committed),
     ("executed", v1::WaitFor::Executed),
 ]);
-const QUEUE_STATES: NamedChoices<v1::QueueState> = NamedChoices(&[
+const QUEUE_STATES: ApiEnumValues<v1::QueueState> = ApiEnumValues(&[
     ("ready", v1::QueueState::Ready),
     ("leased", v1::QueueState::Leased),
     ("waiting", v1::QueueState::Waiting),
     ("parked", v1::QueueState::Parked),
 ]);
 
-pub(crate) const TIMEOUT: ApiParameter<TimeoutParameter> = ApiParameter::query(
+pub(crate) const TIMEOUT: ApiParameter<TimeoutApiParameter> = ApiParameter::query(
     "timeout",
-    TimeoutParameter,
+    TimeoutApiParameter,
     "How long the node waits, such as 500ms, 10s or 2m. Less than 100ms counts as 100ms.",
 );
 
@@ -30,8 +31,8 @@ pub(crate) const STALE: ApiParameter<FlagParameter> = ApiParameter::query(
     "Respond from what this node has, without asking the leader.",
 );
 
-pub(crate) const INDEX: ApiParameter<IndexParameter> =
-    ApiParameter::path("index", IndexParameter, "The index of the operation.");
+pub(crate) const INDEX: ApiParameter<OperationIndexApiParameter> =
+    ApiParameter::path("index", OperationIndexApiParameter, "The index of the operation.");
 
 pub(crate) const NEW_SUBJECT: ApiParameter<TextParameter> = ApiParameter::query(
     "subject",
@@ -39,16 +40,16 @@ pub(crate) const NEW_SUBJECT: ApiParameter<TextParameter> = ApiParameter::query(
     "The subject of the operation.",
 );
 
-pub(crate) const UNCHANGED_SINCE: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const UNCHANGED_SINCE: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "unchanged_since",
-    NumberParameter::at_least(0),
+    IntegerApiParameter::at_least(0),
     "Append only if no operation with the subject has a higher index; 0: if the subject was never \
      used. Needs subject.",
 );
 
-pub(crate) const WAIT_FOR: ApiParameter<ChoiceParameter<v1::WaitFor>> = ApiParameter::query(
+pub(crate) const WAIT_FOR: ApiParameter<EnumApiParameter<v1::WaitFor>> = ApiParameter::query(
     "wait",
-    ChoiceParameter {
+    EnumApiParameter {
         choices: WAIT_STAGES,
         default: v1::WaitFor::Committed,
     },
@@ -75,40 +76,40 @@ pub(crate) const KEEP_TRACE_CONTEXT: ApiParameter<FlagParameter> = ApiParameter:
      its own.",
 );
 
-pub(crate) const READ_FROM: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const READ_FROM: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "from",
-    NumberParameter::at_least(0),
+    IntegerApiParameter::at_least(0),
     "The first index; 0 means 1.",
 );
 
-pub(crate) const READ_TO: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const READ_TO: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "to",
-    NumberParameter::at_least(1),
+    IntegerApiParameter::at_least(1),
     "The last index; at least from.",
 );
 
-pub(crate) const READ_LIMIT: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const READ_LIMIT: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "limit",
-    NumberParameter::at_least(1),
+    IntegerApiParameter::at_least(1),
     "Only the first so many operations. Not together with last.",
 );
 
-pub(crate) const READ_LAST: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const READ_LAST: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "last",
-    NumberParameter::at_least(0),
+    IntegerApiParameter::at_least(0),
     "Only the last so many operations. 0 only with follow: only new operations.",
 );
 
-pub(crate) const READ_SUBJECTS: ApiParameter<FilterParameter> = ApiParameter::query(
+pub(crate) const READ_SUBJECTS: ApiParameter<SubjectFilterApiParameter> = ApiParameter::query(
     "subject",
-    FilterParameter,
+    SubjectFilterApiParameter,
     "Only operations with one of these subjects, or with one of the prefixes. Up to 64 of both \
      together.",
 );
 
-pub(crate) const READ_PREFIXES: ApiParameter<FilterParameter> = ApiParameter::query(
+pub(crate) const READ_PREFIXES: ApiParameter<SubjectFilterApiParameter> = ApiParameter::query(
     "prefix",
-    FilterParameter,
+    SubjectFilterApiParameter,
     "Only operations whose subject begins with one of these, or is one of the subjects.",
 );
 
@@ -125,9 +126,9 @@ pub(crate) const PAGE: ApiParameter<FlagParameter> = ApiParameter::query(
      says. Not together with follow.",
 );
 
-pub(crate) const SINCE: ApiParameter<TimeParameter> = ApiParameter::query(
+pub(crate) const SINCE: ApiParameter<TimestampApiParameter> = ApiParameter::query(
     "since",
-    TimeParameter,
+    TimestampApiParameter,
     "Begin with the first operation at or after this time, but not before from. If there is none \
      yet, begin with the next operation.",
 );
@@ -152,22 +153,24 @@ pub(crate) const SUBJECTS_AFTER: ApiParameter<TextParameter> = ApiParameter::que
     "Only subjects after this text: next of the previous page.",
 );
 
-pub(crate) const SUBJECTS_LIMIT: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const SUBJECTS_LIMIT: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "limit",
-    NumberParameter::at_least(1).within_int64().service_default(100),
+    IntegerApiParameter::at_least(1)
+        .within_int64()
+        .service_default(100),
     "The maximum number of subjects. More than 1,000 means 1,000.",
 );
 
-pub(crate) const SUBJECTS_FROM: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const SUBJECTS_FROM: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "from",
-    NumberParameter::at_least(0).within_int64(),
+    IntegerApiParameter::at_least(0).within_int64(),
     "Only operations from this index on count; 0 means 1. A log that has dropped operations needs \
      it.",
 );
 
-pub(crate) const SUBJECTS_TO: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const SUBJECTS_TO: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "to",
-    NumberParameter::at_least(1).within_int64(),
+    IntegerApiParameter::at_least(1).within_int64(),
     "Only operations up to this index count: searched_through of the first page, so that all pages \
      show one moment.",
 );
@@ -198,27 +201,31 @@ pub(crate) const WORKER: ApiParameter<TextParameter> = ApiParameter::header(
     "The name of the worker, which no other worker of the consumer has. Empty: none.",
 );
 
-pub(crate) const PULL_LEASES: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const PULL_LEASES: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "leases",
-    NumberParameter::at_least(1).service_max(1_024).service_default(1),
+    IntegerApiParameter::at_least(1)
+        .service_max(1_024)
+        .service_default(1),
     "The maximum number of leases.",
 );
 
-pub(crate) const PULL_OPERATIONS: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const PULL_OPERATIONS: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "max",
-    NumberParameter::at_least(1).service_max(1_024).service_default(1),
+    IntegerApiParameter::at_least(1)
+        .service_max(1_024)
+        .service_default(1),
     "The maximum number of operations in each lease.",
 );
 
-pub(crate) const PULL_WAIT: ApiParameter<PullWaitParameter> = ApiParameter::query(
+pub(crate) const PULL_WAIT: ApiParameter<PullWaitApiParameter> = ApiParameter::query(
     "wait",
-    PullWaitParameter,
+    PullWaitApiParameter,
     "How long to wait for a lease, at most a minute. 0s responds at once.",
 );
 
-pub(crate) const QUEUES_STATE: ApiParameter<ChoiceParameter<v1::QueueState>> = ApiParameter::query(
+pub(crate) const QUEUES_STATE: ApiParameter<EnumApiParameter<v1::QueueState>> = ApiParameter::query(
     "state",
-    ChoiceParameter {
+    EnumApiParameter {
         choices: QUEUE_STATES,
         default: v1::QueueState::Unspecified,
     },
@@ -231,15 +238,15 @@ pub(crate) const QUEUES_FAILING: ApiParameter<FlagParameter> = ApiParameter::que
     "Only queues that are not parked, and have attempts, an error or waits_for.",
 );
 
-pub(crate) const QUEUES_AFTER: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const QUEUES_AFTER: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "after",
-    NumberParameter::at_least(0).within_int64(),
+    IntegerApiParameter::at_least(0).within_int64(),
     "Only queues with a higher next index.",
 );
 
-pub(crate) const QUEUES_LIMIT: ApiParameter<NumberParameter> = ApiParameter::query(
+pub(crate) const QUEUES_LIMIT: ApiParameter<IntegerApiParameter> = ApiParameter::query(
     "limit",
-    NumberParameter::at_least(1)
+    IntegerApiParameter::at_least(1)
         .service_max(10_000)
         .service_default(1_000),
     "The maximum number of queues.",

@@ -10,7 +10,7 @@ use serde_json::Value;
 /// A problem document of RFC 9457.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(JsonSchema), schemars(rename = "Problem"))]
-pub(crate) struct ProblemJson<'a> {
+pub(crate) struct HttpProblemDetailsJson<'a> {
     // This field is the first, so that it replaces no other in a `Value`.
     #[serde(flatten)]
     pub(crate) other_metadata: BTreeMap<&'a str, Value>,
@@ -23,7 +23,7 @@ pub(crate) struct ProblemJson<'a> {
     pub(crate) reason: &'a str,
     /// Only for submissions.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) appended: Option<AppendCertainty>,
+    pub(crate) appended: Option<FailedAppendOutcome>,
     /// With `CONDITION_FAILED`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "String"))]
@@ -42,7 +42,7 @@ pub(crate) struct ProblemJson<'a> {
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(JsonSchema), schemars(inline))]
-pub(crate) enum AppendCertainty {
+pub(crate) enum FailedAppendOutcome {
     No,
     Unknown,
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::parameters::QueryParameters;
+use crate::parameters::UrlQueryParameters;
 use crate::parameters::typed::{AnyApiParameter, ParameterLocation};
 use crate::problem::HttpProblem;
 use crate::{json, strict};
@@ -43,13 +43,13 @@ impl ApiRoute {
     }
 
     /// Decodes the query, and rejects parameters that the route does not declare.
-    pub(crate) fn query<'a>(&self, uri: &'a Uri) -> Result<QueryParameters<'a>, HttpProblem> {
-        QueryParameters::of(uri, &self.query_names())
+    pub(crate) fn query<'a>(&self, uri: &'a Uri) -> Result<UrlQueryParameters<'a>, HttpProblem> {
+        UrlQueryParameters::of(uri, &self.query_names())
     }
 }
 
 /// A route whose requests have the body `B`, and whose successful responses have the body `R`. `()` stands for no body.
-pub(crate) struct ApiEndpoint<B, R> {
+pub(crate) struct TypedApiRoute<B, R> {
     pub(crate) route: ApiRoute,
     /// Covariant, so a response that is declared with `'static` may borrow for a shorter time.
     bodies: PhantomData<fn() -> (B, R)>,
@@ -61,7 +61,7 @@ pub(crate) enum RawBytesBody {}
 /// The content of `openapi.json`.
 pub(crate) enum OpenApiDocumentBody {}
 
-impl<B, R> ApiEndpoint<B, R> {
+impl<B, R> TypedApiRoute<B, R> {
     pub(super) const fn new(route: ApiRoute) -> Self {
         Self {
             route,
@@ -71,7 +71,7 @@ impl<B, R> ApiEndpoint<B, R> {
 }
 
 #[expect(clippy::unused_self, reason = "the endpoint selects the types")]
-impl<B, R> ApiEndpoint<B, R> {
+impl<B, R> TypedApiRoute<B, R> {
     /// See [`strict::parse`].
     pub(crate) fn parse_body(&self, body: Bytes, expected: &str) -> Result<B, HttpProblem>
     where

@@ -7,11 +7,11 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::operations::{API_DESCRIPTION, TOKEN_DESCRIPTION};
-use super::problems::{self, DocumentedProblem};
+use super::problems::{self, OpenApiErrorResponse};
 use super::schemas;
 use crate::model::parameters;
-use crate::model::problem::ProblemJson;
-use crate::model::route::{ApiEndpoint, ApiRoute, RawBytesBody};
+use crate::model::problem::HttpProblemDetailsJson;
+use crate::model::route::{ApiRoute, RawBytesBody, TypedApiRoute};
 use crate::model::submissions::CloudEventBody;
 use crate::parameters::typed::{AnyApiParameter, ParameterLocation};
 use crate::problem::TEMPORARY_STATUSES;
@@ -57,7 +57,7 @@ impl OpenApiBuilder {
 
     pub(super) fn operation<B: JsonSchema + 'static, R: JsonSchema + 'static>(
         &mut self,
-        endpoint: &'static ApiEndpoint<B, R>,
+        endpoint: &'static TypedApiRoute<B, R>,
         id: &str,
     ) -> OpenApiOperationBuilder<'_> {
         let route = &endpoint.route;
@@ -123,10 +123,10 @@ impl OpenApiBuilder {
         parameter
     }
 
-    fn problem(&mut self, problem: &DocumentedProblem) -> Value {
+    fn problem(&mut self, problem: &OpenApiErrorResponse) -> Value {
         let mut response = json!({
             "description": problem.description,
-            "content": content::<ProblemJson<'_>>(&mut self.response_schemas),
+            "content": content::<HttpProblemDetailsJson<'_>>(&mut self.response_schemas),
         });
         if TEMPORARY_STATUSES.contains(&StatusCode::from_u16(problem.status).unwrap()) {
             response["headers"]["Retry-After"] =
@@ -147,7 +147,10 @@ fn content<T: JsonSchema + 'static>(generator: &mut SchemaGenerator) -> Value {
     let special = [
         (TypeId::of::<RawBytesBody>(), "application/octet-stream"),
         (TypeId::of::<CloudEventBody>(), "application/cloudevents+json"),
-        (TypeId::of::<ProblemJson<'_>>(), "application/problem+json"),
+        (
+            TypeId::of::<HttpProblemDetailsJson<'_>>(),
+            "application/problem+json",
+        ),
         (TypeId::of::<String>(), "text/plain"),
     ];
     let found = special.into_iter().find(|(id, _)| *id == TypeId::of::<T>());
@@ -213,7 +216,7 @@ impl OpenApiOperationBuilder<'_> {
         self.set(&["responses", "200", "content", "text/event-stream"], content)
     }
 
-    pub(super) fn problems(&mut self, problems: &[DocumentedProblem]) {
+    pub(super) fn problems(&mut self, problems: &[OpenApiErrorResponse]) {
         for problem in problems {
             let reference = self.api.problem(problem);
             self.set(&["responses", &problem.status.to_string()], reference);

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::schemas::{self, NewSubjectSchema, SubjectTextSchema};
 use crate::model::consumer_values::DurationJson;
 use crate::parameters::typed::{
-    ChoiceParameter, FilterParameter, FlagParameter, IndexParameter, NumberParameter, PullWaitParameter,
-    TextParameter, TimeParameter, TimeoutParameter,
+    EnumApiParameter, FlagParameter, IntegerApiParameter, OperationIndexApiParameter, PullWaitApiParameter,
+    SubjectFilterApiParameter, TextParameter, TimeoutApiParameter, TimestampApiParameter,
 };
 
 pub(crate) trait ParameterSchema: Sync {
@@ -36,13 +36,13 @@ impl ParameterSchema for TextParameter {
     }
 }
 
-impl ParameterSchema for FilterParameter {
+impl ParameterSchema for SubjectFilterApiParameter {
     fn schema(&self, generator: &mut SchemaGenerator) -> Value {
         json!({"type": "array", "maxItems": FILTERS_MAX, "items": schemas::filter_entry(generator)})
     }
 }
 
-impl ParameterSchema for NumberParameter {
+impl ParameterSchema for IntegerApiParameter {
     fn schema(&self, generator: &mut SchemaGenerator) -> Value {
         let mut schema = schemas::of::<u64>(generator);
         schema["minimum"] = json!(self.min);
@@ -56,20 +56,20 @@ impl ParameterSchema for NumberParameter {
     }
 }
 
-impl ParameterSchema for IndexParameter {
+impl ParameterSchema for OperationIndexApiParameter {
     fn schema(&self, generator: &mut SchemaGenerator) -> Value {
-        NumberParameter::at_least(1).schema(generator)
+        IntegerApiParameter::at_least(1).schema(generator)
     }
 }
 
-impl ParameterSchema for TimeoutParameter {
+impl ParameterSchema for TimeoutApiParameter {
     fn schema(&self, _: &mut SchemaGenerator) -> Value {
         let default = format!("{}s", Self::DEFAULT.as_secs());
         json!({"type": "string", "pattern": "^[1-9][0-9]{0,5}(ms|s|m)$", "default": default})
     }
 }
 
-impl ParameterSchema for PullWaitParameter {
+impl ParameterSchema for PullWaitApiParameter {
     fn schema(&self, generator: &mut SchemaGenerator) -> Value {
         let mut schema = schemas::of::<DurationJson>(generator);
         schema["default"] = json!("20s");
@@ -77,13 +77,13 @@ impl ParameterSchema for PullWaitParameter {
     }
 }
 
-impl ParameterSchema for TimeParameter {
+impl ParameterSchema for TimestampApiParameter {
     fn schema(&self, _: &mut SchemaGenerator) -> Value {
         json!({"type": "string", "format": "date-time"})
     }
 }
 
-impl<V: Copy + PartialEq + Sync> ParameterSchema for ChoiceParameter<V> {
+impl<V: Copy + PartialEq + Sync> ParameterSchema for EnumApiParameter<V> {
     fn schema(&self, _: &mut SchemaGenerator) -> Value {
         let mut schema = json!({"type": "string", "enum": self.choices.names()});
         if let Some((name, _)) = self.choices.0.iter().find(|(_, value)| *value == self.default) {

@@ -1,91 +1,91 @@
 //! The error responses that operations share.
 
-pub(super) struct DocumentedProblem {
+pub(super) struct OpenApiErrorResponse {
     pub(super) status: u16,
     pub(super) name: &'static str,
     pub(super) description: &'static str,
 }
 
-const fn problem(status: u16, name: &'static str, description: &'static str) -> DocumentedProblem {
-    DocumentedProblem {
+const fn problem(status: u16, name: &'static str, description: &'static str) -> OpenApiErrorResponse {
+    OpenApiErrorResponse {
         status,
         name,
         description,
     }
 }
 
-pub(super) const OF_EVERY_REQUEST: &[DocumentedProblem] = &[INVALID, UNAUTHENTICATED, FORBIDDEN, BUSY];
-pub(super) const OF_EVERY_BODY: &[DocumentedProblem] = &[BODY_TOO_SLOW, TOO_LARGE, ENCODED];
+pub(super) const OF_EVERY_REQUEST: &[OpenApiErrorResponse] = &[INVALID, UNAUTHENTICATED, FORBIDDEN, BUSY];
+pub(super) const OF_EVERY_BODY: &[OpenApiErrorResponse] = &[BODY_TOO_SLOW, TOO_LARGE, ENCODED];
 
-const INVALID: DocumentedProblem = problem(400, "Invalid", "The request is invalid.");
-const UNAUTHENTICATED: DocumentedProblem = problem(
+const INVALID: OpenApiErrorResponse = problem(400, "Invalid", "The request is invalid.");
+const UNAUTHENTICATED: OpenApiErrorResponse = problem(
     401,
     "Unauthenticated",
     "The client has to show an identity, or its identity is not accepted.",
 );
-const FORBIDDEN: DocumentedProblem = problem(
+const FORBIDDEN: OpenApiErrorResponse = problem(
     403,
     "Forbidden",
     "The client lacks the permission, or the origin or the host name is not listed.",
 );
-pub(super) const NOT_COMMITTED: DocumentedProblem =
+pub(super) const NOT_COMMITTED: OpenApiErrorResponse =
     problem(404, "NotCommitted", "The operation is not committed yet.");
-pub(super) const NO_SUCH_CONSUMER: DocumentedProblem =
+pub(super) const NO_SUCH_CONSUMER: OpenApiErrorResponse =
     problem(404, "NoSuchConsumer", "No consumer has this name.");
-pub(super) const NO_SUCH_ERASURE: DocumentedProblem =
+pub(super) const NO_SUCH_ERASURE: OpenApiErrorResponse =
     problem(404, "NoSuchErasure", "OUT_OF_RANGE: no erasure has this index.");
-const BODY_TOO_SLOW: DocumentedProblem =
+const BODY_TOO_SLOW: OpenApiErrorResponse =
     problem(408, "BodyTooSlow", "The body did not arrive within 30 seconds.");
-pub(super) const CONSUMER_CONFLICT: DocumentedProblem = problem(
+pub(super) const CONSUMER_CONFLICT: OpenApiErrorResponse = problem(
     409,
     "ConsumerConflict",
     "CONSUMER_DIFFERS: it has another order or filter. Or TOO_MANY_CONSUMERS.",
 );
-pub(super) const TOO_MANY_QUEUES: DocumentedProblem = problem(
+pub(super) const TOO_MANY_QUEUES: OpenApiErrorResponse = problem(
     409,
     "TooManyQueues",
     "NOT_APPLICABLE: the consumer has no room for another open queue.",
 );
-pub(super) const CANNOT_ERASE: DocumentedProblem = problem(
+pub(super) const CANNOT_ERASE: OpenApiErrorResponse = problem(
     409,
     "CannotErase",
     "NOT_APPLICABLE: a member lacks --allow-erasure or --retain-all, or has another executor than \
      none.",
 );
-pub(super) const GONE: DocumentedProblem = problem(
+pub(super) const GONE: OpenApiErrorResponse = problem(
     410,
     "Gone",
     "The history does not reach back far enough, and begins at first_index; or Last-Event-ID belongs \
      to another log.",
 );
-pub(super) const CONDITION_FAILED: DocumentedProblem = problem(
+pub(super) const CONDITION_FAILED: OpenApiErrorResponse = problem(
     412,
     "ConditionFailed",
     "A condition failed: the operation at index has changed the subject.",
 );
-const TOO_LARGE: DocumentedProblem = problem(413, "TooLarge", "The request is too large.");
-const ENCODED: DocumentedProblem = problem(415, "Encoded", "The body has a Content-Encoding.");
-pub(super) const KEY_REUSED: DocumentedProblem = problem(
+const TOO_LARGE: OpenApiErrorResponse = problem(413, "TooLarge", "The request is too large.");
+const ENCODED: OpenApiErrorResponse = problem(415, "Encoded", "The body has a Content-Encoding.");
+pub(super) const KEY_REUSED: OpenApiErrorResponse = problem(
     422,
     "KeyReused",
     "The Idempotency-Key was used for other operations, at index.",
 );
-const BUSY: DocumentedProblem = problem(
+const BUSY: OpenApiErrorResponse = problem(
     429,
     "Busy",
     "The node has too many requests or connections. Nothing was appended.",
 );
-pub(super) const UNAVAILABLE: DocumentedProblem = problem(
+pub(super) const UNAVAILABLE: OpenApiErrorResponse = problem(
     503,
     "Unavailable",
     "The node cannot respond now. Nothing was appended.",
 );
-pub(super) const OUTCOME_UNKNOWN: DocumentedProblem = problem(
+pub(super) const OUTCOME_UNKNOWN: OpenApiErrorResponse = problem(
     504,
     "OutcomeUnknown",
     "The outcome is unknown. Repeat the request with the same Idempotency-Key.",
 );
-pub(super) const CHANGE_UNKNOWN: DocumentedProblem = problem(
+pub(super) const CHANGE_UNKNOWN: OpenApiErrorResponse = problem(
     504,
     "ChangeUnknown",
     "The outcome is unknown. Repeat the request.",

@@ -10,9 +10,9 @@ use percent_encoding::percent_decode;
 use crate::problem::{HttpProblem, quoted};
 
 /// The decoded parameters, in their order.
-pub(crate) struct QueryParameters<'a>(Vec<(&'static str, Cow<'a, str>)>);
+pub(crate) struct UrlQueryParameters<'a>(Vec<(&'static str, Cow<'a, str>)>);
 
-impl<'a> QueryParameters<'a> {
+impl<'a> UrlQueryParameters<'a> {
     /// Rejects other names than the `known`.
     pub(crate) fn of(
         uri: &'a Uri,
@@ -85,15 +85,16 @@ pub(crate) fn percent_decoded(bytes: &[u8]) -> Option<Cow<'_, str>> {
 
 #[cfg(test)]
 mod tests {
-    use super::typed::{ApiParameter, NumberParameter};
+    use super::typed::{ApiParameter, IntegerApiParameter};
     use super::*;
     use crate::model::parameters::TIMEOUT;
 
-    const NUMBER: ApiParameter<NumberParameter> = ApiParameter::query("a", NumberParameter::at_least(1), "");
+    const NUMBER: ApiParameter<IntegerApiParameter> =
+        ApiParameter::query("a", IntegerApiParameter::at_least(1), "");
 
-    fn parse<T>(query: &str, get: fn(&QueryParameters<'_>) -> Result<T, HttpProblem>) -> Option<T> {
+    fn parse<T>(query: &str, get: fn(&UrlQueryParameters<'_>) -> Result<T, HttpProblem>) -> Option<T> {
         let uri = format!("/?{query}").parse().unwrap();
-        get(&QueryParameters::of(&uri, &["a", "timeout"].into_iter()).ok()?).ok()
+        get(&UrlQueryParameters::of(&uri, &["a", "timeout"].into_iter()).ok()?).ok()
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::Uri;
 
-use super::{QueryParameters, invalid_parameter, number};
+use super::{UrlQueryParameters, invalid_parameter, number};
 use crate::json::UserTimestamp;
 use crate::model::consumer_values::{DURATION, DurationJson};
 use crate::problem::HttpProblem;
@@ -62,7 +62,7 @@ impl<T> ApiParameter<T> {
     /// The value, if it is given. `expected` describes the texts that `parse` accepts.
     fn parsed<V>(
         &self,
-        query: &QueryParameters<'_>,
+        query: &UrlQueryParameters<'_>,
         parse: impl FnOnce(&str) -> Option<V>,
         expected: impl fmt::Display,
     ) -> Result<Option<V>, HttpProblem> {
@@ -78,7 +78,7 @@ impl<T> ApiParameter<T> {
 pub(crate) struct FlagParameter;
 
 impl ApiParameter<FlagParameter> {
-    pub(crate) fn get(&self, query: &QueryParameters<'_>) -> Result<bool, HttpProblem> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<bool, HttpProblem> {
         let given = self.parsed(query, |text| text.parse().ok(), "true or false")?;
         Ok(given.unwrap_or(false))
     }
@@ -97,22 +97,22 @@ pub(crate) enum TextParameter {
 }
 
 impl ApiParameter<TextParameter> {
-    pub(crate) fn get<'a>(&self, query: &'a QueryParameters<'_>) -> Result<Option<&'a str>, HttpProblem> {
+    pub(crate) fn get<'a>(&self, query: &'a UrlQueryParameters<'_>) -> Result<Option<&'a str>, HttpProblem> {
         query.text(self.name)
     }
 }
 
 /// The subjects or prefixes of a filter. The parameter is repeated for each.
-pub(crate) struct FilterParameter;
+pub(crate) struct SubjectFilterApiParameter;
 
-impl ApiParameter<FilterParameter> {
-    pub(crate) fn get(&self, query: &QueryParameters<'_>) -> Vec<String> {
+impl ApiParameter<SubjectFilterApiParameter> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Vec<String> {
         query.all(self.name).map(str::to_owned).collect()
     }
 }
 
 /// A whole number.
-pub(crate) struct NumberParameter {
+pub(crate) struct IntegerApiParameter {
     pub(crate) min: u64,
     is_within_int64: bool,
     /// The service enforces this maximum.
@@ -121,7 +121,7 @@ pub(crate) struct NumberParameter {
     pub(crate) service_default: Option<u64>,
 }
 
-impl NumberParameter {
+impl IntegerApiParameter {
     pub(crate) const fn at_least(min: u64) -> Self {
         Self {
             min,
@@ -148,15 +148,15 @@ impl NumberParameter {
     }
 }
 
-impl ApiParameter<NumberParameter> {
-    pub(crate) fn get(&self, query: &QueryParameters<'_>) -> Result<Option<u64>, HttpProblem> {
+impl ApiParameter<IntegerApiParameter> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<Option<u64>, HttpProblem> {
         self.get_at_least(query, self.value_type.min)
     }
 
     /// As `get`, with a minimum that depends on other parameters.
     pub(crate) fn get_at_least(
         &self,
-        query: &QueryParameters<'_>,
+        query: &UrlQueryParameters<'_>,
         min: u64,
     ) -> Result<Option<u64>, HttpProblem> {
         let parse = |text: &str| number(text).filter(|number| *number >= min);
@@ -168,15 +168,15 @@ impl ApiParameter<NumberParameter> {
     }
 
     /// The value as a count in a call. Without the parameter it is 0, for which the service uses its default.
-    pub(crate) fn get_count(&self, query: &QueryParameters<'_>) -> Result<u32, HttpProblem> {
+    pub(crate) fn get_count(&self, query: &UrlQueryParameters<'_>) -> Result<u32, HttpProblem> {
         Ok(u32::try_from(self.get(query)?.unwrap_or(0)).unwrap_or(u32::MAX))
     }
 }
 
 /// An index as the last segment of a path.
-pub(crate) struct IndexParameter;
+pub(crate) struct OperationIndexApiParameter;
 
-impl ApiParameter<IndexParameter> {
+impl ApiParameter<OperationIndexApiParameter> {
     pub(crate) fn get(&self, uri: &Uri, expected: &str) -> Result<u64, HttpProblem> {
         let index = uri.path().rsplit('/').next().and_then(number);
         index
@@ -186,9 +186,9 @@ impl ApiParameter<IndexParameter> {
 }
 
 /// The time that a node may take for a request.
-pub(crate) struct TimeoutParameter;
+pub(crate) struct TimeoutApiParameter;
 
-impl TimeoutParameter {
+impl TimeoutApiParameter {
     pub(crate) const DEFAULT: Duration = Duration::from_secs(10);
     /// A shorter timeout is raised to this, which leaves a forwarding node time for the leader's response.
     const MIN: Duration = Duration::from_millis(100);
@@ -205,54 +205,54 @@ impl TimeoutParameter {
     }
 }
 
-impl ApiParameter<TimeoutParameter> {
-    pub(crate) fn get(&self, query: &QueryParameters<'_>) -> Result<Duration, HttpProblem> {
+impl ApiParameter<TimeoutApiParameter> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<Duration, HttpProblem> {
         let given = self.parsed(
             query,
-            TimeoutParameter::parse,
+            TimeoutApiParameter::parse,
             "a duration such as 500ms, 10s or 2m",
         )?;
-        Ok(given.unwrap_or(TimeoutParameter::DEFAULT))
+        Ok(given.unwrap_or(TimeoutApiParameter::DEFAULT))
     }
 }
 
 /// The time that a pull waits, in the form of a consumer's durations.
-pub(crate) struct PullWaitParameter;
+pub(crate) struct PullWaitApiParameter;
 
-impl ApiParameter<PullWaitParameter> {
-    pub(crate) fn get(&self, query: &QueryParameters<'_>) -> Result<Option<DurationJson>, HttpProblem> {
+impl ApiParameter<PullWaitApiParameter> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<Option<DurationJson>, HttpProblem> {
         self.parsed(query, DurationJson::parse, DURATION)
     }
 }
 
 /// A time of RFC 3339.
-pub(crate) struct TimeParameter;
+pub(crate) struct TimestampApiParameter;
 
-impl ApiParameter<TimeParameter> {
-    pub(crate) fn get(&self, query: &QueryParameters<'_>) -> Result<Option<UserTimestamp>, HttpProblem> {
+impl ApiParameter<TimestampApiParameter> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<Option<UserTimestamp>, HttpProblem> {
         let expected = "a time of RFC 3339, such as 2026-01-31T12:00:00Z, with %2B for +";
         self.parsed(query, UserTimestamp::parse, expected)
     }
 }
 
 /// One of a few names.
-pub(crate) struct ChoiceParameter<V: 'static> {
-    pub(crate) choices: NamedChoices<V>,
+pub(crate) struct EnumApiParameter<V: 'static> {
+    pub(crate) choices: ApiEnumValues<V>,
     pub(crate) default: V,
 }
 
-impl<V: Copy> ApiParameter<ChoiceParameter<V>> {
-    pub(crate) fn get(&self, query: &QueryParameters<'_>) -> Result<V, HttpProblem> {
-        let ChoiceParameter { choices, default } = &self.value_type;
+impl<V: Copy> ApiParameter<EnumApiParameter<V>> {
+    pub(crate) fn get(&self, query: &UrlQueryParameters<'_>) -> Result<V, HttpProblem> {
+        let EnumApiParameter { choices, default } = &self.value_type;
         let given = self.parsed(query, |name| choices.find(name), choices)?;
         Ok(given.unwrap_or(*default))
     }
 }
 
 /// The values of a parameter or field, by their names. It is displayed as `a, b or c`.
-pub(crate) struct NamedChoices<V: 'static>(pub(crate) &'static [(&'static str, V)]);
+pub(crate) struct ApiEnumValues<V: 'static>(pub(crate) &'static [(&'static str, V)]);
 
-impl<V: Copy> NamedChoices<V> {
+impl<V: Copy> ApiEnumValues<V> {
     pub(crate) fn names(&self) -> Vec<&'static str> {
         self.0.iter().map(|(name, _)| *name).collect()
     }
@@ -265,7 +265,7 @@ impl<V: Copy> NamedChoices<V> {
     }
 }
 
-impl<V: Copy> fmt::Display for NamedChoices<V> {
+impl<V: Copy> fmt::Display for ApiEnumValues<V> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut names = self.names();
         let last = names.pop().unwrap_or_default();

@@ -49,7 +49,7 @@ pub(super) struct HttpEncodedBatch {
     pub(super) last_erasure: u64,
     /// The replicator may lack an erasure from before the call.
     pub(super) awaits_leader: bool,
-    /// The resume token of a message of a watch. A message of a read has the token from `UpstreamReader::with_token`, or an empty one.
+    /// The resume token of a message of a watch. A message of a read has the token from `ReplicatorResponseReader::with_token`, or an empty one.
     pub(super) token: String,
     pub(super) share: MemoryBudgetReservation,
 }

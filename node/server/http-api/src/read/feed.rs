@@ -1,6 +1,6 @@
 //! Lets responses that follow the end of the log share one watch at the replicator, and one encoding of its messages.
 //!
-//! The responses with the same [`FilteredLogView`] are the members of a *group*. Each begins with a watch of its own. When a group has several
+//! The responses with the same [`ReadFilterAndFormat`] are the members of a *group*. Each begins with a watch of its own. When a group has several
 //! members, the first that nears the end of the log turns its watch into the group's *feed*. The feed puts its batches into a *tail*, a
 //! cache of the latest batches, and never waits for a member.
 //!
@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::batch::HttpEncodedBatch;
-use super::selection::FilteredLogView;
-use super::upstream::{UpstreamReadCalls, UpstreamReader, broken};
+use super::selection::ReadFilterAndFormat;
+use super::upstream::{ReplicatorReadClient, ReplicatorResponseReader, broken};
 use crate::shared::SHORT_BUDGET_BYTES;
 
 /// Maximum size of the tails of all groups. It leaves half of the budget for short messages to other responses, and the longest batch still
@@ -24,27 +24,27 @@ use crate::shared::SHORT_BUDGET_BYTES;
 const TAILS_BYTES: usize = SHORT_BUDGET_BYTES / 2;
 
 /// The groups that have members.
-pub(crate) struct WatchGroupRegistry {
-    by_view: Mutex<HashMap<Arc<FilteredLogView>, Weak<WatchGroup>>>,
+pub(crate) struct WatchFanoutRegistry {
+    by_view: Mutex<HashMap<Arc<ReadFilterAndFormat>, Weak<WatchFanoutGroup>>>,
     tails: Arc<LogTailCachePool<HttpEncodedBatch>>,
 }
 
 /// The responses with one view. Each holds one reference.
-pub(super) struct WatchGroup {
-    pub(super) view: Arc<FilteredLogView>,
-    feed: Mutex<Weak<SharedWatchFeed>>,
-    registry: Arc<WatchGroupRegistry>,
+pub(super) struct WatchFanoutGroup {
+    pub(super) view: Arc<ReadFilterAndFormat>,
+    feed: Mutex<Weak<SharedUpstreamWatch>>,
+    registry: Arc<WatchFanoutRegistry>,
 }
 
 /// A shared watch. It ends when this is dropped.
-struct SharedWatchFeed {
+struct SharedUpstreamWatch {
     tail: Arc<LogTailCache<HttpEncodedBatch>>,
-    head: watch::Receiver<Arc<WatchFeedHead>>,
+    head: watch::Receiver<Arc<SharedWatchProgress>>,
 }
 
 /// The state of a feed after its latest message.
 #[derive(Default)]
-struct WatchFeedHead {
+struct SharedWatchProgress {
     /// The tail has got all batches up to this index.
     through: u64,
     /// The resume token of the last message.
@@ -55,17 +55,17 @@ struct WatchFeedHead {
 }
 
 /// A member that takes its batches from the feed.
-pub(super) struct WatchFeedSubscription {
-    feed: Arc<SharedWatchFeed>,
-    head: watch::Receiver<Arc<WatchFeedHead>>,
-    view: Arc<FilteredLogView>,
+pub(super) struct SharedWatchSubscription {
+    feed: Arc<SharedUpstreamWatch>,
+    head: watch::Receiver<Arc<SharedWatchProgress>>,
+    view: Arc<ReadFilterAndFormat>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl WatchGroupRegistry {
+impl WatchFanoutRegistry {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             by_view: Mutex::default(),
@@ -73,12 +73,12 @@ impl WatchGroupRegistry {
         })
     }
 
-    pub(super) fn join(self: &Arc<Self>, view: FilteredLogView) -> Arc<WatchGroup> {
+    pub(super) fn join(self: &Arc<Self>, view: ReadFilterAndFormat) -> Arc<WatchFanoutGroup> {
         let mut groups = lock(&self.by_view);
         if let Some(group) = groups.get(&view).and_then(Weak::upgrade) {
             return group;
         }
-        let group = Arc::new(WatchGroup {
+        let group = Arc::new(WatchFanoutGroup {
             view: Arc::new(view),
             feed: Mutex::default(),
             registry: Arc::clone(self),
@@ -88,7 +88,7 @@ impl WatchGroupRegistry {
     }
 }
 
-impl Drop for WatchGroup {
+impl Drop for WatchFanoutGroup {
     fn drop(&mut self) {
         let mut groups = lock(&self.registry.by_view);
         // A new group may have taken the entry.
@@ -101,15 +101,15 @@ impl Drop for WatchGroup {
     }
 }
 
-impl WatchGroup {
+impl WatchFanoutGroup {
     /// Subscribes a member whose `own` watch has just sent `last`, and takes that watch. Returns `None` and leaves the watch if the member
     /// is alone, or further behind than the tail. Reading its history through the tail would push out the latest batches of all groups.
     pub(super) fn subscribe(
         self: &Arc<Self>,
-        own: &mut Option<UpstreamReader>,
+        own: &mut Option<ReplicatorResponseReader>,
         last: &HttpEncodedBatch,
-        calls: &UpstreamReadCalls,
-    ) -> Option<WatchFeedSubscription> {
+        calls: &ReplicatorReadClient,
+    ) -> Option<SharedWatchSubscription> {
         let mut shared = lock(&self.feed);
         let running = shared
             .upgrade()
@@ -123,17 +123,17 @@ impl WatchGroup {
             None => Arc::strong_count(self) > 1,
         })?;
         let feed = running.unwrap_or_else(|| {
-            let (sender, head) = watch::channel(Arc::new(WatchFeedHead {
+            let (sender, head) = watch::channel(Arc::new(SharedWatchProgress {
                 through: last.searched_through,
                 token: last.token.clone(),
-                ..WatchFeedHead::default()
+                ..SharedWatchProgress::default()
             }));
             let tail = self.registry.tails.open();
             calls.slot.spawn(fill(own, Arc::clone(&tail), sender));
-            Arc::new(SharedWatchFeed { tail, head })
+            Arc::new(SharedUpstreamWatch { tail, head })
         });
         *shared = Arc::downgrade(&feed);
-        Some(WatchFeedSubscription {
+        Some(SharedWatchSubscription {
             head: feed.head.clone(),
             feed,
             view: Arc::clone(&self.view),
@@ -141,19 +141,19 @@ impl WatchGroup {
     }
 }
 
-impl SharedWatchFeed {
+impl SharedUpstreamWatch {
     fn has_all_after(&self, index: u64) -> bool {
         index >= self.head.borrow().through || self.tail.find(index).is_some()
     }
 }
 
-impl WatchFeedSubscription {
+impl SharedWatchSubscription {
     /// A batch that covers the index `after + 1`, or a keep-alive message. The writer is flushed only before a wait, so batches that are
     /// available at once share a piece of the response.
     pub(super) async fn next(
         &mut self,
         after: u64,
-        calls: &UpstreamReadCalls,
+        calls: &ReplicatorReadClient,
         writer: &mut BackpressuredHttpBodyWriter,
     ) -> Result<Arc<HttpEncodedBatch>, Status> {
         let mut has_waited = false;
@@ -196,9 +196,9 @@ impl WatchFeedSubscription {
 
 /// Adds the messages of the watch to the tail until it fails, or nobody subscribes.
 async fn fill(
-    mut upstream: UpstreamReader,
+    mut upstream: ReplicatorResponseReader,
     tail: Arc<LogTailCache<HttpEncodedBatch>>,
-    head: watch::Sender<Arc<WatchFeedHead>>,
+    head: watch::Sender<Arc<SharedWatchProgress>>,
 ) {
     let filling = async {
         loop {
@@ -208,7 +208,7 @@ async fn fill(
             if batch.searched_through > after {
                 tail.push(after, Arc::clone(&batch));
             }
-            head.send_replace(Arc::new(WatchFeedHead {
+            head.send_replace(Arc::new(SharedWatchProgress {
                 through: batch.searched_through.max(after),
                 token: batch.token.clone(),
                 keep_alive: batch.last_index().is_none().then_some(batch),
@@ -222,7 +222,7 @@ async fn fill(
     };
     // Members that are late still get what the feed has seen.
     let last = Arc::clone(&head.borrow());
-    head.send_replace(Arc::new(WatchFeedHead {
+    head.send_replace(Arc::new(SharedWatchProgress {
         through: last.through,
         token: last.token.clone(),
         keep_alive: None,

@@ -8,19 +8,19 @@ use raftlog_proto::v1;
 use tonic::Status;
 
 use super::batch::{HttpEncodedBatch, ReadResponseFormat};
-use super::feed::{WatchFeedSubscription, WatchGroup, WatchGroupRegistry};
+use super::feed::{SharedWatchSubscription, WatchFanoutGroup, WatchFanoutRegistry};
 use super::id::{self, SseResumePosition};
-use super::selection::HttpReadSelection;
-use super::upstream::{UpstreamReadCalls, UpstreamReader, broken};
-use super::writer::{ResponseStopReason, write_budgeted};
+use super::selection::HttpLogReadOptions;
+use super::upstream::{ReplicatorReadClient, ReplicatorResponseReader, broken};
+use super::writer::{HttpReadAbortReason, write_budgeted};
 use crate::events::position_event;
 
 /// A response subscribes to the feed when it is at most this many operations behind the commit index.
 const NEAR_OPERATIONS: u64 = 1_024;
 
 pub(super) struct HttpWatchTask {
-    calls: UpstreamReadCalls,
-    group: Arc<WatchGroup>,
+    calls: ReplicatorReadClient,
+    group: Arc<WatchFanoutGroup>,
     /// The client has, or does not want, the operations up to this index.
     after: u64,
     /// The last index that the client wants, inclusive. It is `u64::MAX` if the client gives none.
@@ -30,17 +30,17 @@ pub(super) struct HttpWatchTask {
     /// The ID after which an event stream has resumed, until its first batch.
     resumed: Option<String>,
     /// The watch with which the response began, until it has the subscription instead.
-    own_watch: Option<UpstreamReader>,
-    subscription: Option<WatchFeedSubscription>,
+    own_watch: Option<ReplicatorResponseReader>,
+    subscription: Option<SharedWatchSubscription>,
     /// The metric of responses that follow the log. It counts this response until it is dropped.
     following: Gauge,
 }
 
 /// `None` if the client already has all that it asks for.
 pub(super) async fn start(
-    mut selection: HttpReadSelection,
-    calls: UpstreamReadCalls,
-    groups: &Arc<WatchGroupRegistry>,
+    mut selection: HttpLogReadOptions,
+    calls: ReplicatorReadClient,
+    groups: &Arc<WatchFanoutRegistry>,
     following: &Gauge,
 ) -> Result<Option<HttpWatchTask>, Status> {
     let resumed = selection.resumed.as_ref().map(SseResumePosition::id);
@@ -72,7 +72,7 @@ pub(super) async fn start(
 }
 
 /// The index after which the last operations of a selection begin.
-async fn before_last(selection: &HttpReadSelection, calls: &UpstreamReadCalls) -> Result<u64, Status> {
+async fn before_last(selection: &HttpLogReadOptions, calls: &ReplicatorReadClient) -> Result<u64, Status> {
     let read = selection.read();
     if read.last == 0 {
         // A watch with a filter sends a message even if it has nothing to search, and that says where the log ends.
@@ -102,7 +102,7 @@ impl HttpWatchTask {
     pub(super) async fn run(
         mut self,
         writer: &mut BackpressuredHttpBodyWriter,
-    ) -> Result<(), ResponseStopReason> {
+    ) -> Result<(), HttpReadAbortReason> {
         loop {
             let batch = self.next(writer).await;
             // Some clients forget their last ID at an event without an ID. So a stream that begins with an error repeats the ID first.

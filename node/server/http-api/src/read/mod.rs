@@ -42,22 +42,22 @@ use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
 use batch::{HttpEncodedBatch, ReadResponseFormat};
 pub(crate) use buffered::buffered_response;
-pub(crate) use feed::WatchGroupRegistry;
+pub(crate) use feed::WatchFanoutRegistry;
 use page::ReadPageWriter;
-use selection::HttpReadSelection;
+use selection::HttpLogReadOptions;
 pub(crate) use selection::request_kind;
-use upstream::{UpstreamReadCalls, UpstreamReader};
-use writer::{ResponseStopReason, respond, write_budgeted};
+use upstream::{ReplicatorReadClient, ReplicatorResponseReader};
+use writer::{HttpReadAbortReason, respond, write_budgeted};
 
 /// A read that follows the log needs the permission of this gRPC method.
 const WATCH: &str = "/raftlog.v1.OperationLog/Watch";
 
 pub(crate) async fn operations(
     State(shared): State<Arc<HttpApiState>>,
-    groups: Arc<WatchGroupRegistry>,
+    groups: Arc<WatchFanoutRegistry>,
     request: Parts,
 ) -> Result<Response, HttpProblem> {
-    let selection = HttpReadSelection::of(&request);
+    let selection = HttpLogReadOptions::of(&request);
     let follows = selection.as_ref().is_ok_and(|selection| selection.follows);
     let rpc = if follows { WATCH } else { READ_OPERATIONS.route.rpc };
     let pass = shared.admit(rpc, &request).await?;
@@ -194,8 +194,8 @@ fn calls(
     request: &Parts,
     reader: ReadAuthorizer,
     check: impl FnOnce(&ReadAuthorizer) -> Result<AuthorizedReadScope, Status>,
-) -> Result<UpstreamReadCalls, HttpProblem> {
-    Ok(UpstreamReadCalls {
+) -> Result<ReplicatorReadClient, HttpProblem> {
+    Ok(ReplicatorReadClient {
         visibility: check(&reader)?,
         slot: shared
             .replicator
@@ -209,10 +209,10 @@ fn calls(
 /// Sends all messages of a read. The response is aborted unless they have searched through the index `due`, so 0 demands nothing.
 async fn send(
     mut next: Option<HttpEncodedBatch>,
-    mut upstream: UpstreamReader,
+    mut upstream: ReplicatorResponseReader,
     due: u64,
     writer: &mut BackpressuredHttpBodyWriter,
-) -> Result<(), ResponseStopReason> {
+) -> Result<(), HttpReadAbortReason> {
     let mut searched_through = 0;
     while let Some(batch) = next {
         write_budgeted(writer, batch.text(), &batch.share).await?;
@@ -222,7 +222,7 @@ async fn send(
         next = upstream.next().await?;
     }
     if searched_through < due {
-        Err(ResponseStopReason::Abort)
+        Err(HttpReadAbortReason::Abort)
     } else {
         Ok(())
     }
@@ -231,5 +231,5 @@ async fn send(
 /// Whether the request is a valid selection.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn fuzz(request: &Parts) -> bool {
-    HttpReadSelection::of(request).is_ok() | subjects::list_request(request).is_ok()
+    HttpLogReadOptions::of(request).is_ok() | subjects::list_request(request).is_ok()
 }

@@ -4,9 +4,9 @@
 use raftlog_net::streams::BackpressuredHttpBodyWriter;
 
 use super::batch::HttpEncodedBatch;
-use super::selection::HttpReadSelection;
-use super::upstream::UpstreamReader;
-use super::writer::{ResponseStopReason, write_budgeted};
+use super::selection::HttpLogReadOptions;
+use super::upstream::ReplicatorResponseReader;
+use super::writer::{HttpReadAbortReason, write_budgeted};
 use crate::json::JsonPageEnvelope;
 use crate::model::operations::{OperationPageJson, PAGE_OPERATIONS_MAX};
 
@@ -26,7 +26,7 @@ pub(super) struct ReadPageWriter {
 impl ReadPageWriter {
     /// An empty page for the selection. This sets the selection's limit to one operation more than the page takes, which shows whether
     /// another page follows.
-    pub(super) fn of(selection: &mut HttpReadSelection) -> Self {
+    pub(super) fn of(selection: &mut HttpLogReadOptions) -> Self {
         let remaining = selection.limit.unwrap_or(u64::MAX).min(PAGE_OPERATIONS_MAX);
         selection.limit = selection.last.is_none().then_some(remaining + 1);
         Self {
@@ -40,9 +40,9 @@ impl ReadPageWriter {
     pub(super) async fn send(
         mut self,
         mut received: Option<HttpEncodedBatch>,
-        mut upstream: UpstreamReader,
+        mut upstream: ReplicatorResponseReader,
         writer: &mut BackpressuredHttpBodyWriter,
-    ) -> Result<(), ResponseStopReason> {
+    ) -> Result<(), HttpReadAbortReason> {
         writer.write(&self.envelope().start).await;
         while let Some(batch) = received {
             write_budgeted(writer, self.take(&batch), &batch.share).await?;

@@ -12,7 +12,7 @@ use super::id::SseResumePosition;
 use crate::json::UserTimestamp;
 use crate::model::endpoints::READ_OPERATIONS;
 use crate::model::parameters;
-use crate::parameters::{QueryParameters, invalid_parameter};
+use crate::parameters::{UrlQueryParameters, invalid_parameter};
 use crate::problem::{HttpProblem, HttpRequestKind};
 
 /// The parameters that polyfills of `EventSource` add to the URL of an event stream: the last ID under one of two names, and the size of
@@ -20,8 +20,8 @@ use crate::problem::{HttpProblem, HttpRequestKind};
 const POLYFILL_PARAMETERS: [&str; 3] = ["evs_last_event_id", "lastEventId", "evs_buffer_size_limit"];
 
 #[derive(Debug)]
-pub(super) struct HttpReadSelection {
-    pub(super) view: FilteredLogView,
+pub(super) struct HttpLogReadOptions {
+    pub(super) view: ReadFilterAndFormat,
     /// The first index that the client wants. It is at least 1.
     pub(super) from: u64,
     /// Unix time in microseconds, until it is [turned into an index](super::since).
@@ -39,7 +39,7 @@ pub(super) struct HttpReadSelection {
 
 /// Responses with the same view have the same bytes for the same part of the log.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct FilteredLogView {
+pub(super) struct ReadFilterAndFormat {
     subjects: Vec<String>,
     prefixes: Vec<String>,
     pub(super) format: ReadResponseFormat,
@@ -47,14 +47,14 @@ pub(super) struct FilteredLogView {
     visibility: AuthorizedReadScope,
 }
 
-impl HttpReadSelection {
+impl HttpLogReadOptions {
     pub(super) fn of(request: &Parts) -> Result<Self, HttpProblem> {
         let (query, format) = parameters_and_format(&request.uri, &request.headers)?;
         let follows = parameters::FOLLOW.get(&query)? || format == ReadResponseFormat::Events;
         if follows && format == ReadResponseFormat::Page {
             return Err(HttpProblem::invalid("give page or follow, not both"));
         }
-        let view = FilteredLogView {
+        let view = ReadFilterAndFormat {
             subjects: parameters::READ_SUBJECTS.get(&query),
             prefixes: parameters::READ_PREFIXES.get(&query),
             format,
@@ -135,7 +135,7 @@ impl HttpReadSelection {
 }
 
 /// The parameter `since` in microseconds. It is `None` if it is missing, and also for a time up to 1970, which precedes all operations.
-fn since(query: &QueryParameters<'_>) -> Result<Option<u64>, HttpProblem> {
+fn since(query: &UrlQueryParameters<'_>) -> Result<Option<u64>, HttpProblem> {
     let since = parameters::SINCE.get(query)?.map(UserTimestamp::start_micros);
     Ok(since.filter(|micros| *micros > 0))
 }
@@ -143,10 +143,10 @@ fn since(query: &QueryParameters<'_>) -> Result<Option<u64>, HttpProblem> {
 fn parameters_and_format<'a>(
     uri: &'a Uri,
     headers: &HeaderMap,
-) -> Result<(QueryParameters<'a>, ReadResponseFormat), HttpProblem> {
+) -> Result<(UrlQueryParameters<'a>, ReadResponseFormat), HttpProblem> {
     let (query, format) = if accept::prefers_events(headers) {
         let known = READ_OPERATIONS.route.query_names().chain(POLYFILL_PARAMETERS);
-        (QueryParameters::of(uri, &known)?, ReadResponseFormat::Events)
+        (UrlQueryParameters::of(uri, &known)?, ReadResponseFormat::Events)
     } else {
         (READ_OPERATIONS.route.query(uri)?, ReadResponseFormat::Lines)
     };
@@ -159,7 +159,7 @@ fn parameters_and_format<'a>(
 
 /// Where an event stream resumes. The header comes first: a client that reconnects sets it, and keeps the URL with which it began.
 fn resumed(
-    query: &QueryParameters<'_>,
+    query: &UrlQueryParameters<'_>,
     headers: &HeaderMap,
 ) -> Result<Option<SseResumePosition>, HttpProblem> {
     let [first, second, _] = POLYFILL_PARAMETERS;
@@ -195,7 +195,7 @@ pub(crate) fn request_kind(uri: &Uri, headers: &HeaderMap) -> HttpRequestKind {
     }
 }
 
-impl FilteredLogView {
+impl ReadFilterAndFormat {
     /// The request for the operations above `after` and up to and including `through`, which the replicator is known to have. If `through`
     /// is 0, the request has no upper bound.
     pub(super) fn read(&self, after: u64, through: u64) -> v1::ReadRequest {

@@ -4,13 +4,13 @@ use raftlog_proto::v1;
 use tonic::Status;
 
 use super::batch::ReadResponseFormat;
-use super::selection::HttpReadSelection;
-use super::upstream::UpstreamReadCalls;
+use super::selection::HttpLogReadOptions;
+use super::upstream::ReplicatorReadClient;
 
 /// Moves `from` to the first operation since the time of the selection. It may end up one beyond `to`.
 pub(super) async fn resolve(
-    selection: &mut HttpReadSelection,
-    calls: &UpstreamReadCalls,
+    selection: &mut HttpLogReadOptions,
+    calls: &ReplicatorReadClient,
 ) -> Result<(), Status> {
     // An event stream that resumes keeps the URL with which it began.
     let Some(since_micros) = selection.since.take().filter(|_| selection.resumed.is_none()) else {

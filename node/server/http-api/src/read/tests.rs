@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::upstream::UpstreamReadCalls;
-use super::{HttpReadSelection, WatchGroupRegistry, follow};
+use super::upstream::ReplicatorReadClient;
+use super::{HttpLogReadOptions, WatchFanoutRegistry, follow};
 use crate::backend::ReplicatorReadBackend;
 use crate::metrics::HttpApiMetrics;
 use crate::shared::ResponseMemoryBudgets;
@@ -38,7 +38,7 @@ struct MockReadBackend {
     reads: AtomicUsize,
     slots: Arc<StreamLimiter>,
     budgets: ResponseMemoryBudgets,
-    groups: Arc<WatchGroupRegistry>,
+    groups: Arc<WatchFanoutRegistry>,
 }
 
 fn operation(index: u64, data_bytes: usize) -> v1::LoggedOperation {
@@ -148,12 +148,12 @@ impl MockReadBackend {
             reads: AtomicUsize::new(0),
             slots: StreamLimiter::new(4_096, 2, &Gauge::default(), &Counter::default()),
             budgets: ResponseMemoryBudgets::new(&HttpApiMetrics::default()),
-            groups: WatchGroupRegistry::new(),
+            groups: WatchFanoutRegistry::new(),
         })
     }
 
     /// Opens streams, and reads their first operation. In an empty log, they have subscribed then.
-    async fn streams(self: &Arc<Self>, count: usize) -> Vec<TestEventStream> {
+    async fn streams(self: &Arc<Self>, count: usize) -> Vec<TestSseResponse> {
         let request = Request::get("/").header("accept", "text/event-stream");
         let (request, ()) = request.body(()).unwrap().into_parts();
         let mut streams = Vec::new();
@@ -161,14 +161,14 @@ impl MockReadBackend {
             let slot = self
                 .slot(StreamSlotKind::Following, None, ClientFairnessKey::default())
                 .unwrap();
-            let calls = UpstreamReadCalls {
+            let calls = ReplicatorReadClient {
                 replicator: Arc::clone(self) as _,
                 slot: Arc::clone(&slot),
                 budgets: self.budgets.clone(),
                 reader: ReadAuthorizer::default(),
                 visibility: AuthorizedReadScope::Full,
             };
-            let selection = HttpReadSelection::of(&request).unwrap();
+            let selection = HttpLogReadOptions::of(&request).unwrap();
             let following = Gauge::default();
             let follower = follow::start(selection, calls, &self.groups, &following).await;
             let follower = follower.unwrap().unwrap();
@@ -177,7 +177,7 @@ impl MockReadBackend {
                 drop(follower.run(&mut writer).await);
                 writer.ready().await;
             });
-            streams.push(TestEventStream(body, String::new()));
+            streams.push(TestSseResponse(body, String::new()));
         }
         self.commit.send_modify(|commit| *commit = (*commit).max(1));
         for stream in &mut streams {
@@ -192,9 +192,9 @@ impl MockReadBackend {
 }
 
 /// A response, and its text that is not taken yet.
-struct TestEventStream(BackpressuredHttpBody, String);
+struct TestSseResponse(BackpressuredHttpBody, String);
 
-impl TestEventStream {
+impl TestSseResponse {
     /// Takes the next event with an operation, and checks its ID.
     async fn expect(&mut self, index: u64) {
         loop {

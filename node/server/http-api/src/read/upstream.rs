@@ -33,7 +33,7 @@ const PAGE_ATTEMPTS_MAX: usize = 5;
 const PAGE_HEADROOM: usize = 2;
 
 /// Makes the calls to the replicator for one response.
-pub(super) struct UpstreamReadCalls {
+pub(super) struct ReplicatorReadClient {
     pub(super) replicator: Arc<dyn ReplicatorReadBackend>,
     pub(super) slot: Arc<StreamSlot>,
     pub(super) budgets: ResponseMemoryBudgets,
@@ -42,7 +42,7 @@ pub(super) struct UpstreamReadCalls {
     pub(super) visibility: AuthorizedReadScope,
 }
 
-pub(super) struct UpstreamReader {
+pub(super) struct ReplicatorResponseReader {
     body: Body,
     /// Bytes of the body that are not taken yet.
     rest: Bytes,
@@ -55,12 +55,12 @@ pub(super) struct UpstreamReader {
     client: ClientFairnessKey,
 }
 
-impl UpstreamReadCalls {
+impl ReplicatorReadClient {
     pub(super) async fn read(
         &self,
         request: &v1::ReadRequest,
         format: ReadResponseFormat,
-    ) -> Result<UpstreamReader, Status> {
+    ) -> Result<ReplicatorResponseReader, Status> {
         let body = self.replicator.read(&self.slot, self.visibility, request).await;
         let body = body.map_err(|failure| self.reader.explain(self.visibility, failure))?;
         Ok(self.upstream(body, format).with_token(String::new()))
@@ -70,7 +70,7 @@ impl UpstreamReadCalls {
         &self,
         request: &v1::WatchRequest,
         format: ReadResponseFormat,
-    ) -> Result<UpstreamReader, Status> {
+    ) -> Result<ReplicatorResponseReader, Status> {
         Ok(self.upstream(
             self.replicator
                 .watch(&self.slot, self.visibility, request)
@@ -117,7 +117,10 @@ impl UpstreamReadCalls {
     }
 
     /// Requests a page of subjects, and reads only its length.
-    async fn open_page(&self, request: &v1::ListSubjectsRequest) -> Result<(UpstreamReader, usize), Status> {
+    async fn open_page(
+        &self,
+        request: &v1::ListSubjectsRequest,
+    ) -> Result<(ReplicatorResponseReader, usize), Status> {
         let body = self
             .replicator
             .list_subjects(&self.slot, self.visibility, request)
@@ -127,8 +130,8 @@ impl UpstreamReadCalls {
         Ok((upstream, length))
     }
 
-    fn upstream(&self, body: Body, format: ReadResponseFormat) -> UpstreamReader {
-        UpstreamReader {
+    fn upstream(&self, body: Body, format: ReadResponseFormat) -> ReplicatorResponseReader {
+        ReplicatorResponseReader {
             body,
             rest: Bytes::new(),
             has_ended: false,
@@ -140,7 +143,7 @@ impl UpstreamReadCalls {
     }
 }
 
-impl UpstreamReader {
+impl ReplicatorResponseReader {
     /// Gives the messages of a read the token of a watch, from which the IDs of their events take the cluster.
     pub(super) fn with_token(mut self, token: String) -> Self {
         self.token = Some(token);
@@ -362,12 +365,12 @@ mod tests {
     }
 
     /// The calls of one client, and a share of another that has all memory for long responses.
-    async fn calls_without_memory(delay: Duration) -> (UpstreamReadCalls, MemoryBudgetReservation) {
+    async fn calls_without_memory(delay: Duration) -> (ReplicatorReadClient, MemoryBudgetReservation) {
         let replicator = Arc::new(MockEvictingReplicator {
             calls: AtomicUsize::new(0),
             delay,
         });
-        let calls = UpstreamReadCalls {
+        let calls = ReplicatorReadClient {
             slot: replicator
                 .slot(StreamSlotKind::Finite, None, ClientFairnessKey(1))
                 .unwrap(),

@@ -22,13 +22,13 @@ pub(super) const EVICT_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a response ends before it is complete.
 #[derive(Debug)]
-pub(super) enum ResponseStopReason {
+pub(super) enum HttpReadAbortReason {
     Failed(Status),
     /// The client has gone, or cannot be told why.
     Abort,
 }
 
-impl From<Status> for ResponseStopReason {
+impl From<Status> for HttpReadAbortReason {
     fn from(status: Status) -> Self {
         Self::Failed(status)
     }
@@ -36,7 +36,7 @@ impl From<Status> for ResponseStopReason {
 
 /// Writes the body of a response.
 pub(super) type BodyWriteFuture<'a> =
-    Pin<Box<dyn Future<Output = Result<(), ResponseStopReason>> + Send + 'a>>;
+    Pin<Box<dyn Future<Output = Result<(), HttpReadAbortReason>> + Send + 'a>>;
 
 /// A response whose body a task writes, until its client has gone or has lost its permission. Only an event stream can say why it fails:
 /// any other response is aborted.
@@ -53,7 +53,7 @@ pub(super) fn respond(
             biased;
             status = pass.revoked() => {
                 is_revoked = true;
-                Err(ResponseStopReason::Failed(status))
+                Err(HttpReadAbortReason::Failed(status))
             }
             () = writer.closed() => return,
             ended = write(&mut writer) => ended,
@@ -61,7 +61,7 @@ pub(super) fn respond(
         let ending = async {
             match ended {
                 Ok(()) => writer.complete(None),
-                Err(ResponseStopReason::Failed(status))
+                Err(HttpReadAbortReason::Failed(status))
                     if format == ReadResponseFormat::Events && !writer.is_torn() =>
                 {
                     writer.write(&HttpProblem::from(status).last_event()).await;
@@ -89,10 +89,10 @@ pub(super) async fn write_budgeted(
     writer: &mut BackpressuredHttpBodyWriter,
     text: &[u8],
     share: &MemoryBudgetReservation,
-) -> Result<(), ResponseStopReason> {
+) -> Result<(), HttpReadAbortReason> {
     tokio::select! {
         biased;
         () = writer.write(text) => Ok(()),
-        () = async { share.evicted(Instant::now() + EVICT_AFTER).await } => Err(ResponseStopReason::Abort),
+        () = async { share.evicted(Instant::now() + EVICT_AFTER).await } => Err(HttpReadAbortReason::Abort),
     }
 }

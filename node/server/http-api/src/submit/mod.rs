@@ -18,7 +18,7 @@ use raftlog_proto::{OPERATION_BYTES_MAX, reason, v1};
 use crate::backend::HttpCaller;
 use crate::body;
 use crate::model::{endpoints, parameters};
-use crate::parameters::{QueryParameters, invalid_parameter};
+use crate::parameters::{UrlQueryParameters, invalid_parameter};
 use crate::problem::HttpProblem;
 use crate::shared::{HttpApiState, address};
 pub use cloud_event::{CloudEventError, cloud_event_operation};
@@ -154,7 +154,7 @@ async fn submit(
     Ok(response)
 }
 
-fn condition(query: &QueryParameters<'_>, subject: &str) -> Result<Option<v1::Condition>, HttpProblem> {
+fn condition(query: &UrlQueryParameters<'_>, subject: &str) -> Result<Option<v1::Condition>, HttpProblem> {
     match parameters::UNCHANGED_SINCE.get(query)? {
         Some(_) if subject.is_empty() => Err(invalid_parameter(
             parameters::UNCHANGED_SINCE.name,

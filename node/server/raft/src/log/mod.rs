@@ -19,7 +19,7 @@ const SPANS_CAPACITY_FACTOR: usize = 2;
 /// Consecutive entries of one term. All but the first have the same number of operations, so that operation indexes follow from the
 /// position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct EntrySpan {
+struct SameTermEntryRange {
     first: LogIndex,
     term: Term,
     /// The index of the last operation through the entry `first`. If that entry has no operations, this is the last operation before it.
@@ -30,7 +30,7 @@ struct EntrySpan {
 
 /// The last entry that a snapshot covers; the log begins after it. The default is the position before the first entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct LogBase {
+pub struct LastCompactedEntryInfo {
     /// Index and term of the entry.
     pub position: LogPosition,
     /// Index of the last operation through the entry.
@@ -43,9 +43,9 @@ pub struct LogBase {
 #[derive(Debug)]
 pub struct RaftLog<S: RaftLogState> {
     /// Only committed entries are compacted, so `base <= committed`.
-    base: LogBase,
+    base: LastCompactedEntryInfo,
     /// Spans of the entries after the base, so empty exactly if `base == last`. Their terms never go back.
-    spans: Vec<EntrySpan>,
+    spans: Vec<SameTermEntryRange>,
     /// The last entry, or the base if there is none. `committed <= last`.
     last: LogPosition,
     /// Cached entries, which end at `last`: all uncommitted entries, because a truncation needs them, and as many committed entries as
@@ -133,7 +133,7 @@ impl<S: RaftLogState> RaftLog<S> {
     }
 
     /// The entry after which the log begins.
-    pub fn base(&self) -> &LogBase {
+    pub fn base(&self) -> &LastCompactedEntryInfo {
         &self.base
     }
 
@@ -158,7 +158,7 @@ impl<S: RaftLogState> RaftLog<S> {
     }
 
     /// The base of a log that begins after this log.
-    fn end(&self) -> LogBase {
+    fn end(&self) -> LastCompactedEntryInfo {
         S::base(self.state.replicated(), self.last)
     }
 
@@ -206,7 +206,7 @@ impl<S: RaftLogState> RaftLog<S> {
 
     /// Appends an entry that [`RaftLogState::next_entry`] has created.
     pub fn push(&mut self, entry: S::Entry) {
-        let LogBase {
+        let LastCompactedEntryInfo {
             position,
             operation_index,
             ..
@@ -224,7 +224,7 @@ impl<S: RaftLogState> RaftLog<S> {
             .last()
             .is_none_or(|span| span.term != position.term || span.operations_per_entry != count)
         {
-            self.spans.push(EntrySpan {
+            self.spans.push(SameTermEntryRange {
                 first: position.index,
                 term: position.term,
                 operation_index,
@@ -297,7 +297,7 @@ impl<S: RaftLogState> RaftLog<S> {
     }
 
     /// Compacts the log: a snapshot covers everything up to `base`. Does nothing at or below the current base.
-    pub fn compact_to(&mut self, base: LogBase) {
+    pub fn compact_to(&mut self, base: LastCompactedEntryInfo) {
         let index = base.position.index;
         if index <= self.base.position.index {
             return;
@@ -341,7 +341,7 @@ impl<S: RaftLogState> RaftLog<S> {
             .shrink_to(self.spans.len().saturating_mul(SPANS_CAPACITY_FACTOR));
     }
 
-    fn span_of(&self, index: LogIndex) -> Option<&EntrySpan> {
+    fn span_of(&self, index: LogIndex) -> Option<&SameTermEntryRange> {
         if index > self.last.index {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use std::fmt::{Debug, Display};
 
-use super::LogBase;
+use super::LastCompactedEntryInfo;
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, Term};
 use crate::membership::MembershipConfig;
@@ -25,7 +25,7 @@ pub trait RaftEntry: Clone + Debug {
     type Payload: From<ControlPayload>;
 
     /// The base of a log that begins after this entry.
-    fn end(&self) -> LogBase;
+    fn end(&self) -> LastCompactedEntryInfo;
     /// The number of its operations.
     fn operation_count(&self) -> u64;
     /// Approximate size in memory, in bytes. Limits on entries count this.
@@ -33,7 +33,7 @@ pub trait RaftEntry: Clone + Debug {
     /// The level of a [`ControlPayload::FeatureLevel`].
     fn raised_level(&self) -> Option<FeatureLevel>;
     /// Whether its content leads from `before` to its own hashes. `previous` is the entry before it, if that is in memory.
-    fn is_intact(&self, before: &LogBase, previous: Option<&Self>) -> bool;
+    fn is_intact(&self, before: &LastCompactedEntryInfo, previous: Option<&Self>) -> bool;
 
     /// Its index and term.
     fn position(&self) -> LogPosition {
@@ -79,7 +79,7 @@ pub trait RaftLogState: Debug {
     /// Its replicated part.
     fn replicated(&self) -> &Self::Replicated;
     /// The base of a log that begins at `position`, with that state.
-    fn base(replicated: &Self::Replicated, position: LogPosition) -> LogBase;
+    fn base(replicated: &Self::Replicated, position: LogPosition) -> LastCompactedEntryInfo;
     /// The latest configuration.
     fn configuration(&self) -> &MembershipConfig;
     /// The latest configuration at the commit index.

@@ -5,30 +5,30 @@ use proptest::prelude::*;
 use super::*;
 use crate::feature::FeatureLevel;
 
-type CountingLog = super::RaftLog<CountingLogState>;
+type CountingLog = super::RaftLog<TestCountingLogState>;
 
 /// A number of operations.
-struct CountingPayload(u64);
+struct TestCountingPayload(u64);
 
-impl CountingPayload {
+impl TestCountingPayload {
     fn of(kind: u8) -> Self {
         Self((kind > 1).into())
     }
 }
 
-impl From<ControlPayload> for CountingPayload {
+impl From<ControlPayload> for TestCountingPayload {
     fn from(_: ControlPayload) -> Self {
         Self(0)
     }
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct CountingEntry(LogBase, u64);
+struct TestCountingEntry(LastCompactedEntryInfo, u64);
 
-impl RaftEntry for CountingEntry {
-    type Payload = CountingPayload;
+impl RaftEntry for TestCountingEntry {
+    type Payload = TestCountingPayload;
 
-    fn end(&self) -> LogBase {
+    fn end(&self) -> LastCompactedEntryInfo {
         self.0
     }
 
@@ -44,25 +44,25 @@ impl RaftEntry for CountingEntry {
         None
     }
 
-    fn is_intact(&self, _: &LogBase, _: Option<&Self>) -> bool {
+    fn is_intact(&self, _: &LastCompactedEntryInfo, _: Option<&Self>) -> bool {
         true
     }
 }
 
 /// The end of the last committed entry, and that of each later entry.
 #[derive(Debug)]
-struct CountingLogState(Vec<LogBase>, MembershipConfig);
+struct TestCountingLogState(Vec<LastCompactedEntryInfo>, MembershipConfig);
 
-impl RaftLogState for CountingLogState {
-    type Entry = CountingEntry;
-    type Replicated = LogBase;
+impl RaftLogState for TestCountingLogState {
+    type Entry = TestCountingEntry;
+    type Replicated = LastCompactedEntryInfo;
     type Mismatch = std::convert::Infallible;
 
-    fn new(replicated: LogBase) -> Self {
+    fn new(replicated: LastCompactedEntryInfo) -> Self {
         Self(vec![replicated], MembershipConfig::default())
     }
 
-    fn successor(&self, replicated: LogBase) -> Self {
+    fn successor(&self, replicated: LastCompactedEntryInfo) -> Self {
         Self::new(replicated)
     }
 
@@ -72,22 +72,22 @@ impl RaftLogState for CountingLogState {
         &self,
         index: LogIndex,
         term: Term,
-        CountingPayload(count): CountingPayload,
-    ) -> CountingEntry {
+        TestCountingPayload(count): TestCountingPayload,
+    ) -> TestCountingEntry {
         let before = self.replicated();
-        let end = LogBase {
+        let end = LastCompactedEntryInfo {
             position: LogPosition { index, term },
             operation_index: before.operation_index + count,
             running_hash: before.running_hash + count * term.0,
         };
-        CountingEntry(end, count)
+        TestCountingEntry(end, count)
     }
 
-    fn check(&self, _: &CountingEntry) -> Result<(), Self::Mismatch> {
+    fn check(&self, _: &TestCountingEntry) -> Result<(), Self::Mismatch> {
         Ok(())
     }
 
-    fn apply(&mut self, entry: &CountingEntry) {
+    fn apply(&mut self, entry: &TestCountingEntry) {
         self.0.push(entry.0);
     }
 
@@ -101,12 +101,12 @@ impl RaftLogState for CountingLogState {
 
     fn assert_invariants(&self, _: LogIndex, _: LogIndex) {}
 
-    fn replicated(&self) -> &LogBase {
+    fn replicated(&self) -> &LastCompactedEntryInfo {
         self.0.last().unwrap()
     }
 
-    fn base(replicated: &LogBase, position: LogPosition) -> LogBase {
-        LogBase {
+    fn base(replicated: &LastCompactedEntryInfo, position: LogPosition) -> LastCompactedEntryInfo {
+        LastCompactedEntryInfo {
             position,
             ..*replicated
         }
@@ -130,11 +130,11 @@ impl RaftLogState for CountingLogState {
 }
 
 fn log_of(kinds: &[(Term, u8)]) -> CountingLog {
-    let mut log = CountingLog::new(LogBase::default(), 1 << 20);
+    let mut log = CountingLog::new(LastCompactedEntryInfo::default(), 1 << 20);
     for &(term, kind) in kinds {
         log.push(
             log.state()
-                .next_entry(log.last().index + 1, term, CountingPayload::of(kind)),
+                .next_entry(log.last().index + 1, term, TestCountingPayload::of(kind)),
         );
     }
     log
@@ -165,7 +165,7 @@ fn compacted(kinds: &[(Term, u8)], at: LogIndex) -> (CountingLog, CountingLog) {
         index,
         term: whole.term_at(index).unwrap(),
     };
-    log.compact_to(LogBase {
+    log.compact_to(LastCompactedEntryInfo {
         position,
         operation_index: whole.operation_index_at(index),
         running_hash: hash,
@@ -209,7 +209,7 @@ proptest! {
         let term = whole.last().term;
         for (step, kind) in more {
             for log in [&mut whole, &mut log] {
-                let next = log.state().next_entry(log.last().index + 1, term + step.0, CountingPayload::of(kind));
+                let next = log.state().next_entry(log.last().index + 1, term + step.0, TestCountingPayload::of(kind));
                 log.push(next);
             }
         }
@@ -242,7 +242,7 @@ proptest! {
     fn log_after_a_snapshot_equals_a_compacted_log(kinds in kinds(), at in 0..40u64) {
         let (whole, compacted) = compacted(&kinds, LogIndex(at));
         let base = *compacted.base();
-        let mut replicated_state = LogBase::default();
+        let mut replicated_state = LastCompactedEntryInfo::default();
         for index in 1..=base.position.index.0 {
             replicated_state = whole.entry(LogIndex(index)).unwrap().end();
         }
@@ -270,11 +270,11 @@ proptest! {
 
 #[test]
 fn eviction_bounds_memory_and_keeps_uncommitted_entries() {
-    let mut log = CountingLog::new(LogBase::default(), 300);
+    let mut log = CountingLog::new(LastCompactedEntryInfo::default(), 300);
     for _ in 0..10 {
         log.push(
             log.state()
-                .next_entry(log.last().index + 1, Term(1), CountingPayload::of(2)),
+                .next_entry(log.last().index + 1, Term(1), TestCountingPayload::of(2)),
         );
     }
     log.evict(LogIndex(10));
@@ -330,5 +330,5 @@ fn uncommitted_entries_are_not_compacted() {
         index: LogIndex(2),
         term: Term(1),
     };
-    log.compact_to(CountingLogState::base(log.replicated_state(), position));
+    log.compact_to(TestCountingLogState::base(log.replicated_state(), position));
 }

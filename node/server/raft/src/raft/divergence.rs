@@ -16,7 +16,7 @@ use crate::application::{RaftApplication, RaftEffectOf};
 use crate::config::RaftConfig;
 use crate::effect::RaftEffect;
 use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
-use crate::log::{LogBase, RaftEntry as _, RaftLog};
+use crate::log::{LastCompactedEntryInfo, RaftEntry as _, RaftLog};
 use crate::message::{LogPosition, RaftMessageBody, RunningHashAtEntry};
 
 /// A member's knowledge of damage to its log.
@@ -29,13 +29,13 @@ pub(super) struct LogIntegrityState {
     /// missing.
     pub(super) rejection: Option<String>,
     /// The running comparison of hashes, which finds out whether this member or another is corrupt.
-    pub(super) check: Option<DivergenceCheck>,
+    pub(super) check: Option<LogDivergenceCheck>,
     /// The reason to stop, once this member is known to be corrupt.
     pub(super) corrupt: Option<String>,
 }
 
 /// The parts of a member, in any role, that a comparison of hashes needs.
-pub(super) struct HashComparer<'a, A: RaftApplication> {
+pub(super) struct LogHashComparer<'a, A: RaftApplication> {
     pub(super) integrity: &'a mut LogIntegrityState,
     pub(super) config: &'a RaftConfig,
     pub(super) log: &'a RaftLog<A::State>,
@@ -47,7 +47,7 @@ const NO_TERM: Term = Term(0);
 
 /// A comparison in progress.
 #[derive(Debug)]
-pub(super) struct DivergenceCheck {
+pub(super) struct LogDivergenceCheck {
     position: LogPosition,
     /// This member's running hash there.
     running_hash: u64,
@@ -57,7 +57,7 @@ pub(super) struct DivergenceCheck {
     requested_at: MonotonicTime,
 }
 
-impl<A: RaftApplication> HashComparer<'_, A> {
+impl<A: RaftApplication> LogHashComparer<'_, A> {
     /// Starts a comparison at `index`, up to which another member's log may differ. Contradictions repeat until the
     /// corrupt member stops, so one request per heartbeat interval is enough.
     pub(super) fn check_divergence(&mut self, now: MonotonicTime, index: LogIndex) {
@@ -78,7 +78,7 @@ impl<A: RaftApplication> HashComparer<'_, A> {
             Some(check) if now < check.requested_at + interval => return,
             Some(check) if now < check.started_at + timeout => check.requested_at = now,
             _ => {
-                self.integrity.check = Some(DivergenceCheck {
+                self.integrity.check = Some(LogDivergenceCheck {
                     position: own.position,
                     running_hash: own.running_hash,
                     hashes: BTreeMap::new(),
@@ -195,7 +195,7 @@ impl<A: RaftApplication> HashComparer<'_, A> {
         }
     }
 
-    fn minority_error(&self, check: &DivergenceCheck, hash: u64, nodes: &[NodeNumber]) -> String {
+    fn minority_error(&self, check: &LogDivergenceCheck, hash: u64, nodes: &[NodeNumber]) -> String {
         let node = own_node(self.config, self.log.configuration());
         let LogPosition { index, term } = check.position;
         let operation = self.log.operation_index_at(index);
@@ -216,7 +216,7 @@ impl<A: RaftApplication> HashComparer<'_, A> {
         let Some(entry) = self.log.entry(index) else {
             return;
         };
-        let before = LogBase {
+        let before = LastCompactedEntryInfo {
             position: own.position,
             operation_index: self.log.operation_index_at(own.position.index),
             running_hash: own.running_hash,
@@ -225,7 +225,7 @@ impl<A: RaftApplication> HashComparer<'_, A> {
             return;
         }
         let node = own_node(self.config, self.log.configuration());
-        let LogBase { operation_index, .. } = entry.end();
+        let LastCompactedEntryInfo { operation_index, .. } = entry.end();
         self.integrity.corrupt = Some(format!(
             "Node {node} stops, as its memory is damaged: index {operation_index} (log entry {index}) does not match its \
              running hash {:016x}, and a node with the same earlier entries rejects it; restart the node, which then checks its \

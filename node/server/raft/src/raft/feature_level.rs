@@ -5,7 +5,7 @@
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::leader::{LeaderView, PlannedFeatureLevelRaise};
+use super::leader::{PlannedFeatureLevelRaise, ReadOnlyLeaderState};
 use super::{Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::config::RaftConfig;
@@ -221,7 +221,7 @@ impl<A: RaftApplication> Raft<A> {
     }
 }
 
-impl<S: RaftLogState> LeaderView<'_, S> {
+impl<S: RaftLogState> ReadOnlyLeaderState<'_, S> {
     /// The highest level that all members support, if that is above the cluster's. Learners and leaving members count, as each of them has
     /// to follow the log. An old version is reported before a member that may only be restarting.
     fn common_level(&self, now: MonotonicTime) -> Result<FeatureLevel, FeatureLevelBlocker> {

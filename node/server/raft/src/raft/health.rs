@@ -37,7 +37,7 @@ pub(super) struct LocalMemberHealth {
 
 /// The resource that has no space for further entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SpaceShortage {
+pub enum ExhaustedStorageKind {
     /// A disk is full.
     Disk,
     /// A log has reached its limit and cannot be compacted yet.
@@ -45,10 +45,10 @@ pub enum SpaceShortage {
 }
 
 impl StorageFullStatus {
-    pub(super) fn shortage(self) -> Option<SpaceShortage> {
+    pub(super) fn shortage(self) -> Option<ExhaustedStorageKind> {
         match self {
-            Self { disk: true, .. } => Some(SpaceShortage::Disk),
-            Self { log: true, .. } => Some(SpaceShortage::Log),
+            Self { disk: true, .. } => Some(ExhaustedStorageKind::Disk),
+            Self { log: true, .. } => Some(ExhaustedStorageKind::Log),
             _ => None,
         }
     }

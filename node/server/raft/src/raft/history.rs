@@ -17,7 +17,7 @@ use super::progress::FollowerProgress;
 use super::{Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::ids::{LogIndex, MemberId, OperationIndex};
-use crate::log::LogBase;
+use crate::log::LastCompactedEntryInfo;
 use crate::membership::RaftMember;
 use crate::message::LogPosition;
 
@@ -28,7 +28,7 @@ const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct HistoryRetentionState {
     /// The log on disk begins after this entry, which is at or before the base. Only used with `retain_all`.
-    pub(super) start: LogBase,
+    pub(super) start: LastCompactedEntryInfo,
     /// The history begins after this entry, if it has moved to the application.
     moved_after: Option<LogIndex>,
     /// The last leader was of a version that transfers leadership to a member with older entries.
@@ -37,7 +37,7 @@ pub(super) struct HistoryRetentionState {
 }
 
 impl HistoryRetentionState {
-    pub(super) fn new(start: LogBase) -> Self {
+    pub(super) fn new(start: LastCompactedEntryInfo) -> Self {
         Self {
             start,
             moved_after: None,
@@ -49,7 +49,7 @@ impl HistoryRetentionState {
 
 impl<A: RaftApplication> Raft<A> {
     /// The entry after which the log on disk begins.
-    pub fn history_start(&self) -> &LogBase {
+    pub fn history_start(&self) -> &LastCompactedEntryInfo {
         if self.config.retain_all {
             &self.history.start
         } else {
@@ -58,7 +58,7 @@ impl<A: RaftApplication> Raft<A> {
     }
 
     /// Reports after which entry a whole log begins: before the first, or at the end of a snapshot that stays.
-    pub fn set_history_start(&mut self, start: LogBase) {
+    pub fn set_history_start(&mut self, start: LastCompactedEntryInfo) {
         let base = *self.log.base();
         let start = std::cmp::min_by_key(start, base, |base| base.position.index);
         if self.history.start != start {

@@ -9,7 +9,7 @@ use raftlog_time::MonotonicTime;
 use super::follower::FollowerState;
 use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_TRANSFER_INTERVAL, LocalMemberHealth};
 use super::reads::LeaderReadIndexQueue;
-use super::transfer::PlannedTransfer;
+use super::transfer::PlannedLeadershipTransfer;
 use super::{FollowerProgress, Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::config::RaftConfig;
@@ -40,7 +40,7 @@ pub(super) struct LeaderState {
     pub(super) next_execution_transfer: MonotonicTime,
     /// The earliest time at which this leader transfers leadership because its replicator is unavailable.
     pub(super) next_replicator_transfer: MonotonicTime,
-    pub(super) planned_transfer: Option<PlannedTransfer>,
+    pub(super) planned_transfer: Option<PlannedLeadershipTransfer>,
     /// The number of the last round that was sent. A round's number is its send time in microseconds, or the previous number plus one if
     /// that is higher. Before the first round, this is the time of the election.
     pub(super) round: u64,
@@ -70,7 +70,7 @@ pub(super) struct PlannedFeatureLevelRaise {
 
 /// A read-only view of a leader, for queries about its followers. The modules `lease`, `reserves`, `watchdog` and `feature_level` add
 /// methods to it.
-pub(super) struct LeaderView<'a, S: RaftLogState> {
+pub(super) struct ReadOnlyLeaderState<'a, S: RaftLogState> {
     pub(super) state: &'a LeaderState,
     pub(super) config: &'a RaftConfig,
     pub(super) log: &'a RaftLog<S>,
@@ -80,7 +80,7 @@ pub(super) struct LeaderView<'a, S: RaftLogState> {
     pub(super) successor: Option<MemberId>,
 }
 
-impl<'a, S: RaftLogState> LeaderView<'a, S> {
+impl<'a, S: RaftLogState> ReadOnlyLeaderState<'a, S> {
     pub(super) fn peer(&self, id: MemberId) -> Option<&'a FollowerProgress> {
         self.state.peers.get(&id)
     }

@@ -13,10 +13,10 @@
 
 use raftlog_time::MonotonicTime;
 
-use super::leader::LeaderView;
+use super::leader::ReadOnlyLeaderState;
 use crate::log::RaftLogState;
 
-impl<S: RaftLogState> LeaderView<'_, S> {
+impl<S: RaftLogState> ReadOnlyLeaderState<'_, S> {
     /// When the lease ends; `None` if this leader has not had a lease, or may not use it.
     pub(super) fn lease_end(&self) -> Option<MonotonicTime> {
         // Before the term's first commit, the leader's commit index may be too low.

@@ -35,15 +35,17 @@ use crate::load::WriteLoadMeter;
 use crate::log::{RaftLog, RaftLogState as _};
 use crate::membership::{LeaderInfo, MembershipConfig};
 use crate::message::{RaftMessage, RaftMessageBody, RunningHashAtEntry};
-use divergence::{HashComparer, LogIntegrityState};
+use divergence::{LogHashComparer, LogIntegrityState};
 use election::VoteTracker;
 use feature_level::FeatureLevelState;
 use follower::FollowerState;
+pub use health::ExhaustedStorageKind;
 use health::LocalMemberHealth;
-pub use health::SpaceShortage;
 use history::HistoryRetentionState;
-use leader::{LeaderState, LeaderView};
-pub use progress::{AcknowledgedRound, FollowerExecutionHealth, FollowerProgress, FollowerReport};
+use leader::{LeaderState, ReadOnlyLeaderState};
+pub use progress::{
+    AcknowledgedHeartbeatRound, FollowerExecutionHealth, FollowerProgress, FollowerReportedStatus,
+};
 pub use proposals::ProposalCapacity;
 use reads::LocalReadIndexState;
 pub use reads::ReadIndexCounts;
@@ -71,7 +73,7 @@ pub struct Raft<A: RaftApplication> {
     history: HistoryRetentionState,
     /// The writes in progress. No entry counts as persisted that `log` does not have.
     durability: DurabilityTracker,
-    unwritten: UnwrittenChanges<A>,
+    unwritten: UnpersistedRaftChanges<A>,
     health: LocalMemberHealth,
     integrity: LogIntegrityState,
     levels: FeatureLevelState,
@@ -85,7 +87,7 @@ pub struct Raft<A: RaftApplication> {
 
 /// The changes that the next flush writes, and the messages that wait for a write.
 #[derive(Debug)]
-struct UnwrittenChanges<A: RaftApplication> {
+struct UnpersistedRaftChanges<A: RaftApplication> {
     truncate_from: Option<LogIndex>,
     entries: Vec<A::Entry>,
     hard_state_changed: bool,
@@ -95,7 +97,7 @@ struct UnwrittenChanges<A: RaftApplication> {
     messages: VecDeque<(PersistTicket, RaftMessageOf<A>)>,
 }
 
-impl<A: RaftApplication> UnwrittenChanges<A> {
+impl<A: RaftApplication> UnpersistedRaftChanges<A> {
     fn is_empty(&self) -> bool {
         self.truncate_from.is_none() && self.entries.is_empty() && !self.hard_state_changed
     }
@@ -158,7 +160,7 @@ impl<A: RaftApplication> Raft<A> {
             timer,
             history: HistoryRetentionState::new(*log.base()),
             durability: DurabilityTracker::new(log.last().index),
-            unwritten: UnwrittenChanges {
+            unwritten: UnpersistedRaftChanges {
                 truncate_from: None,
                 entries: Vec::new(),
                 hard_state_changed: false,
@@ -650,8 +652,8 @@ impl<A: RaftApplication> Raft<A> {
         }
     }
 
-    fn leader_view(&self) -> Option<LeaderView<'_, A::State>> {
-        Some(LeaderView {
+    fn leader_view(&self) -> Option<ReadOnlyLeaderState<'_, A::State>> {
+        Some(ReadOnlyLeaderState {
             state: self.leader_state()?,
             config: &self.config,
             log: &self.log,
@@ -661,8 +663,8 @@ impl<A: RaftApplication> Raft<A> {
         })
     }
 
-    fn comparer(&mut self) -> HashComparer<'_, A> {
-        HashComparer {
+    fn comparer(&mut self) -> LogHashComparer<'_, A> {
+        LogHashComparer {
             integrity: &mut self.integrity,
             config: &self.config,
             log: &self.log,

@@ -11,7 +11,7 @@ use raftlog_time::MonotonicTime;
 use super::health::EXECUTION_FAILURE_TIMEOUT;
 use crate::feature::{FeatureLevel, FeatureLevelRange};
 use crate::ids::{LogIndex, OperationIndex};
-use crate::log::{LogBase, RaftLog, RaftLogState};
+use crate::log::{LastCompactedEntryInfo, RaftLog, RaftLogState};
 use crate::message::{LogPosition, NO_ROUND, READS_MAX, ReadIndexResponse};
 
 /// The window of a follower whose connection keeps breaking does not shrink below this many bytes.
@@ -37,9 +37,9 @@ pub struct FollowerProgress {
     mode: ReplicationMode,
     in_flight: InFlightEntries,
     /// The latest round that the follower has acknowledged.
-    pub acknowledged: AcknowledgedRound,
+    pub acknowledged: AcknowledgedHeartbeatRound,
     /// The follower's description of itself.
-    pub reported: FollowerReport,
+    pub reported: FollowerReportedStatus,
     /// The health of the follower's replicator.
     pub execution: FollowerExecutionHealth,
     pub(super) from_disk: FollowerDiskReadState,
@@ -86,7 +86,7 @@ struct InFlightEntryBatch {
 
 /// The latest round that a follower has acknowledged. Neither field ever decreases.
 #[derive(Debug, Clone, Copy)]
-pub struct AcknowledgedRound {
+pub struct AcknowledgedHeartbeatRound {
     /// [`NO_ROUND`] until the follower has acknowledged a round of this leader.
     pub(super) round: u64,
     /// The send time of that round, and never in the future. Before the first round, it is the time when the record was created.
@@ -95,7 +95,7 @@ pub struct AcknowledgedRound {
 
 /// A follower's description of itself in its latest response. All fields are `None` or `false` until it has responded to this leader.
 #[derive(Debug, Default)]
-pub struct FollowerReport {
+pub struct FollowerReportedStatus {
     /// The feature levels that the follower supports.
     pub supports: Option<FeatureLevelRange>,
     /// The highest feature level that its replicator supports, while that is connected.
@@ -130,7 +130,7 @@ pub(super) struct FollowerDiskReadState {
     pub(super) is_reading: bool,
     /// The end of the last entry that was sent, or that was read because it precedes the next index. A message needs the term of the entry
     /// before the next index, and the log in memory forgets the terms before its base.
-    pub(super) previous: LogBase,
+    pub(super) previous: LastCompactedEntryInfo,
 }
 
 /// The leader delays commit indexes and entries, so that more of them share a message. No delay is longer than the
@@ -153,7 +153,7 @@ pub(super) struct ReplicationPacing {
 #[derive(Debug)]
 pub(super) struct FollowerOutbox {
     /// A message that the next flush sends even without entries.
-    pub(super) pending_send: PendingSend,
+    pub(super) pending_send: PendingHeartbeatKind,
     /// The responses to the follower's ReadIndex requests, oldest first.
     pub(super) read_responses: Vec<ReadIndexResponse>,
     /// Whether a snapshot that the follower requested, without lacking entries, was sent since the last heartbeat.
@@ -162,7 +162,7 @@ pub(super) struct FollowerOutbox {
 
 /// A message to send even without entries. Each kind includes the previous kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) enum PendingSend {
+pub(super) enum PendingHeartbeatKind {
     #[default]
     Nothing,
     /// Any message, so that the follower responds to its round.
@@ -192,11 +192,11 @@ impl FollowerProgress {
                 bytes: 0,
                 window_bytes: usize::MAX,
             },
-            acknowledged: AcknowledgedRound {
+            acknowledged: AcknowledgedHeartbeatRound {
                 round: NO_ROUND,
                 at: now,
             },
-            reported: FollowerReport::default(),
+            reported: FollowerReportedStatus::default(),
             execution: FollowerExecutionHealth::default(),
             from_disk: FollowerDiskReadState::default(),
             pacing: ReplicationPacing {
@@ -207,7 +207,7 @@ impl FollowerProgress {
                 entries_wait: false,
             },
             outbox: FollowerOutbox {
-                pending_send: PendingSend::Heartbeat,
+                pending_send: PendingHeartbeatKind::Heartbeat,
                 read_responses: Vec::new(),
                 requested_snapshot_sent: false,
             },
@@ -262,7 +262,7 @@ impl FollowerProgress {
     pub(super) fn before_next(
         &self,
         log: &RaftLog<impl RaftLogState>,
-        start: &LogBase,
+        start: &LastCompactedEntryInfo,
     ) -> Option<(LogPosition, Option<u64>)> {
         let index = self.next_index - 1;
         if let Some(term) = log.term_at(index) {
@@ -352,7 +352,7 @@ impl FollowerProgress {
         let by_mode = match self.mode {
             ReplicationMode::Pipelining => true,
             ReplicationMode::Probing { has_sent_entries } => {
-                !has_sent_entries && self.outbox.pending_send != PendingSend::Nothing
+                !has_sent_entries && self.outbox.pending_send != PendingHeartbeatKind::Nothing
             }
             ReplicationMode::NeedsSnapshot { .. } => false,
         };
@@ -362,8 +362,8 @@ impl FollowerProgress {
     /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and fsync for all of
     /// them. It joins the quorum again once it acknowledges an entry before its commit.
     pub(super) fn delay_entries(&mut self, log: &RaftLog<impl RaftLogState>, now: MonotonicTime) -> bool {
-        let has_message =
-            self.outbox.pending_send != PendingSend::Nothing || !self.outbox.read_responses.is_empty();
+        let has_message = self.outbox.pending_send != PendingHeartbeatKind::Nothing
+            || !self.outbox.read_responses.is_empty();
         self.pacing.entries_wait = self.pacing.is_outside_quorum
             && self.is_pipelining()
             && !has_message
@@ -386,12 +386,12 @@ impl FollowerProgress {
 
     /// The next flush sends a message, to get its round acknowledged.
     pub(super) fn request_round(&mut self) {
-        self.outbox.pending_send = self.outbox.pending_send.max(PendingSend::Round);
+        self.outbox.pending_send = self.outbox.pending_send.max(PendingHeartbeatKind::Round);
     }
 
     /// The next flush sends a heartbeat.
     pub(super) fn request_heartbeat(&mut self) {
-        self.outbox.pending_send = PendingSend::Heartbeat;
+        self.outbox.pending_send = PendingHeartbeatKind::Heartbeat;
         self.outbox.requested_snapshot_sent = false;
         if let ReplicationMode::NeedsSnapshot { is_sent } = &mut self.mode {
             *is_sent = false;

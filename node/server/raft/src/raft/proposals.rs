@@ -3,7 +3,7 @@
 
 use raftlog_time::MonotonicTime;
 
-use super::{Raft, RoleState, SpaceShortage};
+use super::{ExhaustedStorageKind, Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::RaftEffect;
 use crate::ids::LogIndex;
@@ -87,7 +87,7 @@ impl<A: RaftApplication> Raft<A> {
     }
 
     /// Why this leader rejects proposals for lack of space, if it does.
-    pub fn shortage(&self, now: MonotonicTime) -> Option<SpaceShortage> {
+    pub fn shortage(&self, now: MonotonicTime) -> Option<ExhaustedStorageKind> {
         self.leader_view()?.shortage(now)
     }
 

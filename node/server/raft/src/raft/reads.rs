@@ -20,7 +20,7 @@ enum ReadIndexOrigin {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct UnconfirmedRead {
+struct ReadIndexAwaitingQuorum {
     reader: ReadIndexOrigin,
     index: OperationIndex,
     /// A quorum has to acknowledge this or a later round.
@@ -50,7 +50,7 @@ pub(super) struct LeaderReadIndexQueue {
     /// Reads that wait for the term's first commit; before it, the leader's commit index may be too low.
     waiting: Vec<ReadIndexOrigin>,
     /// Reads that wait for their round, in order.
-    confirming: VecDeque<UnconfirmedRead>,
+    confirming: VecDeque<ReadIndexAwaitingQuorum>,
 }
 
 impl LeaderReadIndexQueue {
@@ -126,7 +126,7 @@ impl<A: RaftApplication> Raft<A> {
             leader_state
                 .reads
                 .confirming
-                .push_back(UnconfirmedRead { reader, index, round });
+                .push_back(ReadIndexAwaitingQuorum { reader, index, round });
         } else {
             leader_state.reads.waiting.push(reader);
         }

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::progress::{FollowerProgress, FollowerReport, PendingSend};
+use super::progress::{FollowerProgress, FollowerReportedStatus, PendingHeartbeatKind};
 use super::{Raft, RoleState, message_to};
 use crate::application::{RaftApplication, RaftEffectOf};
 use crate::config::RaftConfig;
 use crate::effect::RaftEffect;
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, Term};
-use crate::log::{LogBase, RaftEntry, RaftLog};
+use crate::log::{LastCompactedEntryInfo, RaftEntry, RaftLog};
 use crate::message::{
     ANY_SNAPSHOT, AppendEntries, AppendEntriesResponse, LogConflict, NO_ROUND, RaftMessageBody,
 };
@@ -27,7 +27,7 @@ struct AppendEntriesSender<'a, A: RaftApplication> {
     term: Term,
     log: &'a RaftLog<A::State>,
     /// The entry after which the log on disk begins.
-    start: LogBase,
+    start: LastCompactedEntryInfo,
     effects: &'a mut Vec<RaftEffectOf<A>>,
 }
 
@@ -57,7 +57,7 @@ impl<A: RaftApplication> AppendEntriesSender<'_, A> {
                 bytes_max: 1,
             });
         }
-        let due = progress.outbox.pending_send != PendingSend::Nothing;
+        let due = progress.outbox.pending_send != PendingHeartbeatKind::Nothing;
         let last = self.log.last().index;
         let capacity = progress.in_flight_capacity(self.config.in_flight_bytes_max);
         let may_send_entries =
@@ -121,14 +121,14 @@ impl<A: RaftApplication> AppendEntriesSender<'_, A> {
         progress.pacing.commit_sent = commit;
         let pending_send = mem::take(&mut progress.outbox.pending_send);
         // A message that only advances the commit index needs no response.
-        let wants_response = !entries.is_empty() || pending_send != PendingSend::Nothing;
+        let wants_response = !entries.is_empty() || pending_send != PendingHeartbeatKind::Nothing;
         let request = AppendEntries {
             previous,
             previous_hash,
             entries,
             commit,
             round: if wants_response { round } else { NO_ROUND },
-            heartbeat: pending_send == PendingSend::Heartbeat,
+            heartbeat: pending_send == PendingHeartbeatKind::Heartbeat,
             minimum_election_timeout: minimum,
             read_responses: progress.take_read_responses(),
         };
@@ -253,7 +253,7 @@ impl<A: RaftApplication> Raft<A> {
 
     /// Compacts the log: a snapshot on disk covers everything up to `base`. Followers that lack compacted entries need
     /// the snapshot, unless they and this leader keep their whole logs.
-    pub fn compact_to(&mut self, base: LogBase) {
+    pub fn compact_to(&mut self, base: LastCompactedEntryInfo) {
         self.log.compact_to(base);
         self.require_snapshots();
     }
@@ -267,7 +267,7 @@ impl<A: RaftApplication> Raft<A> {
         if let Some(progress) = leader_state.peers.get_mut(&member) {
             progress.reset(last, self.config.in_flight_bytes_max);
             // The next heartbeat tries again; an immediate retry would loop while the member is unreachable.
-            progress.outbox.pending_send = PendingSend::Nothing;
+            progress.outbox.pending_send = PendingHeartbeatKind::Nothing;
         }
         self.forget_reads_of(member);
     }
@@ -312,7 +312,7 @@ impl<A: RaftApplication> Raft<A> {
         plant!(LeaseFromReceipt, let sent_at = if round == NO_ROUND { round } else { now.0 });
         progress.acknowledge_round(sent_at, now);
         let has_other_reserve = progress.reported.reserved_bytes != reserved_bytes;
-        progress.reported = FollowerReport {
+        progress.reported = FollowerReportedStatus {
             supports: Some(supports),
             replicator_level,
             has_executor,

@@ -7,12 +7,12 @@
 use raftlog_time::MonotonicTime;
 
 use super::ProposalCapacity;
-use super::leader::LeaderView;
+use super::leader::ReadOnlyLeaderState;
 use crate::ids::LogIndex;
 use crate::log::{RaftEntry, RaftLogState};
 use crate::message::NO_ROUND;
 
-impl<S: RaftLogState> LeaderView<'_, S> {
+impl<S: RaftLogState> ReadOnlyLeaderState<'_, S> {
     /// Whether this is a new leader that no quorum has told yet how much it can store.
     pub(super) fn awaits_reserves(&self) -> bool {
         !self.log.has_commit_in(self.term) && self.state.round_of_quorum(self.log.configuration()) == NO_ROUND

@@ -9,7 +9,7 @@ use super::{Raft, RoleState, TERM_MAX};
 use crate::application::RaftApplication;
 use crate::durability::PersistTicket;
 use crate::ids::{LogIndex, OperationIndex, Term};
-use crate::log::{LogBase, RaftLogState};
+use crate::log::{LastCompactedEntryInfo, RaftLogState};
 use crate::message::LogPosition;
 
 /// How a snapshot contradicts this member's log: one of the two is corrupt.
@@ -132,7 +132,7 @@ impl<A: RaftApplication> Raft<A> {
         Ok(installed)
     }
 
-    fn check_snapshot(&self, end: &LogBase, held: Term) -> Result<(), SnapshotConflict> {
+    fn check_snapshot(&self, end: &LastCompactedEntryInfo, held: Term) -> Result<(), SnapshotConflict> {
         let LogPosition { index, term } = end.position;
         if held != term {
             return Err(SnapshotConflict::TermMismatch(end.position, held));

@@ -30,7 +30,7 @@ pub(super) struct LeadershipTransfer {
 
 /// A transfer that the leader has decided on, and that waits for the runtime.
 #[derive(Debug)]
-pub(super) struct PlannedTransfer {
+pub(super) struct PlannedLeadershipTransfer {
     target: MemberId,
     why: &'static str,
 }
@@ -73,7 +73,7 @@ impl<A: RaftApplication> Raft<A> {
         let RoleState::Leader(leader_state) = &mut self.role else {
             return;
         };
-        let Some(PlannedTransfer { target, why }) = leader_state.planned_transfer.take() else {
+        let Some(PlannedLeadershipTransfer { target, why }) = leader_state.planned_transfer.take() else {
             return;
         };
         if self.is_leader_without_vote() {
@@ -88,7 +88,7 @@ impl<A: RaftApplication> Raft<A> {
         if !self.health.prepares_transfers {
             self.start_transfer(now, None, target, Some(why));
         } else if let RoleState::Leader(leader_state) = &mut self.role {
-            leader_state.planned_transfer = Some(PlannedTransfer { target, why });
+            leader_state.planned_transfer = Some(PlannedLeadershipTransfer { target, why });
         }
     }
 

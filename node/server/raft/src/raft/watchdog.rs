@@ -9,8 +9,8 @@
 use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
-use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_TRANSFER_INTERVAL, SpaceShortage};
-use super::leader::LeaderView;
+use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_TRANSFER_INTERVAL, ExhaustedStorageKind};
+use super::leader::ReadOnlyLeaderState;
 use super::{FollowerProgress, Raft, RoleState};
 use crate::application::RaftApplication;
 use crate::effect::RaftNotice;
@@ -129,7 +129,8 @@ impl<A: RaftApplication> Raft<A> {
     /// one is not.
     pub fn transfer_leadership_for_replicator(&mut self, now: MonotonicTime) {
         self.expire(now);
-        let is_due = |leading: &LeaderView<'_, A::State>| now >= leading.state.next_replicator_transfer;
+        let is_due =
+            |leading: &ReadOnlyLeaderState<'_, A::State>| now >= leading.state.next_replicator_transfer;
         let Some(leading) = self.leader_view().filter(is_due) else {
             return;
         };
@@ -166,11 +167,11 @@ impl<A: RaftApplication> Raft<A> {
     }
 }
 
-impl<S: RaftLogState> LeaderView<'_, S> {
+impl<S: RaftLogState> ReadOnlyLeaderState<'_, S> {
     /// The reason why this leader rejects proposals for lack of space, if it does: its own disk or log is full; no
     /// quorum has space; or the remaining members with space do not keep up, so that a follower with a full log would
     /// have to store new entries.
-    pub(super) fn shortage(&self, now: MonotonicTime) -> Option<SpaceShortage> {
+    pub(super) fn shortage(&self, now: MonotonicTime) -> Option<ExhaustedStorageKind> {
         let own = self.health.full.shortage();
         let full_members = &self.state.full_members;
         if own.is_some() || full_members.is_empty() {

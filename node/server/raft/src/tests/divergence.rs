@@ -12,7 +12,7 @@ fn altered(entries: &[LogEntry], changed: u64) -> Vec<LogEntry> {
     for entry in entries {
         let mut payload = entry.payload.clone();
         if entry.log_index == LogIndex(changed)
-            && let ToyPayload::Operation(operation) = &mut payload
+            && let TestRaftPayload::Operation(operation) = &mut payload
         {
             *operation = "another";
         }
@@ -157,7 +157,7 @@ fn leader_with_an_entry_corrupt_in_memory_stops() {
     let log = cluster.raft(leader).log_mut();
     let last = log.last().index;
     let mut entry = log.entry(last).unwrap().clone();
-    let ToyPayload::Operation(operation) = &mut entry.payload else {
+    let TestRaftPayload::Operation(operation) = &mut entry.payload else {
         panic!("the last entry is not an operation")
     };
     *operation = "oq";
@@ -205,7 +205,7 @@ fn no_member_stops_because_of_the_leaders_hash_alone() {
         },
         |append| {
             for entry in Arc::make_mut(&mut append.entries) {
-                if let ToyPayload::Operation(operation) = &mut entry.payload {
+                if let TestRaftPayload::Operation(operation) = &mut entry.payload {
                     *operation = "lie";
                 }
             }

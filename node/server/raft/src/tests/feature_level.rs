@@ -78,7 +78,7 @@ fn member_without_the_level_neither_appends_nor_votes() {
     let mut cluster = RaftTestCluster::of_versions(3, &[1, 2, 3]);
     cluster.lost = |message| match &message.body {
         ToyMessageBody::AppendEntries(append) => {
-            let raises = |entry: &LogEntry| matches!(entry.payload, ToyPayload::FeatureLevel(_));
+            let raises = |entry: &LogEntry| matches!(entry.payload, TestRaftPayload::FeatureLevel(_));
             message.to == id(3) && append.entries.iter().any(raises)
         }
         _ => message.to == id(3) && matches!(message.body, ToyMessageBody::RequestVote(_)),

@@ -115,7 +115,7 @@ fn s5_2_vote_counts_only_in_the_term_of_its_hard_state() {
         voted_for: Some(id(2)),
         ..HardState::default()
     };
-    let noop = ReplicatedState::new(configuration(3)).next_entry(LogIndex(1), Term(2), ToyPayload::Noop);
+    let noop = ReplicatedState::new(configuration(3)).next_entry(LogIndex(1), Term(2), TestRaftPayload::Noop);
     let mut raft = member(1, 3, config, &TestRaftDisk::holding(hard_state, vec![noop]), now);
     let request = RequestVote {
         pre_vote: false,

@@ -159,7 +159,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
     let log = cluster.members[&leader].log();
     let next = log
         .replicated_state()
-        .next_entry(log.last().index + 1, term, ToyPayload::Operation("x"));
+        .next_entry(log.last().index + 1, term, TestRaftPayload::Operation("x"));
     let first = held[0].clone();
     let second = held[1].clone();
     let bad = [
@@ -287,7 +287,7 @@ fn s5_3_new_leader_clears_the_rejection_of_an_earlier_leader() {
         term,
         operation_index: OperationIndex(9),
         running_hash: 0,
-        payload: ToyPayload::Noop,
+        payload: TestRaftPayload::Noop,
     };
     let request = ToyAppendEntries {
         previous: last,

@@ -433,7 +433,7 @@ fn t4_2_2_leaving_voter_campaigns_until_its_removal_is_committed() {
 fn carries_the_last_configuration(message: &ReplicaMessage) -> bool {
     match &message.body {
         ToyMessageBody::AppendEntries(request) => request.entries.iter().any(|entry| match &entry.payload {
-            ToyPayload::Configuration(configuration) => !configuration.is_joint(),
+            TestRaftPayload::Configuration(configuration) => !configuration.is_joint(),
             _ => false,
         }),
         _ => false,

@@ -1,4 +1,4 @@
-//! Scenarios of consensus alone. Most of them run a [`RaftTestCluster`] of a few members, whose application is the [`ToyApplication`].
+//! Scenarios of consensus alone. Most of them run a [`RaftTestCluster`] of a few members, whose application is the [`TestRaftApplication`].
 //!
 //! A test's name begins with the section of the Raft paper (`s5_2`) or of the thesis (`t6_4`) that it checks, if there is one.
 
@@ -41,15 +41,16 @@ use cluster::{
     RaftTestCluster, SECOND, TestRaftDisk, TestRaftSnapshot, configuration, id, member, voter_config,
 };
 use toy::{
-    CommittedProposal, LogEntry, ProposalRejection, ReplicatedState, ToyApplication, ToyPayload, ToyResponse,
+    CommittedProposal, LogEntry, ProposalRejection, ReplicatedState, TestRaftApplication, TestRaftPayload,
+    TestRaftProposalResponse,
 };
 
 /// The toy application has no effect that waits for the test.
 type PendingReplicatorRequests = ();
-type RaftReplica = Raft<ToyApplication>;
-type ReplicaLog = crate::log::RaftLog<toy::ToyLogState>;
-type ReplicaEffect = crate::RaftEffectOf<ToyApplication>;
-type ReplicaMessage = crate::RaftMessageOf<ToyApplication>;
+type RaftReplica = Raft<TestRaftApplication>;
+type ReplicaLog = crate::log::RaftLog<toy::TestRaftLogState>;
+type ReplicaEffect = crate::RaftEffectOf<TestRaftApplication>;
+type ReplicaMessage = crate::RaftMessageOf<TestRaftApplication>;
 type ToyMessageBody = crate::message::RaftMessageBody<LogEntry>;
 type ToyAppendEntries = crate::message::AppendEntries<LogEntry>;
 
@@ -60,10 +61,21 @@ fn new_replica(
     random: ChaCha8Rng,
     now: MonotonicTime,
 ) -> RaftReplica {
-    Raft::new(config, ToyApplication::default(), hard_state, log, random, now)
+    Raft::new(
+        config,
+        TestRaftApplication::default(),
+        hard_state,
+        log,
+        random,
+        now,
+    )
 }
 
-fn execute_effect(cluster: &mut RaftTestCluster, _: u64, ToyResponse(id, result): ToyResponse) {
+fn execute_effect(
+    cluster: &mut RaftTestCluster,
+    _: u64,
+    TestRaftProposalResponse(id, result): TestRaftProposalResponse,
+) {
     cluster.record_response(id, result);
 }
 

@@ -288,7 +288,7 @@ fn entries_of(terms: &[u64]) -> Vec<LogEntry> {
     let mut replicated_state = ReplicatedState::new(configuration(3));
     let mut entries = Vec::new();
     for (at, &term) in (1..).zip(terms) {
-        let payload = ToyPayload::Operation("op");
+        let payload = TestRaftPayload::Operation("op");
         let entry = replicated_state.next_entry(LogIndex(at), Term(term), payload);
         replicated_state.apply(&entry);
         entries.push(entry);
@@ -438,7 +438,7 @@ fn s7_follower_skips_entries_that_its_snapshot_covers() {
         term: Term(3),
         operation_index: OperationIndex(0),
         running_hash: 0,
-        payload: ToyPayload::Noop,
+        payload: TestRaftPayload::Noop,
     };
     let request = ToyAppendEntries {
         previous: LogPosition {

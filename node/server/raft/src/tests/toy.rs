@@ -8,23 +8,23 @@ use thiserror::Error;
 
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId, Term};
-use crate::log::{self, ControlPayload, LogBase};
+use crate::log::{self, ControlPayload, LastCompactedEntryInfo};
 use crate::membership::{LeaderInfo, MembershipConfig};
 use crate::message::LogPosition;
-use crate::{Raft, RaftApplication, RaftEffectOf, RaftMessageOf, SpaceShortage};
+use crate::{ExhaustedStorageKind, Raft, RaftApplication, RaftEffectOf, RaftMessageOf};
 
 /// The weight of an entry without its operation.
 const ENTRY_WEIGHT: usize = 96;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ToyPayload {
+pub(super) enum TestRaftPayload {
     Noop,
     Configuration(MembershipConfig),
     FeatureLevel(FeatureLevel),
     Operation(&'static str),
 }
 
-impl From<ControlPayload> for ToyPayload {
+impl From<ControlPayload> for TestRaftPayload {
     fn from(control: ControlPayload) -> Self {
         match control {
             ControlPayload::Noop => Self::Noop,
@@ -34,7 +34,7 @@ impl From<ControlPayload> for ToyPayload {
     }
 }
 
-impl ToyPayload {
+impl TestRaftPayload {
     /// The operation index and the running hash after this payload, given those before it.
     fn index_and_hash_after(&self, index: OperationIndex, hash: u64) -> (OperationIndex, u64) {
         /// The multiplier of the FNV hash.
@@ -53,7 +53,7 @@ pub(super) struct LogEntry {
     pub(super) term: Term,
     pub(super) operation_index: OperationIndex,
     pub(super) running_hash: u64,
-    pub(super) payload: ToyPayload,
+    pub(super) payload: TestRaftPayload,
 }
 
 impl LogEntry {
@@ -63,10 +63,10 @@ impl LogEntry {
 }
 
 impl log::RaftEntry for LogEntry {
-    type Payload = ToyPayload;
+    type Payload = TestRaftPayload;
 
-    fn end(&self) -> LogBase {
-        LogBase {
+    fn end(&self) -> LastCompactedEntryInfo {
+        LastCompactedEntryInfo {
             position: LogPosition {
                 index: self.log_index,
                 term: self.term,
@@ -77,24 +77,24 @@ impl log::RaftEntry for LogEntry {
     }
 
     fn operation_count(&self) -> u64 {
-        matches!(self.payload, ToyPayload::Operation(_)).into()
+        matches!(self.payload, TestRaftPayload::Operation(_)).into()
     }
 
     fn weight(&self) -> usize {
         match self.payload {
-            ToyPayload::Operation(data) => ENTRY_WEIGHT + data.len(),
+            TestRaftPayload::Operation(data) => ENTRY_WEIGHT + data.len(),
             _ => ENTRY_WEIGHT,
         }
     }
 
     fn raised_level(&self) -> Option<FeatureLevel> {
         match self.payload {
-            ToyPayload::FeatureLevel(level) => Some(level),
+            TestRaftPayload::FeatureLevel(level) => Some(level),
             _ => None,
         }
     }
 
-    fn is_intact(&self, before: &LogBase, _: Option<&Self>) -> bool {
+    fn is_intact(&self, before: &LastCompactedEntryInfo, _: Option<&Self>) -> bool {
         self.follows(before.operation_index, before.running_hash)
     }
 }
@@ -118,7 +118,7 @@ impl ReplicatedState {
         }
     }
 
-    pub(super) fn next_entry(&self, log_index: LogIndex, term: Term, payload: ToyPayload) -> LogEntry {
+    pub(super) fn next_entry(&self, log_index: LogIndex, term: Term, payload: TestRaftPayload) -> LogEntry {
         let (operation_index, running_hash) =
             payload.index_and_hash_after(self.operation_index, self.running_hash);
         LogEntry {
@@ -134,14 +134,14 @@ impl ReplicatedState {
         self.operation_index = entry.operation_index;
         self.running_hash = entry.running_hash;
         match &entry.payload {
-            ToyPayload::Configuration(configuration) => self.configuration = configuration.clone(),
-            ToyPayload::FeatureLevel(level) => self.feature_level = *level,
-            ToyPayload::Noop | ToyPayload::Operation(_) => {}
+            TestRaftPayload::Configuration(configuration) => self.configuration = configuration.clone(),
+            TestRaftPayload::FeatureLevel(level) => self.feature_level = *level,
+            TestRaftPayload::Noop | TestRaftPayload::Operation(_) => {}
         }
     }
 
-    pub(super) fn base(&self, position: LogPosition) -> LogBase {
-        LogBase {
+    pub(super) fn base(&self, position: LogPosition) -> LastCompactedEntryInfo {
+        LastCompactedEntryInfo {
             position,
             operation_index: self.operation_index,
             running_hash: self.running_hash,
@@ -151,17 +151,17 @@ impl ReplicatedState {
 
 #[derive(Debug, Error)]
 #[error("{0:?} does not continue the operations of the log")]
-pub(super) struct ToyEntryMismatch(LogEntry);
+pub(super) struct TestRaftEntryMismatch(LogEntry);
 
 /// The state at the end of a log.
 #[derive(Debug)]
-pub(super) struct ToyLogState {
+pub(super) struct TestRaftLogState {
     latest: ReplicatedState,
     /// The state before each uncommitted entry, oldest first.
     earlier: VecDeque<ReplicatedState>,
 }
 
-impl ToyLogState {
+impl TestRaftLogState {
     /// Flips a bit in the running hash, as damaged memory would.
     pub(super) fn flip_hash(&mut self) {
         self.latest.running_hash ^= 1 << 17;
@@ -172,10 +172,10 @@ impl ToyLogState {
     }
 }
 
-impl log::RaftLogState for ToyLogState {
+impl log::RaftLogState for TestRaftLogState {
     type Entry = LogEntry;
     type Replicated = ReplicatedState;
-    type Mismatch = ToyEntryMismatch;
+    type Mismatch = TestRaftEntryMismatch;
 
     fn new(latest: ReplicatedState) -> Self {
         Self {
@@ -190,15 +190,15 @@ impl log::RaftLogState for ToyLogState {
 
     fn start(&mut self) {}
 
-    fn next_entry(&self, index: LogIndex, term: Term, payload: ToyPayload) -> LogEntry {
+    fn next_entry(&self, index: LogIndex, term: Term, payload: TestRaftPayload) -> LogEntry {
         self.latest.next_entry(index, term, payload)
     }
 
-    fn check(&self, entry: &LogEntry) -> Result<(), ToyEntryMismatch> {
+    fn check(&self, entry: &LogEntry) -> Result<(), TestRaftEntryMismatch> {
         if entry.follows(self.latest.operation_index, self.latest.running_hash) {
             Ok(())
         } else {
-            Err(ToyEntryMismatch(entry.clone()))
+            Err(TestRaftEntryMismatch(entry.clone()))
         }
     }
 
@@ -230,7 +230,7 @@ impl log::RaftLogState for ToyLogState {
         &self.latest
     }
 
-    fn base(replicated: &ReplicatedState, position: LogPosition) -> LogBase {
+    fn base(replicated: &ReplicatedState, position: LogPosition) -> LastCompactedEntryInfo {
         replicated.base(position)
     }
 
@@ -275,31 +275,31 @@ pub(super) enum ProposalRejection {
 
 /// The only effect of the toy: the response to a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ToyResponse(
+pub(super) struct TestRaftProposalResponse(
     pub(super) RequestId,
     pub(super) Result<CommittedProposal, ProposalRejection>,
 );
 
 /// The application. It responds to each request once its entry is committed.
 #[derive(Debug, Default)]
-pub(super) struct ToyApplication {
+pub(super) struct TestRaftApplication {
     /// The requests whose entries are uncommitted, in the order of the log.
     waiting: VecDeque<(LogIndex, RequestId)>,
 }
 
-type ToyLog = log::RaftLog<ToyLogState>;
-type ToyEffect = RaftEffectOf<ToyApplication>;
+type ToyLog = log::RaftLog<TestRaftLogState>;
+type ToyEffect = RaftEffectOf<TestRaftApplication>;
 
-impl RaftApplication for ToyApplication {
+impl RaftApplication for TestRaftApplication {
     type Entry = LogEntry;
-    type State = ToyLogState;
+    type State = TestRaftLogState;
     type Attachment = ();
-    type Effect = ToyResponse;
+    type Effect = TestRaftProposalResponse;
 
     fn committed(&mut self, log: &ToyLog, effects: &mut Vec<ToyEffect>) {
         while let Some((at, id)) = self.waiting.pop_front_if(|(at, _)| *at <= log.committed()) {
             let operation_index = log.operation_index_at(at);
-            effects.push(ToyEffect::Application(ToyResponse(
+            effects.push(ToyEffect::Application(TestRaftProposalResponse(
                 id,
                 Ok(CommittedProposal { operation_index }),
             )));
@@ -310,7 +310,7 @@ impl RaftApplication for ToyApplication {
 
     fn stepped_down(&mut self, effects: &mut Vec<ToyEffect>) {
         for (_, id) in self.waiting.drain(..) {
-            effects.push(ToyEffect::Application(ToyResponse(
+            effects.push(ToyEffect::Application(TestRaftProposalResponse(
                 id,
                 Err(ProposalRejection::LeadershipLost),
             )));
@@ -323,23 +323,23 @@ impl RaftApplication for ToyApplication {
         _: &RaftMessageOf<Self>,
         _: Term,
         _: Option<MemberId>,
-        _: &mut ToyLogState,
+        _: &mut TestRaftLogState,
     ) {
     }
 
-    fn attachment(&mut self, _: MonotonicTime, _: &ToyLogState) -> Option<()> {
+    fn attachment(&mut self, _: MonotonicTime, _: &TestRaftLogState) -> Option<()> {
         None
     }
 }
 
-impl Raft<ToyApplication> {
+impl Raft<TestRaftApplication> {
     /// Takes a client's operation. It gets its response once its entry is committed, or it is rejected.
     pub(super) fn submit(&mut self, now: MonotonicTime, id: RequestId, data: &'static str) {
         self.expire(now);
         if let Some(rejection) = self.proposal_rejection(now) {
-            return self.emit(ToyResponse(id, Err(rejection)));
+            return self.emit(TestRaftProposalResponse(id, Err(rejection)));
         }
-        let at = self.append(ToyPayload::Operation(data));
+        let at = self.append(TestRaftPayload::Operation(data));
         let (toy, _) = self.application_mut();
         toy.waiting.push_back((at, id));
     }
@@ -355,8 +355,8 @@ impl Raft<ToyApplication> {
             return Some(ProposalRejection::NotAppended(why));
         }
         match self.shortage(now) {
-            Some(SpaceShortage::Disk) => Some(ProposalRejection::DiskFull),
-            Some(SpaceShortage::Log) => Some(ProposalRejection::LogFull),
+            Some(ExhaustedStorageKind::Disk) => Some(ProposalRejection::DiskFull),
+            Some(ExhaustedStorageKind::Log) => Some(ProposalRejection::LogFull),
             None => (self.memory_left() == 0).then_some(ProposalRejection::Backpressure),
         }
     }

@@ -1,7 +1,7 @@
 //! Stalled disks, full disks, full logs, and replicators that do not execute.
 
 use super::*;
-use crate::log::LogBase;
+use crate::log::LastCompactedEntryInfo;
 
 impl RaftTestCluster {
     pub(super) fn set_disk_full(&mut self, n: u64, full: bool) {
@@ -383,7 +383,7 @@ fn lagging_member_does_not_relieve_a_follower_with_a_full_log() {
             cluster.run(4 * SECOND);
             let commit = cluster.members[&leader].commit();
             let log = cluster.members[&leader].log();
-            let base = LogBase {
+            let base = LastCompactedEntryInfo {
                 position: log.last(),
                 operation_index: log.replicated_state().operation_index,
                 running_hash: log.replicated_state().running_hash,

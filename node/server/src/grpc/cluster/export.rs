@@ -1,7 +1,7 @@
 //! `ExportConsumers`: the committed table of consumers in pages, for archives. It lacks leases, waits and updates, which no restore
 //! continues, and which an archiver of version 0.3.0 would reject.
 
-use raftlog_application::table::ReplicatedTableDelta;
+use raftlog_application::table::ReplicatedKvTableDelta;
 use raftlog_core::{CommittedConsumerTable, TakeSnapshotError};
 use raftlog_proto::v1;
 use tokio::sync::oneshot;
@@ -35,7 +35,7 @@ fn page(
     committed: &CommittedConsumerTable,
     request: &v1::ExportConsumersRequest,
 ) -> v1::ExportConsumersResponse {
-    let (ReplicatedTableDelta(consumers), more) = if request.known_revision >= Some(committed.revision) {
+    let (ReplicatedKvTableDelta(consumers), more) = if request.known_revision >= Some(committed.revision) {
         Default::default()
     } else {
         let mut table = committed.table.clone();
@@ -44,7 +44,7 @@ fn page(
     };
     let encoded = consumers.into_iter().map(|consumer| {
         let mut encoded = Vec::new();
-        ReplicatedTableDelta(vec![consumer]).encode(&mut encoded);
+        ReplicatedKvTableDelta(vec![consumer]).encode(&mut encoded);
         encoded.into()
     });
     v1::ExportConsumersResponse {
@@ -58,7 +58,7 @@ fn page(
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::table::{ReplicatedTable, TableGroup, TableGroupChange};
+    use raftlog_application::table::{KvTableGroupChange, ReplicatedKvTable, TableGroup};
     use raftlog_raft::ids::{ClusterId, OperationIndex};
 
     use super::*;
@@ -68,15 +68,15 @@ mod tests {
         let group: TableGroup = (0..15)
             .map(|key| (vec![key].into(), vec![key; 60_000].into()))
             .collect();
-        let groups = ["a", "b", "c", "d"].map(|name| TableGroupChange::replacing(&name.into(), &group));
+        let groups = ["a", "b", "c", "d"].map(|name| KvTableGroupChange::replacing(&name.into(), &group));
         let mut committed = CommittedConsumerTable {
             cluster: ClusterId::new(1).unwrap(),
-            table: ReplicatedTable::default(),
+            table: ReplicatedKvTable::default(),
             revision: 4,
             commit_index: OperationIndex(9),
         };
-        committed.table.apply(&ReplicatedTableDelta(groups.into()));
-        let mut exported = ReplicatedTable::default();
+        committed.table.apply(&ReplicatedKvTableDelta(groups.into()));
+        let mut exported = ReplicatedKvTable::default();
         for (known_revision, after, expected) in [
             (None, "", (3, true)),
             (Some(3), "c", (1, false)),
@@ -92,7 +92,7 @@ mod tests {
             );
             assert_eq!((page.consumers.len(), page.more), expected);
             for mut consumer in page.consumers {
-                exported.apply(&ReplicatedTableDelta::decode(&mut consumer).unwrap());
+                exported.apply(&ReplicatedKvTableDelta::decode(&mut consumer).unwrap());
             }
         }
         assert!(exported == committed.table);

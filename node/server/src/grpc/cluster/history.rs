@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use super::{ClusterService, stopping};
-use crate::grpc::forward::{self, ForwardedAuthRequirement, ForwardingHop};
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::forward::{self, ForwardedAuthRequirement, RequestForwardingContext};
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::rejection;
 use crate::wire;
 
@@ -101,7 +101,7 @@ impl ClusterService {
     pub(super) async fn accept_loss(
         &self,
         request: v1::AcceptHistoryLossRequest,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
         timeout: Option<Duration>,
     ) -> Result<v1::AcceptHistoryLossResponse, Status> {
         let timeout = timeout.map_or(ACCEPT_LOSS_TIMEOUT, |timeout| timeout.min(ACCEPT_LOSS_TIMEOUT));
@@ -130,7 +130,7 @@ impl ClusterService {
             node: member.node,
             client_address: member.client_address.clone(),
         };
-        let hop = ForwardingHop {
+        let hop = RequestForwardingContext {
             leader: &receiver,
             origin,
             needed: ForwardedAuthRequirement::Permission(Permission::Admin),

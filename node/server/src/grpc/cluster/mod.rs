@@ -21,9 +21,9 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::config::NodeServerConfig;
 use crate::grpc::deadline;
-use crate::grpc::forward::{self, ForwardedAuthRequirement, ForwardingHop, LeaderForwarder};
+use crate::grpc::forward::{self, ForwardedAuthRequirement, LeaderForwarder, RequestForwardingContext};
 use crate::grpc::member_status::MemberStatusClient;
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::rejection;
 use crate::handle::{NodeCoreHandle, PLACEHOLDER_ID};
 use crate::lifecycle::ShutdownTokens;
@@ -57,7 +57,7 @@ impl ClusterService {
     async fn transfer(
         &self,
         node: u32,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
         timeout: Option<Duration>,
     ) -> Result<v1::TransferLeadershipResponse, Status> {
         let status = self.core.published();
@@ -85,7 +85,7 @@ impl ClusterService {
     async fn change(
         &self,
         request: v1::ChangeMembershipRequest,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
         timeout: Option<Duration>,
     ) -> Result<v1::ChangeMembershipResponse, Status> {
         let status = self.core.published();
@@ -117,13 +117,13 @@ impl ClusterService {
         &self,
         message: T,
         leader: &LeaderInfo,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
         timeout: Option<Duration>,
     ) -> Result<(String, ClusterClient<Channel>, Request<T>), Status> {
         let needed = ForwardedAuthRequirement::Permission(Permission::Admin);
         self.to_member(
             message,
-            ForwardingHop {
+            RequestForwardingContext {
                 leader,
                 origin,
                 needed,
@@ -137,7 +137,7 @@ impl ClusterService {
     pub(super) async fn to_member<T>(
         &self,
         message: T,
-        hop: ForwardingHop<'_>,
+        hop: RequestForwardingContext<'_>,
     ) -> Result<(String, ClusterClient<Channel>, Request<T>), Status> {
         let leader = hop.leader;
         let dialer = &self.addresses.dialer;
@@ -199,7 +199,7 @@ impl Cluster for ClusterService {
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
         let timeout = deadline::of(request.metadata());
-        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
+        let origin = RequestCallerInfo::of(&request, self.core.published().member_id)?;
         let transfer = self.transfer(request.into_inner().node, &origin, timeout);
         let longest = timeout.unwrap_or(Duration::MAX);
         match tokio::time::timeout(longest, transfer).await {
@@ -217,7 +217,7 @@ impl Cluster for ClusterService {
         request: Request<v1::ChangeMembershipRequest>,
     ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
         let timeout = deadline::of(request.metadata());
-        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
+        let origin = RequestCallerInfo::of(&request, self.core.published().member_id)?;
         let change = self.change(request.into_inner(), &origin, timeout);
         let longest = timeout.unwrap_or(Duration::MAX);
         match tokio::time::timeout(longest, change).await {
@@ -234,7 +234,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::RaiseFeatureLevelRequest>,
     ) -> Result<Response<v1::RaiseFeatureLevelResponse>, Status> {
-        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
+        let origin = RequestCallerInfo::of(&request, self.core.published().member_id)?;
         self.raise(&origin, deadline::of(request.metadata()))
             .await
             .map(Response::new)
@@ -244,7 +244,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::AcceptHistoryLossRequest>,
     ) -> Result<Response<v1::AcceptHistoryLossResponse>, Status> {
-        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
+        let origin = RequestCallerInfo::of(&request, self.core.published().member_id)?;
         let timeout = deadline::of(request.metadata());
         self.accept_loss(request.into_inner(), &origin, timeout)
             .await

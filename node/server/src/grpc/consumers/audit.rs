@@ -5,7 +5,7 @@ use raftlog_consumers::{Request, Response, changed_consumer};
 
 use super::identity;
 use super::methods::EncodedConsumerResponse;
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::origin::RequestCallerInfo;
 
 /// The parts of a request that appear in its audit line.
 pub(super) struct ConsumerAuditRecord {
@@ -37,7 +37,7 @@ impl ConsumerAuditRecord {
     }
 
     /// Writes the line, if the command belongs in the audit log.
-    pub(super) fn audit(self, answer: &EncodedConsumerResponse, origin: &RequestOrigin) {
+    pub(super) fn audit(self, answer: &EncodedConsumerResponse, origin: &RequestCallerInfo) {
         let target = match answer.decode().ok().filter(is_audited) {
             Some(Response::Drop(response)) => format_indexes(&response.indexes),
             Some(_) => self.target,

@@ -8,14 +8,14 @@ use raftlog_raft::feature::FeatureLevelBlocker;
 use raftlog_raft::ids::NodeNumber;
 use tonic::{Code, Status};
 
-use super::kind::ConsumerRoutingKind;
+use super::kind::ConsumerRpcCategory;
 
 /// Rewords a timeout or a broken connection for the client of a consumer. The original messages are shared with submissions, and give
 /// advice about sessions.
-pub(super) fn for_client(kind: ConsumerRoutingKind, status: Status) -> Status {
+pub(super) fn for_client(kind: ConsumerRpcCategory, status: Status) -> Status {
     let has_outcome = matches!(
         kind,
-        ConsumerRoutingKind::Command | ConsumerRoutingKind::Acknowledge
+        ConsumerRpcCategory::Command | ConsumerRpcCategory::Acknowledge
     );
     let (reason, what) = match error::reason_of(&status).as_deref() {
         Some(reason::TIMED_OUT) => (reason::TIMED_OUT, "no answer within the deadline"),
@@ -127,31 +127,31 @@ mod tests {
     fn only_calls_that_change_something_have_an_unknown_outcome() {
         for (kind, status, expected, is_unknown) in [
             (
-                ConsumerRoutingKind::Command,
+                ConsumerRpcCategory::Command,
                 connection_broken(),
                 reason::FORWARD_BROKEN,
                 true,
             ),
             (
-                ConsumerRoutingKind::Acknowledge,
+                ConsumerRpcCategory::Acknowledge,
                 rejection::timed_out(),
                 reason::TIMED_OUT,
                 true,
             ),
             (
-                ConsumerRoutingKind::Command,
+                ConsumerRpcCategory::Command,
                 no_replicator("gone"),
                 reason::NO_REPLICATOR,
                 false,
             ),
             (
-                ConsumerRoutingKind::Pull,
+                ConsumerRpcCategory::Pull,
                 connection_broken(),
                 reason::NO_LEADER,
                 false,
             ),
             (
-                ConsumerRoutingKind::ReadOnly,
+                ConsumerRpcCategory::ReadOnly,
                 rejection::timed_out(),
                 reason::TIMED_OUT,
                 false,

@@ -4,7 +4,7 @@ use raftlog_proto::v1::consumer_call::Request;
 
 /// How a node treats a call about consumers while it routes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ConsumerRoutingKind {
+pub(super) enum ConsumerRpcCategory {
     Pull,
     Acknowledge,
     /// The call changes nothing.
@@ -13,7 +13,7 @@ pub(super) enum ConsumerRoutingKind {
     Command,
 }
 
-impl ConsumerRoutingKind {
+impl ConsumerRpcCategory {
     pub(super) fn of(request: &Request) -> Self {
         match request {
             Request::Pull(_) => Self::Pull,

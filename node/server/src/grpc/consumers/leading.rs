@@ -18,10 +18,10 @@ use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 
-use super::kind::ConsumerRoutingKind;
+use super::kind::ConsumerRpcCategory;
 use super::{ConsumerRouter, encoded, errors, identity, methods};
-use crate::grpc::operations::RequestRoute;
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::operations::LocalOrLeaderRoute;
+use crate::grpc::origin::RequestCallerInfo;
 
 /// A leader serves consumers only a moment after its election, and after its replicator has connected. A call is repeated for this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,18 +33,18 @@ impl ConsumerRouter {
     pub(super) async fn serve_as_leader(
         &self,
         mut request: Request,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<Bytes, Status> {
         let guard = &self.node.guard;
-        let kind = ConsumerRoutingKind::of(&request);
+        let kind = ConsumerRpcCategory::of(&request);
         let patient_until = Instant::now() + RETRY_TIMEOUT;
         loop {
-            self.check_level(&request, &RequestRoute::ThisNode).await?;
+            self.check_level(&request, &LocalOrLeaderRoute::ThisNode).await?;
             let caller = guard.consumer_caller(identity(origin));
             let response = tokio::select! {
                 biased;
                 // The access rules have changed while the pull waits. It is sent again with the new permissions, and does not wait again.
-                () = guard.consumer_caller_changed(identity(origin), &caller), if kind == ConsumerRoutingKind::Pull => {
+                () = guard.consumer_caller_changed(identity(origin), &caller), if kind == ConsumerRpcCategory::Pull => {
                     if let Request::Pull(pull) = &mut request {
                         pull.wait_milliseconds = Some(0);
                     }
@@ -71,11 +71,11 @@ impl ConsumerRouter {
         &self,
         request: &Request,
         mut caller: v1::ConsumerCaller,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<Bytes, Status> {
         let guard = &self.node.guard;
         let node = self.node.config.node;
-        let commit = self.commit_index(ConsumerRoutingKind::of(request)).await?;
+        let commit = self.commit_index(ConsumerRpcCategory::of(request)).await?;
         let published = self.node.core.published();
         let replicator_level = published.replicator.feature_level;
         if methods::is_unknown_to_old_leader(request) && replicator_level == Some(FeatureLevel::CONSUMERS) {
@@ -136,14 +136,14 @@ impl ConsumerRouter {
     }
 
     /// The index up to which the response has to take operations into account.
-    async fn commit_index(&self, kind: ConsumerRoutingKind) -> Result<OperationIndex, Status> {
+    async fn commit_index(&self, kind: ConsumerRpcCategory) -> Result<OperationIndex, Status> {
         let index = match kind {
             // Workers need no confirmation that this node still leads: the leases of a deposed leader only cause repeated deliveries. A
             // status from such a leader would be outdated.
-            ConsumerRoutingKind::Pull | ConsumerRoutingKind::Acknowledge => {
+            ConsumerRpcCategory::Pull | ConsumerRpcCategory::Acknowledge => {
                 self.node.core.leader_commit().get()
             }
-            ConsumerRoutingKind::ReadOnly | ConsumerRoutingKind::Command => {
+            ConsumerRpcCategory::ReadOnly | ConsumerRpcCategory::Command => {
                 let _asking = self.core_requests.acquire().await;
                 self.node.core.confirmed_commit_index().await
             }

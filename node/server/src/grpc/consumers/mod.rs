@@ -36,14 +36,14 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
-use crate::grpc::forward::{ForwardedAuthRequirement, ForwardingHop, LeaderForwarder};
+use crate::grpc::forward::{ForwardedAuthRequirement, LeaderForwarder, RequestForwardingContext};
 use crate::grpc::limits::RequestMemoryLimits;
-use crate::grpc::operations::{OperationsService, RequestRoute};
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::operations::{LocalOrLeaderRoute, OperationsService};
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::rejection;
-use crate::relay::ReplicatorUpstream;
+use crate::relay::ReplicatorHttp2Client;
 use crate::telemetry::metrics::{ErrorReasonLabel, reason_of};
-use kind::ConsumerRoutingKind;
+use kind::ConsumerRpcCategory;
 use methods::EncodedConsumerResponse;
 pub(crate) use service::{ConsumersServer, SERVICE};
 
@@ -83,7 +83,7 @@ pub(crate) struct ConsumerRouter {
     /// Forwards calls to the leader.
     forwarder: LeaderForwarder,
     /// The connections to this node's replicator.
-    upstream: ReplicatorUpstream,
+    upstream: ReplicatorHttp2Client,
     leader: watch::Receiver<Option<MemberId>>,
     limits: RequestMemoryLimits,
     pulls: Arc<StreamLimiter>,
@@ -99,7 +99,7 @@ impl ConsumerRouter {
     pub(crate) fn new(
         node: OperationsService,
         forwarder: LeaderForwarder,
-        upstream: ReplicatorUpstream,
+        upstream: ReplicatorHttp2Client,
         leader: watch::Receiver<Option<MemberId>>,
         connections_max: usize,
     ) -> Self {
@@ -130,10 +130,10 @@ impl ConsumerRouter {
     pub(crate) async fn call(
         &self,
         request: Request,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<(EncodedConsumerResponse, MemoryBudgetReservation), Status> {
         let method = methods::name(&request);
-        let kind = ConsumerRoutingKind::of(&request);
+        let kind = ConsumerRpcCategory::of(&request);
         let command = audit::ConsumerAuditRecord::of(&request);
         let latest = Instant::now() + CALL_TIMEOUT_MAX;
         let deadline = origin
@@ -165,7 +165,7 @@ impl ConsumerRouter {
     async fn within_limits(
         &self,
         request: Request,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<(EncodedConsumerResponse, MemoryBudgetReservation), Status> {
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
@@ -179,7 +179,7 @@ impl ConsumerRouter {
             .response_budget
             .share_for(identity(origin).fairness_key(origin.from));
         let method = methods::name(&request);
-        let is_pull = ConsumerRoutingKind::of(&request) == ConsumerRoutingKind::Pull;
+        let is_pull = ConsumerRpcCategory::of(&request) == ConsumerRpcCategory::Pull;
         let asks_for_subject = matches!(&request, Request::List(list) if list.subject.is_some());
         let message = if is_pull {
             self.pull(request, origin).await?
@@ -213,7 +213,7 @@ impl ConsumerRouter {
     }
 
     /// Passes on a pull. It may wait for long, so it needs a slot, and it ends if the leader changes or this node stops.
-    async fn pull(&self, request: Request, origin: &RequestOrigin) -> Result<Bytes, Status> {
+    async fn pull(&self, request: Request, origin: &RequestCallerInfo) -> Result<Bytes, Status> {
         let slot = self.pulls.take(streams::StreamSlotKind::Following, origin.from);
         let _slot = slot.map_err(errors::too_many_pulls)?;
         if self.response_budget.waiting() > 0 {
@@ -227,8 +227,8 @@ impl ConsumerRouter {
         leader.mark_unchanged();
         let route = self.node.route(origin.is_forwarded)?;
         let serving = match &route {
-            RequestRoute::ThisNode => self.node.core.published().member_id,
-            RequestRoute::Leader(leader) => leader.member_id,
+            LocalOrLeaderRoute::ThisNode => self.node.core.published().member_id,
+            LocalOrLeaderRoute::Leader(leader) => leader.member_id,
         };
         let replaced = async { while leader.changed().await.is_ok() && *leader.borrow() == Some(serving) {} };
         let drain = &self.node.lifecycle.drain;
@@ -253,8 +253,8 @@ impl ConsumerRouter {
     async fn dispatch(
         &self,
         request: Request,
-        route: &RequestRoute,
-        origin: &RequestOrigin,
+        route: &LocalOrLeaderRoute,
+        origin: &RequestCallerInfo,
     ) -> Result<Bytes, Status> {
         if let Some(feature) = methods::gated_feature(&request)
             && let Some(why) = self
@@ -264,8 +264,8 @@ impl ConsumerRouter {
             return Err(errors::below_level_5(feature, &why));
         }
         match route {
-            RequestRoute::ThisNode => self.serve_as_leader(request, origin).await,
-            RequestRoute::Leader(leader) => {
+            LocalOrLeaderRoute::ThisNode => self.serve_as_leader(request, origin).await,
+            LocalOrLeaderRoute::Leader(leader) => {
                 self.check_level(&request, route).await?;
                 Box::pin(self.forward(&request, leader, origin)).await
             }
@@ -278,7 +278,7 @@ impl ConsumerRouter {
         &self,
         level: FeatureLevel,
         request: &Request,
-        route: &RequestRoute,
+        route: &LocalOrLeaderRoute,
     ) -> Result<Option<String>, Status> {
         if self.node.core.published().feature_level >= Some(level) {
             return Ok(None);
@@ -293,7 +293,7 @@ impl ConsumerRouter {
         }
     }
 
-    async fn check_level(&self, request: &Request, route: &RequestRoute) -> Result<(), Status> {
+    async fn check_level(&self, request: &Request, route: &LocalOrLeaderRoute) -> Result<(), Status> {
         let why = self
             .missing_level(FeatureLevel::CONSUMERS, request, route)
             .await?;
@@ -304,9 +304,9 @@ impl ConsumerRouter {
         &self,
         request: &Request,
         leader: &LeaderInfo,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<Bytes, Status> {
-        let hop = ForwardingHop {
+        let hop = RequestForwardingContext {
             leader,
             origin,
             // The creator of a consumer becomes its owner, so the leader needs its name even if there are no access rules.
@@ -331,6 +331,6 @@ impl ConsumerRouter {
     }
 }
 
-fn identity(origin: &RequestOrigin) -> &CallerIdentity {
+fn identity(origin: &RequestCallerInfo) -> &CallerIdentity {
     origin.identity.as_ref().unwrap_or(&CallerIdentity::Anonymous)
 }

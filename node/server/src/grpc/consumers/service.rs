@@ -19,7 +19,7 @@ use tonic::metadata::{AsciiMetadataValue, GRPC_CONTENT_TYPE};
 
 use super::{ConsumerRouter, methods};
 use crate::grpc::intake::GrpcMessageReader;
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::{callers, fast_path};
 
 /// The paths of the methods begin with this.
@@ -57,7 +57,7 @@ async fn serve(consumers: &ConsumerRouter, mut request: Request<Body>) -> Result
         check_encoding(&request)?;
         let messages = GrpcMessageReader::of(&mut request);
         let own = consumers.node.core.published().member_id;
-        let origin = RequestOrigin::of(&tonic::Request::from_http(request.map(drop)), own)?;
+        let origin = RequestCallerInfo::of(&tonic::Request::from_http(request.map(drop)), own)?;
         let message = messages.read_unary(&consumers.limits.arriving_call_bytes).await?;
         Ok::<_, Status>((methods::decode(method, message)?, origin))
     };

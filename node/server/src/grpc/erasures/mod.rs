@@ -22,9 +22,9 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::grpc::forward::{ForwardedAuthRequirement, ForwardingHop};
-use crate::grpc::operations::{OperationsService, RequestRoute};
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::forward::{ForwardedAuthRequirement, RequestForwardingContext};
+use crate::grpc::operations::{LocalOrLeaderRoute, OperationsService};
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::rejection;
 use crate::replicator::member_history::HistoryRequestRouter;
 
@@ -72,12 +72,12 @@ impl ErasureService {
     pub(crate) async fn begin(
         &self,
         request: v1::EraseRequest,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<v1::EraseResponse, Status> {
         preconditions::check_node(&self.operations.config)?;
         let bytes = prost::Message::encoded_len(&request);
         self.within_limits(origin, bytes, async {
-            let RequestRoute::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
+            let LocalOrLeaderRoute::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
                 return self.erase_as_leader(request, origin).await;
             };
             let (mut client, request) =
@@ -91,10 +91,10 @@ impl ErasureService {
     pub(crate) async fn progress(
         &self,
         request: v1::GetErasureRequest,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<v1::GetErasureResponse, Status> {
         self.within_limits(origin, size_of_val(&request), async {
-            let RequestRoute::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
+            let LocalOrLeaderRoute::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
                 return self.query_members(request).await;
             };
             let (mut client, request) = self.to_leader(
@@ -110,7 +110,7 @@ impl ErasureService {
 
     async fn within_limits<T>(
         &self,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
         bytes: usize,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
@@ -133,13 +133,13 @@ impl ErasureService {
         &self,
         message: T,
         leader: &LeaderInfo,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
         needed: ForwardedAuthRequirement,
     ) -> Result<(ErasuresClient<Channel>, Request<T>), Status> {
         let timeout = origin.time.map(|(_, timeout)| timeout);
         let (channel, request) = self.operations.to_leader(
             message,
-            ForwardingHop {
+            RequestForwardingContext {
                 leader,
                 origin,
                 needed,
@@ -173,7 +173,7 @@ impl ErasureService {
     async fn erase_as_leader(
         &self,
         mut request: v1::EraseRequest,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<v1::EraseResponse, Status> {
         let slot = self.replicator_calls.acquire().await;
         let commit = self.commit_index().await?.0;
@@ -205,7 +205,7 @@ impl ErasureService {
     async fn append(
         &self,
         erasure: &ErasureSelection,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<OperationIndex, Status> {
         let (envelope, data) = erasure.encode();
         let selection = raftlog_text::escape_unicode_controls(&String::from_utf8_lossy(&data)).into_owned();

@@ -7,7 +7,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::permit::RequestProposals;
-use super::{AppendPermit, SubmitRpc};
+use super::{AppendPermit, AppendRpcRequest};
 use crate::grpc::limits::MemoryReservation;
 use crate::grpc::{operation, rejection};
 use crate::handle::PLACEHOLDER_ID;
@@ -17,7 +17,7 @@ const OPERATIONS_MAX: usize = 1_024;
 /// Maximum bytes of operations in a message.
 const OPERATION_BYTES_MAX: usize = 4 << 20;
 
-impl SubmitRpc for v1::SubmitManyRequest {
+impl AppendRpcRequest for v1::SubmitManyRequest {
     type Response = v1::SubmitManyResponse;
     const METHOD: &'static str = "SubmitMany";
     const WAITS_FOR_QUEUE: bool = true;

@@ -26,10 +26,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::grpc::deadline::until;
-use crate::grpc::forward::{ForwardedAuthRequirement, ForwardingHop};
+use crate::grpc::forward::{ForwardedAuthRequirement, RequestForwardingContext};
 use crate::grpc::limits::MemoryReservation;
-use crate::grpc::operations::{OperationsService, RequestRoute};
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::operations::{LocalOrLeaderRoute, OperationsService};
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::rejection;
 pub(crate) use permit::AppendPermit;
 
@@ -37,7 +37,7 @@ pub(crate) use permit::AppendPermit;
 pub(crate) type RejectedSubmissions = Vec<(usize, Status)>;
 
 /// The message of a call that appends to the log.
-pub(crate) trait SubmitRpc: Sized {
+pub(crate) trait AppendRpcRequest: Sized {
     type Response;
     /// The name of the method in log lines.
     const METHOD: &'static str;
@@ -54,7 +54,7 @@ pub(crate) trait SubmitRpc: Sized {
         Err(limits.reject(Permission::Submit))
     }
 
-    /// Adds the outcomes of the submissions that [`SubmitRpc::restrict`] has removed.
+    /// Adds the outcomes of the submissions that [`AppendRpcRequest::restrict`] has removed.
     fn add_refused(_: &mut Self::Response, _: RejectedSubmissions) {}
 
     /// The feature level below which all its submissions are rejected, if that is not the first. A follower checks this level too,
@@ -92,7 +92,7 @@ pub(crate) trait SubmitRpc: Sized {
 
 impl OperationsService {
     /// Serves a gRPC call, without the allocation of the service's future.
-    pub(crate) async fn unary<C: SubmitRpc>(
+    pub(crate) async fn unary<C: AppendRpcRequest>(
         &self,
         request: Request<C>,
     ) -> Result<Response<C::Response>, Status> {
@@ -102,10 +102,10 @@ impl OperationsService {
     }
 
     /// Appends what a call submits, or forwards it to the leader.
-    pub(crate) async fn submit<C: SubmitRpc>(
+    pub(crate) async fn submit<C: AppendRpcRequest>(
         &self,
         mut call: C,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<C::Response, Status> {
         let (count, bytes) = call.check()?;
         let reservation = self
@@ -130,8 +130,8 @@ impl OperationsService {
             }
         }
         let mut response = match route {
-            RequestRoute::Leader(leader) => Box::pin(self.forward(call, &leader, origin)).await?,
-            RequestRoute::ThisNode => {
+            LocalOrLeaderRoute::Leader(leader) => Box::pin(self.forward(call, &leader, origin)).await?,
+            LocalOrLeaderRoute::ThisNode => {
                 let permit = AppendPermit::new(self, origin, call.client_id())?;
                 call.propose(permit, reservation).await?
             }
@@ -145,7 +145,7 @@ impl OperationsService {
         &self,
         operations: SubmissionOperations,
         bytes: usize,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<OperationIndex, Status> {
         let reservation = self
             .limits
@@ -166,17 +166,17 @@ impl OperationsService {
             .map_err(|rejected| permit.rejected(rejected))
     }
 
-    async fn forward<C: SubmitRpc>(
+    async fn forward<C: AppendRpcRequest>(
         &self,
         call: C,
         leader: &LeaderInfo,
-        origin: &RequestOrigin,
+        origin: &RequestCallerInfo,
     ) -> Result<C::Response, Status> {
         let needed = call.auth_requirement();
         let timeout = origin.time.map(|(_, timeout)| timeout);
         let (channel, request) = self.to_leader(
             call,
-            ForwardingHop {
+            RequestForwardingContext {
                 leader,
                 origin,
                 needed,

@@ -1,4 +1,4 @@
-//! A client's permit to append. The guard of the port has checked that the client may submit at all, and [`SubmitRpc::restrict`] its subjects.
+//! A client's permit to append. The guard of the port has checked that the client may submit at all, and [`AppendRpcRequest::restrict`] its subjects.
 //! All proposals pass [`AppendPermit::stamp`] on their way to the core.
 //!
 //! While access rules are in force, a session belongs to the identity of its client.
@@ -12,13 +12,13 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::SubmitRpc;
+use super::AppendRpcRequest;
 use crate::grpc::deadline::until;
 use crate::grpc::limits::MemoryReservation;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::rejection;
-use crate::handle::{NodeCoreCommand, ProposalResultSender, ProposalResults, SubmitCommand};
+use crate::handle::{NodeCoreAppendCommand, NodeCoreCommand, ProposalResultSender, ProposalResults};
 
 /// The proposals of a request.
 pub(super) type RequestProposals = SmallVec<[Proposal; 1]>;
@@ -26,7 +26,7 @@ pub(super) type RequestProposals = SmallVec<[Proposal; 1]>;
 /// Lets a client append at this node, in one session or in none.
 pub(crate) struct AppendPermit<'a> {
     pub(super) service: &'a OperationsService,
-    pub(super) origin: &'a RequestOrigin,
+    pub(super) origin: &'a RequestCallerInfo,
     /// The session's ID joined with the client that uses it, which the core compares with the session's owner. It is `None` without a
     /// session, and for a client that may use every session.
     claim: Option<Arc<str>>,
@@ -36,7 +36,7 @@ impl<'a> AppendPermit<'a> {
     /// `client_id` is the ID of the session, or empty for none. Fails if this node already knows that the session is another client's.
     pub(super) fn new(
         service: &'a OperationsService,
-        origin: &'a RequestOrigin,
+        origin: &'a RequestCallerInfo,
         client_id: &str,
     ) -> Result<Self, Status> {
         let mut permit = Self {
@@ -57,7 +57,7 @@ impl<'a> AppendPermit<'a> {
 
     /// Passes proposals to the core, and waits for the responses. The outer error means that the deadline of the call has passed. The inner
     /// error is a rejection that applies to all proposals.
-    pub(super) async fn submit<C: SubmitRpc>(
+    pub(super) async fn submit<C: AppendRpcRequest>(
         &self,
         proposals: RequestProposals,
         reservation: MemoryReservation,
@@ -114,7 +114,7 @@ impl<'a> AppendPermit<'a> {
         mut request: ProposalBatch,
         reservation: MemoryReservation,
         recipient: ProposalResultSender,
-    ) -> SubmitCommand {
+    ) -> NodeCoreAppendCommand {
         for proposal in &mut request.proposals {
             proposal.submitter = self.origin.submitter.clone();
             if let (Some(claim), Some(stamp)) = (&self.claim, &mut proposal.session) {
@@ -122,7 +122,7 @@ impl<'a> AppendPermit<'a> {
             }
         }
         let trace = raftlog_trace::is_on().then(TraceContext::current).flatten();
-        SubmitCommand {
+        NodeCoreAppendCommand {
             request,
             reservation,
             recipient,

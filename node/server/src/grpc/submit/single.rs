@@ -6,14 +6,14 @@ use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::{AppendPermit, RejectedSubmissions, SubmitRpc};
+use super::{AppendPermit, AppendRpcRequest, RejectedSubmissions};
 use crate::grpc::forward::ForwardedAuthRequirement;
 use crate::grpc::limits::MemoryReservation;
 use crate::grpc::{operation, rejection};
 use crate::handle::{PLACEHOLDER_ID, ProposalResults};
 use crate::replicator::results::OperationExecutionOutcome;
 
-impl SubmitRpc for v1::SubmitClientRequestRequest {
+impl AppendRpcRequest for v1::SubmitClientRequestRequest {
     type Response = v1::SubmitClientRequestResponse;
     const METHOD: &'static str = "SubmitClientRequest";
 
@@ -78,7 +78,7 @@ impl SubmitRpc for v1::SubmitClientRequestRequest {
     }
 }
 
-impl SubmitRpc for v1::OpenSessionRequest {
+impl AppendRpcRequest for v1::OpenSessionRequest {
     type Response = v1::OpenSessionResponse;
     const METHOD: &'static str = "OpenSession";
 

@@ -1,5 +1,5 @@
-//! The disk thread of a node or a replicator. It owns the [`FileDisk`] and executes operations one after the other, so that no core
-//! waits for the disk. It leaves scans to the thread of a [`DiskScanner`].
+//! The disk thread of a node or a replicator. It owns the [`FileSystemDiskBackend`] and executes operations one after the other, so that no core
+//! waits for the disk. It leaves scans to the thread of a [`BackgroundDiskReader`].
 
 use std::io;
 use std::ops::ControlFlow;
@@ -7,8 +7,8 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::file_disk::FileDisk;
-use super::scanner::DiskScanner;
+use super::file_disk::FileSystemDiskBackend;
+use super::scanner::BackgroundDiskReader;
 use super::{DiskBackend, DiskError, DiskIoOp, DiskOpOutcome};
 use crate::error::FilesLostError;
 use crate::wal::DiskOpId;
@@ -41,7 +41,10 @@ impl DiskThread {
     pub const QUEUED_OPS_MAX: usize = 256;
 
     /// Starts the disk thread and the thread for scans.
-    pub fn start<E, C, L>(mut disk: FileDisk, callbacks: DiskCallbacks<E, C, L>) -> io::Result<Self>
+    pub fn start<E, C, L>(
+        mut disk: FileSystemDiskBackend,
+        callbacks: DiskCallbacks<E, C, L>,
+    ) -> io::Result<Self>
     where
         E: Fn(&DiskIoOp, Duration) + Send + 'static,
         C: Fn(DiskCompletion) -> ControlFlow<()> + Clone + Send + 'static,
@@ -53,7 +56,7 @@ impl DiskThread {
             lost,
         } = callbacks;
         let scan_completed = completed.clone();
-        let scanner = DiskScanner::start(&disk, move |id, result| {
+        let scanner = BackgroundDiskReader::start(&disk, move |id, result| {
             // The thread for scans ends when the disk thread drops the scanner.
             let _ = scan_completed((id, result));
         })?;

@@ -15,7 +15,7 @@ use super::in_place;
 use super::page_cache::{self, PageCacheEvictor};
 use super::presence::FilePresenceChecker;
 use super::reserve_file::{DiskReserveFile, is_sparse};
-use super::small_file_reserve::SmallFileReserve;
+use super::small_file_reserve::SmallFileSpaceReserve;
 use super::zeros::FilePreallocator;
 use super::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome, FileInfo};
 use crate::error::{FilesLostError, StorageOpenError};
@@ -40,12 +40,12 @@ const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A data directory, which stays locked until this value is dropped. A single I/O thread should own it.
 #[derive(Debug)]
-pub struct FileDisk {
+pub struct FileSystemDiskBackend {
     directory: PathBuf,
     handle: File,
     files: BTreeMap<DataFileName, File>,
     zeros: FilePreallocator,
-    /// Whether new space is always allocated instead of filled with zeros: see [`FileDisk::allocating`].
+    /// Whether new space is always allocated instead of filled with zeros: see [`FileSystemDiskBackend::allocating`].
     always_allocates: bool,
     /// The size of recent writes, as a moving average.
     write_bytes: u64,
@@ -53,7 +53,7 @@ pub struct FileDisk {
     page_cache: Option<PageCacheEvictor>,
     /// Whether the file system overwrites a file in place only if it has an attribute: see [`in_place`].
     needs_attribute: bool,
-    small_file_reserve: SmallFileReserve,
+    small_file_reserve: SmallFileSpaceReserve,
     reserve_file: DiskReserveFile,
     presence: FilePresenceChecker,
     /// When the next sweep is due.
@@ -61,13 +61,13 @@ pub struct FileDisk {
     lock: DirectoryLock,
 }
 
-impl FileDisk {
+impl FileSystemDiskBackend {
     /// Opens and locks the directory, and creates it if necessary. Ignores files of other applications, such as `lost+found`.
     pub fn open(directory: &Path) -> Result<Self, StorageOpenError> {
         Self::open_within(directory, Duration::ZERO, |_| {})
     }
 
-    /// Like [`FileDisk::open`], but waits up to `timeout` if another process has locked the directory, because that
+    /// Like [`FileSystemDiskBackend::open`], but waits up to `timeout` if another process has locked the directory, because that
     /// process may be about to stop. Calls `waits` once if it has to wait.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ impl FileDisk {
             always_allocates: false,
             write_bytes: 0,
             page_cache: None,
-            small_file_reserve: SmallFileReserve::of(directory),
+            small_file_reserve: SmallFileSpaceReserve::of(directory),
             reserve_file: DiskReserveFile::of(directory),
             presence: FilePresenceChecker::of(directory),
             check_at: Instant::now() + PRESENCE_INTERVAL,
@@ -532,7 +532,7 @@ impl FileDisk {
     }
 }
 
-impl DiskBackend for FileDisk {
+impl DiskBackend for FileSystemDiskBackend {
     fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         let result = self.attempt_with_reserve_file(op);
         self.check_files(op, result.is_ok()).map_err(|lost| DiskError {

@@ -19,9 +19,9 @@ use thiserror::Error;
 
 pub use directory_lock::{DirectoryLock, LOCK_FILE, LOCK_WAIT_MAX};
 pub use disk_thread::{DiskCallbacks, DiskCompletion, DiskThread};
-pub use file_disk::FileDisk;
+pub use file_disk::FileSystemDiskBackend;
 pub use file_name::DataFileName;
-pub use scanner::DiskScanner;
+pub use scanner::BackgroundDiskReader;
 
 /// The size of a sector in bytes. A disk writes a sector completely or not at all.
 pub(crate) const SECTOR: usize = 512;
@@ -68,7 +68,7 @@ pub enum DiskIoOp {
         /// The number of bytes.
         length: usize,
     },
-    /// Like [`DiskIoOp::Read`], but nothing waits for it. The [`DiskThread`] passes it to a [`DiskScanner`].
+    /// Like [`DiskIoOp::Read`], but nothing waits for it. The [`DiskThread`] passes it to a [`BackgroundDiskReader`].
     Scan {
         /// The file.
         file: DataFileName,

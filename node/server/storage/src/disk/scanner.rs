@@ -5,7 +5,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use super::file_disk::{FileDisk, read_once};
+use super::file_disk::{FileSystemDiskBackend, read_once};
 use super::{DataFileName, DiskError, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 use crate::error::FilesLostError;
 use crate::wal::{DiskOpId, SHORT_LOG_BYTES};
@@ -14,7 +14,7 @@ use crate::wal::{DiskOpId, SHORT_LOG_BYTES};
 const BYTES_PER_SECOND: u64 = 32 << 20;
 
 #[derive(Debug)]
-struct DiskScanRequest {
+struct BackgroundDiskReadRequest {
     id: DiskOpId,
     file: DataFileName,
     offset: u64,
@@ -23,21 +23,21 @@ struct DiskScanRequest {
 
 /// Passes scans to the thread, which ends when this is dropped.
 #[derive(Debug)]
-pub struct DiskScanner {
-    requests: SyncSender<DiskScanRequest>,
+pub struct BackgroundDiskReader {
+    requests: SyncSender<BackgroundDiskReadRequest>,
 }
 
-impl DiskScanner {
+impl BackgroundDiskReader {
     /// Starts the thread that executes scans in the directory of `disk`, and calls `done` with the result of each.
     pub fn start(
-        disk: &FileDisk,
+        disk: &FileSystemDiskBackend,
         mut done: impl FnMut(DiskOpId, Result<DiskOpOutcome, DiskError>) + Send + 'static,
     ) -> io::Result<Self> {
         let directory = disk.directory_path().to_owned();
         // A log has one scan in flight, and the chunks next to it have one each for a scrub, a recheck and an audit.
-        let (requests, queue) = sync_channel::<DiskScanRequest>(4);
+        let (requests, queue) = sync_channel::<BackgroundDiskReadRequest>(4);
         thread::Builder::new().name("disk-scan".into()).spawn(move || {
-            let mut pace = ScanRateLimiter::default();
+            let mut pace = BackgroundReadRateLimiter::default();
             for request in queue {
                 thread::sleep(pace.delay(request.length as u64));
                 let path = directory.join(request.file.to_string());
@@ -54,7 +54,7 @@ impl DiskScanner {
         let DiskIoOp::Scan { file, offset, length } = *op else {
             return false;
         };
-        let request = DiskScanRequest {
+        let request = BackgroundDiskReadRequest {
             id,
             file,
             offset,
@@ -64,7 +64,7 @@ impl DiskScanner {
     }
 }
 
-impl DiskScanRequest {
+impl BackgroundDiskReadRequest {
     fn error(&self, directory: String, error: &io::Error) -> DiskError {
         let file = self.file.to_string();
         let offset = self.offset;
@@ -83,11 +83,11 @@ impl DiskScanRequest {
 
 /// Decides how long each read waits.
 #[derive(Debug, Default)]
-struct ScanRateLimiter {
+struct BackgroundReadRateLimiter {
     read_bytes: u64,
 }
 
-impl ScanRateLimiter {
+impl BackgroundReadRateLimiter {
     fn delay(&mut self, bytes: u64) -> Duration {
         self.read_bytes = self.read_bytes.saturating_add(bytes);
         let limited = bytes.min(self.read_bytes.saturating_sub(SHORT_LOG_BYTES));
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn only_a_short_log_is_read_without_delay() {
-        let mut pace = ScanRateLimiter::default();
+        let mut pace = BackgroundReadRateLimiter::default();
         let mut seconds_for = |mib: u64| (0..mib).map(|_| pace.delay(1 << 20)).sum::<Duration>();
         assert_eq!(seconds_for(256), Duration::ZERO);
         assert_eq!(seconds_for(320), Duration::from_secs(10));

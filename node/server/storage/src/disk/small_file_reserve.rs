@@ -15,12 +15,12 @@ const BYTES: u64 = 128 << 10;
 
 /// The reserve of a directory.
 #[derive(Debug)]
-pub(super) struct SmallFileReserve {
+pub(super) struct SmallFileSpaceReserve {
     file: PathBuf,
     is_reserved: bool,
 }
 
-impl SmallFileReserve {
+impl SmallFileSpaceReserve {
     /// Finds the reserve of a directory, which may not have one yet.
     pub(super) fn of(directory: &Path) -> Self {
         let file = directory.join(FILE);

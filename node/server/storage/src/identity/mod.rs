@@ -63,7 +63,7 @@ pub struct DataDirectoryIdentity {
     /// For a replicator: the member ID of its node.
     pub paired: Option<MemberId>,
     /// For a node: it continued alone with the log of a cluster that had lost its majority.
-    pub recovered: Option<PreRecoveryIdentity>,
+    pub recovered: Option<IdentityBeforeForcedRecovery>,
     /// For a node: the version of a committed configuration that does not list it, reported by a voter. That
     /// configuration removed the node, unless its own log contains a later configuration.
     pub removed_by: Option<LogIndex>,
@@ -72,7 +72,7 @@ pub struct DataDirectoryIdentity {
 /// The identity of a member before it continued alone under a new identity. The log remains unchanged, and so does its
 /// owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PreRecoveryIdentity {
+pub struct IdentityBeforeForcedRecovery {
     /// The previous cluster.
     pub cluster: ClusterId,
     /// The owner of the log: the member that first used the directory.
@@ -118,12 +118,12 @@ impl DataDirectoryIdentity {
         let file = format!("{}/{FILE}", disk.directory());
         match text::parse(&data) {
             Ok(identity) => Ok(Some(identity)),
-            Err(text::IdentityParseError::Version(found)) => Err(StorageOpenError::Version {
+            Err(text::IdentityFileParseError::Version(found)) => Err(StorageOpenError::Version {
                 file,
                 found,
                 expected: DIRECTORY_VERSION,
             }),
-            Err(text::IdentityParseError::Bad { offset, problem }) => Err(StorageOpenError::Corrupt {
+            Err(text::IdentityFileParseError::Bad { offset, problem }) => Err(StorageOpenError::Corrupt {
                 file,
                 offset: offset as u64,
                 problem,
@@ -230,7 +230,7 @@ mod tests {
     }
 
     pub(super) fn recovered() -> DataDirectoryIdentity {
-        let from = PreRecoveryIdentity {
+        let from = IdentityBeforeForcedRecovery {
             cluster: ClusterId::new(0xc0).unwrap(),
             log_owner: MemberId::new(7).unwrap(),
             after: LogIndex(9),

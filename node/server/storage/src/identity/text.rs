@@ -6,7 +6,7 @@ use std::str::FromStr;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::membership::RaftMember;
 
-use super::{DIRECTORY_VERSION, DataDirectoryIdentity, PreRecoveryIdentity, ServerBinaryKind};
+use super::{DIRECTORY_VERSION, DataDirectoryIdentity, IdentityBeforeForcedRecovery, ServerBinaryKind};
 
 /// The text of the file, including its CRC.
 impl fmt::Display for DataDirectoryIdentity {
@@ -29,7 +29,7 @@ impl fmt::Display for DataDirectoryIdentity {
                 member.id, member.node
             )?;
         }
-        if let Some(PreRecoveryIdentity {
+        if let Some(IdentityBeforeForcedRecovery {
             cluster,
             log_owner,
             after,
@@ -78,21 +78,21 @@ fn unescape(text: &str) -> Option<String> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum IdentityParseError {
+pub(super) enum IdentityFileParseError {
     Version(u32),
     Bad { offset: usize, problem: String },
 }
 
-pub(super) fn parse(data: &[u8]) -> Result<DataDirectoryIdentity, IdentityParseError> {
-    let bad = |offset: usize, problem: &str| IdentityParseError::Bad {
+pub(super) fn parse(data: &[u8]) -> Result<DataDirectoryIdentity, IdentityFileParseError> {
+    let bad = |offset: usize, problem: &str| IdentityFileParseError::Bad {
         offset,
         problem: problem.to_owned(),
     };
     let text = std::str::from_utf8(data).map_err(|e| bad(e.valid_up_to(), "it is not UTF-8 text"))?;
-    let mut lines = IdentityLineParser { text, offset: 0 };
+    let mut lines = IdentityFileParser { text, offset: 0 };
     let version = lines.value("format")?;
     if version != DIRECTORY_VERSION {
-        return Err(IdentityParseError::Version(version));
+        return Err(IdentityFileParseError::Version(version));
     }
     let identity = DataDirectoryIdentity {
         binary: match lines.text("program")? {
@@ -129,12 +129,12 @@ pub(super) fn parse(data: &[u8]) -> Result<DataDirectoryIdentity, IdentityParseE
 }
 
 /// Reads `key = value` lines in order.
-struct IdentityLineParser<'a> {
+struct IdentityFileParser<'a> {
     text: &'a str,
     offset: usize,
 }
 
-impl<'a> IdentityLineParser<'a> {
+impl<'a> IdentityFileParser<'a> {
     /// The value of the next line, if the line has this key.
     fn next(&mut self, key: &str) -> Option<&'a str> {
         let (line, _) = self.text.get(self.offset..)?.split_once('\n')?;
@@ -143,65 +143,65 @@ impl<'a> IdentityLineParser<'a> {
         Some(value)
     }
 
-    fn text(&mut self, key: &str) -> Result<&'a str, IdentityParseError> {
+    fn text(&mut self, key: &str) -> Result<&'a str, IdentityFileParseError> {
         let offset = self.offset;
-        self.next(key).ok_or_else(|| IdentityParseError::Bad {
+        self.next(key).ok_or_else(|| IdentityFileParseError::Bad {
             offset,
             problem: format!("the line '{key} = ' is missing"),
         })
     }
 
-    fn value<T: FromStr>(&mut self, key: &str) -> Result<T, IdentityParseError> {
+    fn value<T: FromStr>(&mut self, key: &str) -> Result<T, IdentityFileParseError> {
         let offset = self.offset;
         let text = self.text(key)?;
-        text.parse().map_err(|_| IdentityParseError::Bad {
+        text.parse().map_err(|_| IdentityFileParseError::Bad {
             offset,
             problem: format!("'{text}' is not a valid {key}"),
         })
     }
 
-    fn optional_value<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, IdentityParseError> {
+    fn optional_value<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, IdentityFileParseError> {
         let offset = self.offset;
         let Some(text) = self.next(key) else {
             return Ok(None);
         };
-        text.parse().map(Some).map_err(|_| IdentityParseError::Bad {
+        text.parse().map(Some).map_err(|_| IdentityFileParseError::Bad {
             offset,
             problem: format!("'{text}' is not a valid {key}"),
         })
     }
 
-    fn value_or_none<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, IdentityParseError> {
+    fn value_or_none<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, IdentityFileParseError> {
         let offset = self.offset;
         match self.text(key)? {
             "none" => Ok(None),
-            text => text.parse().map(Some).map_err(|_| IdentityParseError::Bad {
+            text => text.parse().map(Some).map_err(|_| IdentityFileParseError::Bad {
                 offset,
                 problem: format!("'{text}' is not a valid {key}"),
             }),
         }
     }
 
-    fn recovered(&mut self) -> Result<Option<PreRecoveryIdentity>, IdentityParseError> {
+    fn recovered(&mut self) -> Result<Option<IdentityBeforeForcedRecovery>, IdentityFileParseError> {
         let offset = self.offset;
         let Some(text) = self.next("recovered") else {
             return Ok(None);
         };
-        let recovered = parse_recovered(text).ok_or_else(|| IdentityParseError::Bad {
+        let recovered = parse_recovered(text).ok_or_else(|| IdentityFileParseError::Bad {
             offset,
             problem: format!("'{text}' is not a valid recovery"),
         })?;
         Ok(Some(recovered))
     }
 
-    fn members(&mut self) -> Result<Vec<RaftMember>, IdentityParseError> {
+    fn members(&mut self) -> Result<Vec<RaftMember>, IdentityFileParseError> {
         let mut members = Vec::new();
         loop {
             let offset = self.offset;
             let Some(text) = self.next("bootstrap") else {
                 return Ok(members);
             };
-            let problem = || IdentityParseError::Bad {
+            let problem = || IdentityFileParseError::Bad {
                 offset,
                 problem: format!("'{text}' is not a valid member"),
             };
@@ -226,9 +226,9 @@ fn parse_member(text: &str) -> Option<RaftMember> {
     fields.next().is_none().then_some(member)
 }
 
-fn parse_recovered(text: &str) -> Option<PreRecoveryIdentity> {
+fn parse_recovered(text: &str) -> Option<IdentityBeforeForcedRecovery> {
     let mut fields = text.split(' ');
-    let recovered = PreRecoveryIdentity {
+    let recovered = IdentityBeforeForcedRecovery {
         cluster: fields.next()?.parse().ok()?,
         log_owner: fields.next()?.parse().ok()?,
         after: LogIndex(fields.next()?.parse().ok()?),
@@ -272,6 +272,6 @@ mod tests {
     #[test]
     fn other_version_is_reported_as_such() {
         let text = formed().to_string().replacen("format = 1", "format = 2", 1);
-        assert_eq!(parse(text.as_bytes()), Err(IdentityParseError::Version(2)));
+        assert_eq!(parse(text.as_bytes()), Err(IdentityFileParseError::Version(2)));
     }
 }

@@ -97,7 +97,7 @@ impl std::fmt::Display for SnapshotCorruption {
 
 /// An event that the caller must handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SnapshotEvent {
+pub enum SnapshotStoreEvent {
     /// This many bytes of the incoming snapshot survive a power failure.
     Fsynced(u64),
     /// The snapshot at this index is complete and survives a power failure.

@@ -3,7 +3,7 @@
 //! One snapshot at a time can be written, whether it was taken here or is received from another member:
 //! [`SnapshotStore::begin`], then [`SnapshotStore::receive`] in order, then [`SnapshotStore::finish`]. Its chunks are written to a
 //! temporary file, and each is fsynced. When the snapshot is complete, its header is written and fsynced, the file is
-//! renamed, and the directory is fsynced. Only then is the snapshot valid ([`SnapshotEvent::Saved`]). At most
+//! renamed, and the directory is fsynced. Only then is the snapshot valid ([`SnapshotStoreEvent::Saved`]). At most
 //! [`SNAPSHOTS_MAX`] snapshots are kept, so the oldest may be removed then. [`SnapshotStore::keep_first`] keeps one more.
 //!
 //! If the length and CRC of a snapshot are announced at its beginning, as for a received snapshot, an incomplete
@@ -54,7 +54,7 @@ use crate::disk::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp,
 use crate::error::{FatalStorageError, StorageOpenError};
 use crate::wal::DiskOpId;
 pub use api::{
-    SnapshotChecksum, SnapshotCorruption, SnapshotEvent, SnapshotLengthMode, SnapshotStoreRejection,
+    SnapshotChecksum, SnapshotCorruption, SnapshotLengthMode, SnapshotStoreEvent, SnapshotStoreRejection,
     StoredSnapshotManifest,
 };
 use chunk::{data_of, read_op};
@@ -91,7 +91,7 @@ struct PendingSnapshotRead {
 
 /// The purpose of an operation in flight.
 #[derive(Debug)]
-enum SnapshotOpPurpose {
+enum SnapshotDiskOpPurpose {
     /// A step of the incoming snapshot with this number.
     Incoming(u64, SnapshotWriteStep),
     Remove,
@@ -111,7 +111,7 @@ pub struct SnapshotStore {
     begun: u64,
     removals: VecDeque<DataFileName>,
     reads: VecDeque<PendingSnapshotRead>,
-    in_flight: BTreeMap<DiskOpId, SnapshotOpPurpose>,
+    in_flight: BTreeMap<DiskOpId, SnapshotDiskOpPurpose>,
     /// An operation that changes files is in flight. There is at most one.
     changing: bool,
     /// The disk had no space for the last step of the incoming snapshot.
@@ -252,7 +252,7 @@ impl SnapshotStore {
             .receive(offset, data)
     }
 
-    /// Completes the incoming snapshot, after all data are received. [`SnapshotEvent::Saved`] follows.
+    /// Completes the incoming snapshot, after all data are received. [`SnapshotStoreEvent::Saved`] follows.
     pub fn finish(&mut self) -> Result<(), SnapshotStoreRejection> {
         let finished = self
             .incoming
@@ -282,7 +282,7 @@ impl SnapshotStore {
         let in_flight = self
             .in_flight
             .values()
-            .filter(|purpose| matches!(purpose, SnapshotOpPurpose::Read(_)));
+            .filter(|purpose| matches!(purpose, SnapshotDiskOpPurpose::Read(_)));
         if self.reads.len() + in_flight.count() >= READS_MAX {
             return Err(SnapshotStoreRejection::Busy);
         }
@@ -331,7 +331,7 @@ impl SnapshotStore {
         self.next_change().or_else(|| self.next_read())
     }
 
-    fn start_op(&mut self, purpose: SnapshotOpPurpose, op: DiskIoOp) -> (DiskOpId, DiskIoOp) {
+    fn start_op(&mut self, purpose: SnapshotDiskOpPurpose, op: DiskIoOp) -> (DiskOpId, DiskIoOp) {
         self.last_op += 1;
         let id = DiskOpId(self.last_op | OP_BIT);
         self.in_flight.insert(id, purpose);
@@ -344,14 +344,14 @@ impl SnapshotStore {
         }
         if let Some(file) = self.removals.pop_front() {
             self.changing = true;
-            return Some(self.start_op(SnapshotOpPurpose::Remove, DiskIoOp::Remove { file }));
+            return Some(self.start_op(SnapshotDiskOpPurpose::Remove, DiskIoOp::Remove { file }));
         }
         if self.full && !self.trying {
             return None;
         }
         let (step, op) = self.incoming.as_mut()?.next_step()?;
         self.changing = true;
-        Some(self.start_op(SnapshotOpPurpose::Incoming(self.begun, step), op))
+        Some(self.start_op(SnapshotDiskOpPurpose::Incoming(self.begun, step), op))
     }
 
     fn next_read(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
@@ -361,7 +361,7 @@ impl SnapshotStore {
             // The snapshot is gone. An event can only be returned with the result of an operation, so any harmless one will do.
             None => DiskIoOp::List,
         };
-        Some(self.start_op(SnapshotOpPurpose::Read(reading), op))
+        Some(self.start_op(SnapshotDiskOpPurpose::Read(reading), op))
     }
 
     /// Takes the result of an operation. An error is final, as for a log.
@@ -369,31 +369,33 @@ impl SnapshotStore {
         &mut self,
         id: DiskOpId,
         result: Result<DiskOpOutcome, DiskError>,
-    ) -> Result<Vec<SnapshotEvent>, FatalStorageError> {
+    ) -> Result<Vec<SnapshotStoreEvent>, FatalStorageError> {
         let purpose = self
             .in_flight
             .remove(&id)
             .unwrap_or_else(|| panic!("{id:?} is not in flight"));
-        if !matches!(purpose, SnapshotOpPurpose::Read(_)) {
+        if !matches!(purpose, SnapshotDiskOpPurpose::Read(_)) {
             self.changing = false;
         }
         match (purpose, result) {
-            (SnapshotOpPurpose::Remove, Ok(_)) if self.full => Ok(self.disk_has_space()),
-            (SnapshotOpPurpose::Remove, Ok(_)) => Ok(Vec::new()),
-            (SnapshotOpPurpose::Incoming(begun, step), Ok(_)) => Ok(self.step_done(begun, step)),
-            (SnapshotOpPurpose::Incoming(..), Err(error)) if error.kind == DiskErrorKind::Full => {
+            (SnapshotDiskOpPurpose::Remove, Ok(_)) if self.full => Ok(self.disk_has_space()),
+            (SnapshotDiskOpPurpose::Remove, Ok(_)) => Ok(Vec::new()),
+            (SnapshotDiskOpPurpose::Incoming(begun, step), Ok(_)) => Ok(self.step_done(begun, step)),
+            (SnapshotDiskOpPurpose::Incoming(..), Err(error)) if error.kind == DiskErrorKind::Full => {
                 // The same step is executed again.
                 Ok(self.disk_is_full())
             }
-            (SnapshotOpPurpose::Read(reading), Ok(outcome)) => Ok(vec![self.data_read(&reading, outcome)]),
-            (SnapshotOpPurpose::Read(reading), Err(_)) if !self.kept.contains_key(&reading.index) => {
-                Ok(vec![SnapshotEvent::Gone { id: reading.id }])
+            (SnapshotDiskOpPurpose::Read(reading), Ok(outcome)) => {
+                Ok(vec![self.data_read(&reading, outcome)])
+            }
+            (SnapshotDiskOpPurpose::Read(reading), Err(_)) if !self.kept.contains_key(&reading.index) => {
+                Ok(vec![SnapshotStoreEvent::Gone { id: reading.id }])
             }
             (_, Err(error)) => Err(error.into()),
         }
     }
 
-    fn step_done(&mut self, begun: u64, step: SnapshotWriteStep) -> Vec<SnapshotEvent> {
+    fn step_done(&mut self, begun: u64, step: SnapshotWriteStep) -> Vec<SnapshotStoreEvent> {
         let mut events = if self.trying {
             self.disk_has_space()
         } else {
@@ -401,13 +403,13 @@ impl SnapshotStore {
         };
         if let SnapshotWriteStep::Rename(manifest) = step {
             // It exists, even if it was abandoned in the meantime.
-            events.push(SnapshotEvent::Saved(manifest.index));
+            events.push(SnapshotStoreEvent::Saved(manifest.index));
             self.save(*manifest);
             if begun == self.begun {
                 self.incoming = None;
             }
         } else if let Some(incoming) = self.incoming.as_mut().filter(|_| begun == self.begun) {
-            events.extend(incoming.step_done(step).map(SnapshotEvent::Fsynced));
+            events.extend(incoming.step_done(step).map(SnapshotStoreEvent::Fsynced));
         }
         events
     }
@@ -431,19 +433,19 @@ impl SnapshotStore {
         }
     }
 
-    fn disk_has_space(&mut self) -> Vec<SnapshotEvent> {
+    fn disk_has_space(&mut self) -> Vec<SnapshotStoreEvent> {
         self.trying = false;
         self.full = false;
-        vec![SnapshotEvent::Full(false)]
+        vec![SnapshotStoreEvent::Full(false)]
     }
 
-    fn disk_is_full(&mut self) -> Vec<SnapshotEvent> {
+    fn disk_is_full(&mut self) -> Vec<SnapshotStoreEvent> {
         self.trying = false;
         if self.full {
             return Vec::new();
         }
         self.full = true;
-        vec![SnapshotEvent::Full(true)]
+        vec![SnapshotStoreEvent::Full(true)]
     }
 
     /// Whether the incoming snapshot waits for disk space.
@@ -451,22 +453,22 @@ impl SnapshotStore {
         self.full
     }
 
-    /// After [`SnapshotEvent::Full`]: tries again to write to the disk.
+    /// After [`SnapshotStoreEvent::Full`]: tries again to write to the disk.
     pub fn retry(&mut self) {
         self.trying = self.full;
     }
 
-    fn data_read(&mut self, reading: &PendingSnapshotRead, outcome: DiskOpOutcome) -> SnapshotEvent {
+    fn data_read(&mut self, reading: &PendingSnapshotRead, outcome: DiskOpOutcome) -> SnapshotStoreEvent {
         let id = reading.id;
         let (Some(manifest), DiskOpOutcome::Data(data)) = (self.kept.get(&reading.index), outcome) else {
-            return SnapshotEvent::Gone { id };
+            return SnapshotStoreEvent::Gone { id };
         };
         match self.data_of(manifest, reading.offset, &data) {
-            Ok(data) => SnapshotEvent::Read { id, data },
+            Ok(data) => SnapshotStoreEvent::Read { id, data },
             Err(corruption) => {
                 self.kept.remove(&corruption.index);
                 self.corrupt.insert(corruption.index);
-                SnapshotEvent::Corrupt { id, corruption }
+                SnapshotStoreEvent::Corrupt { id, corruption }
             }
         }
     }

@@ -7,7 +7,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{INCOMING, SnapshotStore, SnapshotStoreRejection, StoredSnapshotManifest};
-use crate::disk::{DataFileName, DiskBackend as _, DiskIoOp, DiskOpOutcome, FileDisk, LOCK_FILE};
+use crate::disk::{
+    DataFileName, DiskBackend as _, DiskIoOp, DiskOpOutcome, FileSystemDiskBackend, LOCK_FILE,
+};
 use crate::error::StorageOpenError;
 use raftlog_raft::ids::LogIndex;
 
@@ -70,7 +72,7 @@ impl From<StorageOpenError> for SnapshotSaveErrorKind {
 pub struct SnapshotFileWriter {
     path: PathBuf,
     temporary: PathBuf,
-    disk: FileDisk,
+    disk: FileSystemDiskBackend,
     snapshots: SnapshotStore,
     index: LogIndex,
 }
@@ -80,7 +82,7 @@ impl SnapshotFileWriter {
     /// needed.
     pub fn begin(path: &Path, manifest: &StoredSnapshotManifest) -> Result<(Self, u64), SnapshotSaveError> {
         let temporary = temporary_directory(path).map_err(|error| cannot_save(path, error))?;
-        let mut disk = FileDisk::open(&temporary).map_err(|error| cannot_save(path, error))?;
+        let mut disk = FileSystemDiskBackend::open(&temporary).map_err(|error| cannot_save(path, error))?;
         let opened = begin(&mut disk, manifest).map_err(|error| cannot_save(path, error));
         let path = path.to_owned();
         let index = manifest.index;
@@ -161,7 +163,7 @@ fn temporary_directory(path: &Path) -> Result<PathBuf, SnapshotSaveErrorKind> {
 /// Of the files that another process left, only an incomplete snapshot can continue. Complete snapshots belong to an
 /// earlier call.
 fn begin(
-    disk: &mut FileDisk,
+    disk: &mut FileSystemDiskBackend,
     manifest: &StoredSnapshotManifest,
 ) -> Result<(SnapshotStore, u64), StorageOpenError> {
     for index in finished(disk) {
@@ -175,7 +177,7 @@ fn begin(
     Ok((snapshots, offset))
 }
 
-fn finished(disk: &mut FileDisk) -> Vec<LogIndex> {
+fn finished(disk: &mut FileSystemDiskBackend) -> Vec<LogIndex> {
     let Ok(DiskOpOutcome::Files(files)) = disk.execute(&DiskIoOp::List) else {
         return Vec::new();
     };
@@ -184,7 +186,7 @@ fn finished(disk: &mut FileDisk) -> Vec<LogIndex> {
 }
 
 /// Removes the temporary files, and no other files in the directory. A file that cannot be removed only takes disk space.
-fn remove(disk: &mut FileDisk, temporary: &Path) {
+fn remove(disk: &mut FileSystemDiskBackend, temporary: &Path) {
     let left = finished(disk)
         .into_iter()
         .map(DataFileName::snapshot)

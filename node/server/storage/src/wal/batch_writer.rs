@@ -2,16 +2,16 @@
 
 use super::api::{DiskOpId, WalAppendTicket, WalEvent};
 use super::compaction::FsyncedBatchPosition;
-use super::format::{self, BatchChainLink, SegmentId, encoded_bytes, payload_capacity};
+use super::format::{self, WalBatchChainId, WalSegmentId, encoded_bytes, payload_capacity};
 use super::queue::{EncodedWalItem, WalItemChange};
 use super::sparse_index::WalBatchPosition;
-use super::{DiskSpaceState, Wal, WalOpPurpose};
+use super::{DiskSpaceState, Wal, WalDiskOpPurpose};
 use crate::disk::{DataFileName, DiskIoOp};
 use crate::record::WalRecord;
 
 /// The state of a batch that is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BatchWriteState {
+pub(super) enum WalBatchWriteState {
     /// It can be passed to the disk.
     Ready,
     /// It was passed to the disk.
@@ -24,7 +24,7 @@ pub(super) enum BatchWriteState {
 #[derive(Debug)]
 pub(super) struct WalBatchWrite {
     pub(super) op: DiskIoOp,
-    pub(super) progress: BatchWriteState,
+    pub(super) progress: WalBatchWriteState,
     /// The disk had no space for it before.
     pub(super) waited_for_space: bool,
     /// Its position in the log.
@@ -42,13 +42,13 @@ impl<R: WalRecord> Wal<R> {
         }
         let may_retry = self.disk_space != DiskSpaceState::Full;
         let write = self.writing.as_mut().filter(|write| match write.progress {
-            BatchWriteState::Ready => true,
-            BatchWriteState::InFlight => false,
-            BatchWriteState::WaitingForSpace => may_retry,
+            WalBatchWriteState::Ready => true,
+            WalBatchWriteState::InFlight => false,
+            WalBatchWriteState::WaitingForSpace => may_retry,
         })?;
-        write.progress = BatchWriteState::InFlight;
+        write.progress = WalBatchWriteState::InFlight;
         let op = write.op.clone();
-        Some(self.start_op(WalOpPurpose::Write, op))
+        Some(self.start_op(WalDiskOpPurpose::Write, op))
     }
 
     /// Builds a batch of the queued appends that fit into it.
@@ -60,7 +60,7 @@ impl<R: WalRecord> Wal<R> {
         let capacity = payload_capacity(slot.bytes).expect("a slot has space for a sector");
         let content = self.queue.take(capacity, self.sizes.batch);
         self.note_segment(slot.segment);
-        let segment_id = SegmentId {
+        let segment_id = WalSegmentId {
             owner: self.owner,
             sequence: slot.segment,
         };
@@ -99,7 +99,7 @@ impl<R: WalRecord> Wal<R> {
                 offset: slot.offset,
                 data: vec![encoded.bytes],
             },
-            progress: BatchWriteState::Ready,
+            progress: WalBatchWriteState::Ready,
             waited_for_space: false,
             at,
             done: content.done,
@@ -110,7 +110,7 @@ impl<R: WalRecord> Wal<R> {
     fn index_batch(
         &mut self,
         at: WalBatchPosition,
-        previous: BatchChainLink,
+        previous: WalBatchChainId,
         bytes: usize,
         items: &[EncodedWalItem],
     ) {

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use super::log_start::LogStart;
-use super::retirement::FreshSegment;
-use super::segment_summaries::SegmentSummaries;
+use super::log_start::WalCompactionPoint;
+use super::retirement::FirstUnretiredSegment;
+use super::segment_summaries::SegmentStartStates;
 
 /// The position of the newest durable batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -28,12 +28,12 @@ enum CompactionRequestState {
 /// The state of compactions. A compaction is requested, written to `log-start`, and durable; then segments are removed.
 #[derive(Debug)]
 pub(crate) struct WalCompaction {
-    pub(crate) summaries: SegmentSummaries,
-    log_start: LogStart,
+    pub(crate) summaries: SegmentStartStates,
+    log_start: WalCompactionPoint,
     /// Records up to this index are dropped, on disk or not.
     through: u64,
     request: CompactionRequestState,
-    writing: Option<LogStart>,
+    writing: Option<WalCompactionPoint>,
     /// New records follow `through`, beyond the last record on disk. They must wait until `log-start` explains the gap.
     gap: bool,
     removals: VecDeque<u64>,
@@ -42,7 +42,7 @@ pub(crate) struct WalCompaction {
 
 impl WalCompaction {
     /// The state for a log with this start on disk.
-    pub(crate) fn new(log_start: LogStart, summaries: SegmentSummaries) -> Self {
+    pub(crate) fn new(log_start: WalCompactionPoint, summaries: SegmentStartStates) -> Self {
         Self {
             through: log_start.through,
             summaries,
@@ -56,7 +56,7 @@ impl WalCompaction {
     }
 
     /// The start of the log on disk.
-    pub(crate) fn log_start(&self) -> &LogStart {
+    pub(crate) fn log_start(&self) -> &WalCompactionPoint {
         &self.log_start
     }
 
@@ -94,8 +94,8 @@ impl WalCompaction {
         &mut self,
         fsynced: FsyncedBatchPosition,
         first_in_use: u64,
-        fresh: Option<FreshSegment>,
-    ) -> Option<LogStart> {
+        fresh: Option<FirstUnretiredSegment>,
+    ) -> Option<WalCompactionPoint> {
         if self.writing.is_some() || self.request != CompactionRequestState::Pending {
             return None;
         }
@@ -110,7 +110,7 @@ impl WalCompaction {
             Some(summary) if segment > self.log_start.segment => (summary.link, summary.state.clone()),
             _ => (self.log_start.link, self.log_start.state.clone()),
         };
-        let log_start = LogStart {
+        let log_start = WalCompactionPoint {
             through: self.through,
             segment: segment.max(self.log_start.segment),
             link,
@@ -182,10 +182,10 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::wal::format::BatchChainLink;
+    use crate::wal::format::WalBatchChainId;
 
-    fn link(sequence: u64) -> BatchChainLink {
-        BatchChainLink {
+    fn link(sequence: u64) -> WalBatchChainId {
+        WalBatchChainId {
             sequence,
             crc: u32::try_from(sequence).unwrap(),
         }
@@ -193,7 +193,7 @@ mod tests {
 
     /// Segments 1 to 4 with batches of ten records each. The records of segment 2 were truncated and written again.
     fn compaction() -> WalCompaction {
-        let mut summaries = SegmentSummaries::new(&LogStart::default());
+        let mut summaries = SegmentStartStates::new(&WalCompactionPoint::default());
         for (segment, records) in [(1, 1..=10), (2, 11..=30), (3, 15..=20), (4, 21..=40)] {
             summaries.batch(segment, link(segment - 1));
             summaries.state(format!("state {segment}").as_bytes());
@@ -201,7 +201,7 @@ mod tests {
                 summaries.record(index);
             }
         }
-        WalCompaction::new(LogStart::default(), summaries)
+        WalCompaction::new(WalCompactionPoint::default(), summaries)
     }
 
     #[test]

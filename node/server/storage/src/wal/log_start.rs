@@ -3,7 +3,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::format::{BatchChainLink, FORMAT_VERSION};
+use super::format::{FORMAT_VERSION, WalBatchChainId};
 use super::options::STATE_BYTES_MAX;
 use crate::disk::{DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 use crate::error::StorageOpenError;
@@ -20,26 +20,26 @@ const FILE_BYTES_MAX: usize = FIXED_BYTES + STATE_BYTES_MAX + CRC_BYTES;
 
 /// The state of the log before its first segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LogStart {
+pub(crate) struct WalCompactionPoint {
     /// All records up to this index are dropped, even if they are still on disk.
     pub(crate) through: u64,
     /// The sequence of the first segment.
     pub(crate) segment: u64,
     /// The last batch before that segment.
-    pub(crate) link: BatchChainLink,
+    pub(crate) link: WalBatchChainId,
     /// The sequence of a batch that was durable when this file was written. A log that ends before it is corrupt.
     pub(crate) fsynced: u64,
     /// The last state before the first segment.
     pub(crate) state: Option<Bytes>,
 }
 
-impl Default for LogStart {
+impl Default for WalCompactionPoint {
     /// The start of a log that never lost a segment.
     fn default() -> Self {
         Self {
             through: 0,
             segment: 1,
-            link: BatchChainLink::default(),
+            link: WalBatchChainId::default(),
             fsynced: 0,
             state: None,
         }
@@ -48,14 +48,14 @@ impl Default for LogStart {
 
 /// The reason why a file is not the start of this owner's log.
 #[derive(Debug, PartialEq, Eq)]
-enum LogStartDecodeError {
+enum CompactionPointDecodeError {
     Version(u32),
     Foreign(u64),
     /// The problem, as a phrase.
     Bad(&'static str),
 }
 
-impl LogStart {
+impl WalCompactionPoint {
     /// Reads the file.
     pub(crate) fn load(disk: &mut dyn DiskBackend, owner: u64) -> Result<Self, StorageOpenError> {
         let data = match disk.execute(&DiskIoOp::Read {
@@ -70,17 +70,17 @@ impl LogStart {
         };
         let file = format!("{}/{FILE}", disk.directory());
         Self::decode(&data, owner).map_err(|problem| match problem {
-            LogStartDecodeError::Version(found) => StorageOpenError::Version {
+            CompactionPointDecodeError::Version(found) => StorageOpenError::Version {
                 file,
                 found,
                 expected: FORMAT_VERSION,
             },
-            LogStartDecodeError::Foreign(found) => StorageOpenError::Foreign {
+            CompactionPointDecodeError::Foreign(found) => StorageOpenError::Foreign {
                 file,
                 found,
                 expected: owner,
             },
-            LogStartDecodeError::Bad(problem) => StorageOpenError::Corrupt {
+            CompactionPointDecodeError::Bad(problem) => StorageOpenError::Corrupt {
                 file,
                 offset: 0,
                 problem: problem.to_owned(),
@@ -125,31 +125,33 @@ impl LogStart {
     }
 
     /// Magic bytes and version are checked before the CRC, because another version may store its CRC elsewhere.
-    fn decode(from: &Bytes, owner: u64) -> Result<Self, LogStartDecodeError> {
-        let short = LogStartDecodeError::Bad("it is cut short");
+    fn decode(from: &Bytes, owner: u64) -> Result<Self, CompactionPointDecodeError> {
+        let short = CompactionPointDecodeError::Bad("it is cut short");
         let covered = from.len().checked_sub(CRC_BYTES).ok_or(short)?;
         let mut fields = from.slice(..covered);
         let crc = crc32fast::hash(&fields);
         if !fields.starts_with(&MAGIC) {
-            return Err(LogStartDecodeError::Bad("it does not begin like this file"));
+            return Err(CompactionPointDecodeError::Bad(
+                "it does not begin like this file",
+            ));
         }
         fields.advance(MAGIC.len());
-        let short = |_| LogStartDecodeError::Bad("it is cut short");
+        let short = |_| CompactionPointDecodeError::Bad("it is cut short");
         let version = fields.try_get_u32_le().map_err(short)?;
         if version != FORMAT_VERSION {
-            return Err(LogStartDecodeError::Version(version));
+            return Err(CompactionPointDecodeError::Version(version));
         }
         if from.slice(covered..).get_u32_le() != crc {
-            return Err(LogStartDecodeError::Bad("it does not match its CRC"));
+            return Err(CompactionPointDecodeError::Bad("it does not match its CRC"));
         }
         let found = fields.try_get_u64_le().map_err(short)?;
         if found != owner {
-            return Err(LogStartDecodeError::Foreign(found));
+            return Err(CompactionPointDecodeError::Foreign(found));
         }
         let log_start = Self {
             through: fields.try_get_u64_le().map_err(short)?,
             segment: fields.try_get_u64_le().map_err(short)?,
-            link: BatchChainLink {
+            link: WalBatchChainId {
                 sequence: fields.try_get_u64_le().map_err(short)?,
                 crc: fields.try_get_u32_le().map_err(short)?,
             },
@@ -159,7 +161,9 @@ impl LogStart {
         let has_state = fields.try_get_u8().map_err(short)?;
         let length = fields.try_get_u64_le().map_err(short)?;
         if usize::try_from(length) != Ok(fields.len()) || log_start.segment == 0 {
-            return Err(LogStartDecodeError::Bad("its fields contradict each other"));
+            return Err(CompactionPointDecodeError::Bad(
+                "its fields contradict each other",
+            ));
         }
         Ok(Self {
             state: (has_state != 0).then_some(fields),
@@ -172,11 +176,11 @@ impl LogStart {
 mod tests {
     use super::*;
 
-    fn log_start(state: Option<&'static str>) -> LogStart {
-        LogStart {
+    fn log_start(state: Option<&'static str>) -> WalCompactionPoint {
+        WalCompactionPoint {
             through: 10,
             segment: 3,
-            link: BatchChainLink {
+            link: WalBatchChainId {
                 sequence: 77,
                 crc: 0xfeed,
             },
@@ -190,8 +194,11 @@ mod tests {
         for state in [None, Some(""), Some("a vote")] {
             let log_start = log_start(state);
             let bytes = log_start.encode(7);
-            assert_eq!(LogStart::decode(&bytes, 7), Ok(log_start));
-            assert_eq!(LogStart::decode(&bytes, 8), Err(LogStartDecodeError::Foreign(7)));
+            assert_eq!(WalCompactionPoint::decode(&bytes, 7), Ok(log_start));
+            assert_eq!(
+                WalCompactionPoint::decode(&bytes, 8),
+                Err(CompactionPointDecodeError::Foreign(7))
+            );
         }
         assert_eq!(log_start(None).encode(7).len(), FIXED_BYTES + 4);
     }
@@ -200,10 +207,16 @@ mod tests {
     fn corruption_anywhere_is_detected() {
         let bytes = log_start(Some("a vote")).encode(7);
         for at in 0..bytes.len() {
-            assert!(LogStart::decode(&bytes.slice(..at), 7).is_err(), "cut at {at}");
+            assert!(
+                WalCompactionPoint::decode(&bytes.slice(..at), 7).is_err(),
+                "cut at {at}"
+            );
             let mut corrupt = bytes.to_vec();
             corrupt[at] ^= 1;
-            assert!(LogStart::decode(&corrupt.into(), 7).is_err(), "byte {at}");
+            assert!(
+                WalCompactionPoint::decode(&corrupt.into(), 7).is_err(),
+                "byte {at}"
+            );
         }
     }
 }

@@ -27,28 +27,28 @@ use crate::disk::{DataFileName, DiskBackend, DiskError, DiskErrorKind, DiskIoOp,
 use crate::error::{FatalStorageError, StorageOpenError, WalContentRejection};
 use crate::record::WalRecord;
 pub use api::{DiskOpId, WalAppend, WalAppendTicket, WalEvent, WalRecoveryReport, WalReplayItem};
-use batch_writer::{BatchWriteState, WalBatchWrite};
+use batch_writer::{WalBatchWrite, WalBatchWriteState};
 use checkpoint::WalCheckpointScheduler;
 use compaction::{FsyncedBatchPosition, WalCompaction};
 pub use format::FORMAT_VERSION;
-use format::{BatchChainLink, SegmentHeader};
-use log_start::LogStart;
-use maps::{SegmentMapBlock, SegmentMapStore};
+use format::{SegmentHeader, WalBatchChainId};
+use log_start::WalCompactionPoint;
+use maps::{SegmentOffsetIndexBlock, SegmentOffsetIndexStore};
 pub(crate) use options::SHORT_LOG_BYTES;
 use options::WalSizes;
 pub use options::{BATCH_BYTES_MAX, RECORD_BYTES_MAX, STATE_BYTES_MAX, WalOptions, sealed_segment_bytes};
 use queue::WalAppendQueue;
-use reads::{PendingWalReads, WalCorruption, WalReadProgress, WalReadStep, WalReadView};
+use reads::{PendingWalReads, WalCorruption, WalReadContext, WalReadNextIo, WalReadProgress};
 use recovery::{RecoveredWalState, SUSPECT_TAIL_FILE};
-use reserve_segment::ReserveSegment;
+use reserve_segment::ReserveSegmentFileState;
 use retirement::SegmentRetirementState;
 use segment_allocator::{PreallocationMethod, SegmentAllocator, SegmentPreallocation};
 use sparse_index::SparseIndex;
-use verification::WalVerification;
+use verification::WalVerificationProgress;
 
 /// The purpose of an operation in flight.
 #[derive(Debug)]
-enum WalOpPurpose {
+enum WalDiskOpPurpose {
     Write,
     Preallocate(SegmentPreallocation),
     CreateReserve,
@@ -58,7 +58,7 @@ enum WalOpPurpose {
     ReadMap {
         read: u64,
         segment: u64,
-        block: SegmentMapBlock,
+        block: SegmentOffsetIndexBlock,
     },
     /// The map of the segment with this sequence.
     StoreMap(u64),
@@ -95,9 +95,9 @@ pub struct Wal<R> {
     directory: String,
     sizes: WalSizes,
     /// The last batch that was built, which the next batch continues. Unlike `fsynced`, it may not be on disk yet.
-    link: BatchChainLink,
+    link: WalBatchChainId,
     allocator: SegmentAllocator,
-    reserve: ReserveSegment,
+    reserve: ReserveSegmentFileState,
     sparse_index: SparseIndex,
     queue: WalAppendQueue,
     writing: Option<WalBatchWrite>,
@@ -106,10 +106,10 @@ pub struct Wal<R> {
     retirement: Option<SegmentRetirementState>,
     /// `None` if the log is always read completely when it is opened.
     checkpoints: Option<WalCheckpointScheduler>,
-    maps: SegmentMapStore,
-    verification: WalVerification,
+    maps: SegmentOffsetIndexStore,
+    verification: WalVerificationProgress,
     reads: PendingWalReads<R>,
-    in_flight: BTreeMap<DiskOpId, WalOpPurpose>,
+    in_flight: BTreeMap<DiskOpId, WalDiskOpPurpose>,
     disk_space: DiskSpaceState,
     /// The file that marks a suspect tail exists: see [`WalRecoveryReport::suspect_tail`].
     suspect: bool,
@@ -165,7 +165,7 @@ impl<R: WalRecord> Wal<R> {
             sizes,
             link,
             allocator,
-            reserve: ReserveSegment::new(sizes.reserved, reserve_bytes),
+            reserve: ReserveSegmentFileState::new(sizes.reserved, reserve_bytes),
             sparse_index,
             queue: WalAppendQueue::default(),
             writing: None,
@@ -199,7 +199,7 @@ impl<R: WalRecord> Wal<R> {
         disk: &mut dyn DiskBackend,
         owner: u64,
     ) -> Result<R::Index, StorageOpenError> {
-        Ok(LogStart::load(disk, owner)?.through.into())
+        Ok(WalCompactionPoint::load(disk, owner)?.through.into())
     }
 
     /// Queues the records for the next batch. They are durable after [`WalEvent::Persisted`] with this or a later
@@ -363,7 +363,7 @@ impl<R: WalRecord> Wal<R> {
             .or_else(|| self.next_verification())
     }
 
-    fn start_op(&mut self, purpose: WalOpPurpose, op: DiskIoOp) -> (DiskOpId, DiskIoOp) {
+    fn start_op(&mut self, purpose: WalDiskOpPurpose, op: DiskIoOp) -> (DiskOpId, DiskIoOp) {
         self.last_op += 1;
         let id = DiskOpId(self.last_op);
         self.in_flight.insert(id, purpose);
@@ -405,19 +405,19 @@ impl<R: WalRecord> Wal<R> {
                 to: preallocation.to,
             },
         };
-        Some(self.start_op(WalOpPurpose::Preallocate(preallocation), op))
+        Some(self.start_op(WalDiskOpPurpose::Preallocate(preallocation), op))
     }
 
     fn next_read(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
-        let view = WalReadView {
+        let view = WalReadContext {
             sparse_index: &self.sparse_index,
             allocator: &self.allocator,
         };
         let (read, step) = self.reads.next_step(&view, &self.maps, &self.queue)?;
         Some(match step {
-            WalReadStep::Segment(op) => self.start_op(WalOpPurpose::Read(read), op),
-            WalReadStep::Map(segment, block) => self.start_op(
-                WalOpPurpose::ReadMap { read, segment, block },
+            WalReadNextIo::Segment(op) => self.start_op(WalDiskOpPurpose::Read(read), op),
+            WalReadNextIo::Map(segment, block) => self.start_op(
+                WalDiskOpPurpose::ReadMap { read, segment, block },
                 block.read(segment),
             ),
         })
@@ -428,7 +428,7 @@ impl<R: WalRecord> Wal<R> {
             return None;
         }
         Some(self.start_op(
-            WalOpPurpose::RemoveSuspect,
+            WalDiskOpPurpose::RemoveSuspect,
             DiskIoOp::Remove {
                 file: SUSPECT_TAIL_FILE,
             },
@@ -438,7 +438,7 @@ impl<R: WalRecord> Wal<R> {
     fn next_compaction(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
         if let Some(segment) = self.compaction.next_removal() {
             let file = DataFileName::segment(segment);
-            return Some(self.start_op(WalOpPurpose::Remove, DiskIoOp::Remove { file }));
+            return Some(self.start_op(WalDiskOpPurpose::Remove, DiskIoOp::Remove { file }));
         }
         // The log start is written even on a full disk, because it frees space.
         let log_start = self.compaction.next_log_start(
@@ -446,7 +446,7 @@ impl<R: WalRecord> Wal<R> {
             self.allocator.first_in_use(),
             self.fresh_segment(),
         )?;
-        Some(self.start_op(WalOpPurpose::StoreLogStart, log_start.store(self.owner)))
+        Some(self.start_op(WalDiskOpPurpose::StoreLogStart, log_start.store(self.owner)))
     }
 
     /// The new log start is durable: drops the segments before it.
@@ -472,26 +472,26 @@ impl<R: WalRecord> Wal<R> {
             .remove(&id)
             .unwrap_or_else(|| panic!("{id:?} is not in flight"));
         match (purpose, result) {
-            (WalOpPurpose::Write, Ok(DiskOpOutcome::DoneInReserve)) => {
+            (WalDiskOpPurpose::Write, Ok(DiskOpOutcome::DoneInReserve)) => {
                 let mut events = self.reserve_used();
                 events.extend(self.batch_written());
                 Ok(events)
             }
-            (WalOpPurpose::Write, Ok(_)) => Ok(self.batch_written()),
-            (WalOpPurpose::Preallocate(preallocation), Ok(_)) => Ok(self.preallocated(preallocation)),
-            (WalOpPurpose::CreateReserve, Ok(_)) => Ok(self.reserve_created()),
-            (WalOpPurpose::Read(read), Ok(DiskOpOutcome::Data(data))) => self.data_read(read, &data),
-            (WalOpPurpose::Read(read), Err(_)) if self.reads.is_stale(read) => {
+            (WalDiskOpPurpose::Write, Ok(_)) => Ok(self.batch_written()),
+            (WalDiskOpPurpose::Preallocate(preallocation), Ok(_)) => Ok(self.preallocated(preallocation)),
+            (WalDiskOpPurpose::CreateReserve, Ok(_)) => Ok(self.reserve_created()),
+            (WalDiskOpPurpose::Read(read), Ok(DiskOpOutcome::Data(data))) => self.data_read(read, &data),
+            (WalDiskOpPurpose::Read(read), Err(_)) if self.reads.is_stale(read) => {
                 self.data_read(read, &Bytes::new())
             }
-            (WalOpPurpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
-            (WalOpPurpose::StoreCheckpoint, result) if is_done_or_full(&result) => {
+            (WalDiskOpPurpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
+            (WalDiskOpPurpose::StoreCheckpoint, result) if is_done_or_full(&result) => {
                 if let Some(checkpoints) = &mut self.checkpoints {
                     checkpoints.written();
                 }
                 Ok(Vec::new())
             }
-            (WalOpPurpose::ReadMap { read, segment, block }, result) => {
+            (WalDiskOpPurpose::ReadMap { read, segment, block }, result) => {
                 // An error is ignored, because a segment can be read without its map. If the disk fails, that read reports it.
                 let data = match result {
                     Ok(DiskOpOutcome::Data(data)) => data,
@@ -500,49 +500,51 @@ impl<R: WalRecord> Wal<R> {
                 self.map_read(read, segment, block, &data);
                 Ok(Vec::new())
             }
-            (WalOpPurpose::StoreMap(segment), result) if is_done_or_full(&result) => {
+            (WalDiskOpPurpose::StoreMap(segment), result) if is_done_or_full(&result) => {
                 match result {
                     Ok(_) => self.maps.stored(segment),
                     Err(_) => self.maps.not_stored(segment),
                 }
                 Ok(Vec::new())
             }
-            (WalOpPurpose::RemoveMap, Ok(_)) => {
+            (WalDiskOpPurpose::RemoveMap, Ok(_)) => {
                 self.maps.removed();
                 Ok(Vec::new())
             }
-            (WalOpPurpose::Verify, result) => self.verify(result).map(|()| Vec::new()),
-            (WalOpPurpose::ChangeBookmark, result) if is_done_or_full(&result) => {
+            (WalDiskOpPurpose::Verify, result) => self.verify(result).map(|()| Vec::new()),
+            (WalDiskOpPurpose::ChangeBookmark, result) if is_done_or_full(&result) => {
                 self.verification.bookmark_changed();
                 Ok(Vec::new())
             }
-            (WalOpPurpose::Remove, Ok(_)) => {
+            (WalDiskOpPurpose::Remove, Ok(_)) => {
                 self.compaction.removed();
                 Ok(Vec::new())
             }
-            (WalOpPurpose::RemoveSuspect, Ok(_)) => {
+            (WalDiskOpPurpose::RemoveSuspect, Ok(_)) => {
                 self.suspect = false;
                 Ok(vec![WalEvent::Repaired])
             }
-            (WalOpPurpose::Write, Err(error)) if error.kind == DiskErrorKind::Full => {
+            (WalDiskOpPurpose::Write, Err(error)) if error.kind == DiskErrorKind::Full => {
                 // Nothing was fsynced and nothing follows this batch, so the same bytes are written to the same offset
                 // later.
                 let write = self.writing.as_mut().expect("a batch was in flight");
-                write.progress = BatchWriteState::WaitingForSpace;
+                write.progress = WalBatchWriteState::WaitingForSpace;
                 write.waited_for_space = true;
                 Ok(self.disk_is_full())
             }
-            (WalOpPurpose::Preallocate(preallocation), Err(error)) if error.kind == DiskErrorKind::Full => {
+            (WalDiskOpPurpose::Preallocate(preallocation), Err(error))
+                if error.kind == DiskErrorKind::Full =>
+            {
                 self.allocator.preallocation_failed(preallocation);
                 if preallocation.method == PreallocationMethod::Reserve {
-                    self.reserve = ReserveSegment::WaitingForSpace(preallocation.to);
+                    self.reserve = ReserveSegmentFileState::WaitingForSpace(preallocation.to);
                 }
                 Ok(self.disk_is_full())
             }
-            (WalOpPurpose::CreateReserve, Err(error)) if error.kind == DiskErrorKind::Full => {
+            (WalDiskOpPurpose::CreateReserve, Err(error)) if error.kind == DiskErrorKind::Full => {
                 Ok(self.reserve_creation_failed())
             }
-            (WalOpPurpose::StoreLogStart, Err(error)) if error.kind == DiskErrorKind::Full => {
+            (WalDiskOpPurpose::StoreLogStart, Err(error)) if error.kind == DiskErrorKind::Full => {
                 self.compaction.wait_for_space();
                 Ok(self.disk_is_full())
             }
@@ -554,13 +556,13 @@ impl<R: WalRecord> Wal<R> {
     fn preallocated(&mut self, preallocation: SegmentPreallocation) -> Vec<WalEvent<R>> {
         self.allocator.preallocated(preallocation);
         if preallocation.method == PreallocationMethod::Reserve {
-            self.reserve = ReserveSegment::Missing;
+            self.reserve = ReserveSegmentFileState::Missing;
         }
         self.disk_has_space().into_iter().collect()
     }
 
     fn data_read(&mut self, id: u64, data: &Bytes) -> Result<Vec<WalEvent<R>>, FatalStorageError> {
-        let view = WalReadView {
+        let view = WalReadContext {
             sparse_index: &self.sparse_index,
             allocator: &self.allocator,
         };
@@ -638,7 +640,7 @@ impl<R: WalRecord> Wal<R> {
     /// Whether an operation needs disk space, or is about to.
     fn waits_for_space(&self) -> bool {
         let is_held = |write: &WalBatchWrite| {
-            write.progress == BatchWriteState::WaitingForSpace || write.waited_for_space
+            write.progress == WalBatchWriteState::WaitingForSpace || write.waited_for_space
         };
         self.writing.as_ref().is_some_and(is_held)
             || self.compaction.is_waiting()

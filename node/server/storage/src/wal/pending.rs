@@ -8,7 +8,7 @@ use super::format::{self, WalBatchItem};
 
 /// The records of an append that are neither on disk nor truncated; at least one.
 #[derive(Debug)]
-struct UnsyncedRecordRun {
+struct UnsyncedRecordRange {
     first_index: u64,
     /// The number of the first record.
     first_number: u64,
@@ -21,12 +21,12 @@ struct UnsyncedRecordRun {
 #[derive(Debug, Default)]
 pub(super) struct UnsyncedRecords {
     /// Ascending by both index and number.
-    runs: VecDeque<UnsyncedRecordRun>,
+    runs: VecDeque<UnsyncedRecordRange>,
     /// The number of the newest record.
     newest: u64,
 }
 
-impl UnsyncedRecordRun {
+impl UnsyncedRecordRange {
     /// The index after the last record.
     fn end(&self) -> u64 {
         self.first_index + self.count
@@ -36,7 +36,7 @@ impl UnsyncedRecordRun {
 impl UnsyncedRecords {
     /// Adds the `count` records with which `items` begins.
     pub(super) fn push(&mut self, first_index: u64, count: u64, items: Bytes) {
-        self.runs.push_back(UnsyncedRecordRun {
+        self.runs.push_back(UnsyncedRecordRange {
             first_index,
             first_number: self.newest + 1,
             count,
@@ -55,7 +55,7 @@ impl UnsyncedRecords {
 
     /// Removes the records up to this number.
     pub(super) fn persisted(&mut self, through: u64) {
-        let written = |run: &UnsyncedRecordRun| (through + 1).saturating_sub(run.first_number);
+        let written = |run: &UnsyncedRecordRange| (through + 1).saturating_sub(run.first_number);
         while self.runs.pop_front_if(|run| written(run) >= run.count).is_some() {}
         if let Some(run) = self.runs.front_mut() {
             let written = written(run);

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::api::{WalAppend, WalAppendTicket};
-use super::format::{RecordSpan, put_record, put_state, put_truncate};
+use super::format::{WalRecordByteRange, put_record, put_state, put_truncate};
 use super::options::{RECORD_BYTES_MAX, STATE_BYTES_MAX};
 use super::pending::UnsyncedRecords;
 use crate::record::WalRecord;
@@ -41,13 +41,13 @@ pub(crate) struct WalBatchContent {
 }
 
 impl WalBatchContent {
-    pub(crate) fn record_spans(&self) -> impl Iterator<Item = RecordSpan> + Clone {
+    pub(crate) fn record_spans(&self) -> impl Iterator<Item = WalRecordByteRange> + Clone {
         let mut end = 0;
         self.items.iter().filter_map(move |item| {
             let start = end;
             end += item.bytes;
             match item.change {
-                WalItemChange::Record(index) => Some(RecordSpan { index, start, end }),
+                WalItemChange::Record(index) => Some(WalRecordByteRange { index, start, end }),
                 WalItemChange::State(_) | WalItemChange::Truncate(_) => None,
             }
         })
@@ -56,7 +56,7 @@ impl WalBatchContent {
 
 /// An append, or the part of it that is not in a batch yet.
 #[derive(Debug)]
-struct QueuedAppend {
+struct QueuedWalAppend {
     /// Absent if the log itself needs a batch.
     ticket: Option<WalAppendTicket>,
     items: VecDeque<EncodedWalItem>,
@@ -67,7 +67,7 @@ struct QueuedAppend {
 /// The appends in order, and their records by index.
 #[derive(Debug, Default)]
 pub(crate) struct WalAppendQueue {
-    waiting: VecDeque<QueuedAppend>,
+    waiting: VecDeque<QueuedWalAppend>,
     waiting_bytes: usize,
     in_flight_bytes: usize,
     pending: UnsyncedRecords,
@@ -114,7 +114,7 @@ impl WalAppendQueue {
                 .push(first.index().into(), count, buffer.slice(records_start..));
         }
         self.waiting_bytes += buffer.len();
-        self.waiting.push_back(QueuedAppend {
+        self.waiting.push_back(QueuedWalAppend {
             ticket: Some(ticket),
             items,
             bytes: buffer,
@@ -123,7 +123,7 @@ impl WalAppendQueue {
 
     /// Queues a batch without items, which no caller waits for.
     pub(crate) fn push_empty(&mut self) {
-        self.waiting.push_back(QueuedAppend {
+        self.waiting.push_back(QueuedWalAppend {
             ticket: None,
             items: VecDeque::new(),
             bytes: Bytes::new(),

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::format::{
-    self, BatchChainLink, BatchHeader, DecodedBatch, DecodedHeader, SegmentId, WalBatchItem,
+    self, DecodedWalBatch, DecodedWalBatchHeader, WalBatchChainId, WalBatchHeader, WalBatchItem, WalSegmentId,
 };
 use super::maps::{
-    LONG_BATCH_BYTES, SegmentExcerpt, SegmentMap, SegmentMapBlock, SegmentMapLookup, SegmentMapStore,
-    SegmentPart, SegmentPartKind,
+    LONG_BATCH_BYTES, SegmentOffsetIndex, SegmentOffsetIndexBlock, SegmentOffsetIndexLookup,
+    SegmentOffsetIndexStore, SegmentRecordRange, SegmentRecordRangeKind, WalSegmentReadRange,
 };
 use super::queue::WalAppendQueue;
 use super::segment_allocator::SegmentAllocator;
@@ -28,17 +28,17 @@ const READS_IN_FLIGHT_MAX: usize = 4;
 
 /// The state of the log that reads depend on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WalReadView<'a> {
+pub(crate) struct WalReadContext<'a> {
     pub(crate) sparse_index: &'a SparseIndex,
     pub(crate) allocator: &'a SegmentAllocator,
 }
 
 /// The next disk operation of a read.
 #[derive(Debug)]
-pub(crate) enum WalReadStep {
+pub(crate) enum WalReadNextIo {
     Segment(DiskIoOp),
     /// A block of the map of this segment.
-    Map(u64, SegmentMapBlock),
+    Map(u64, SegmentOffsetIndexBlock),
 }
 
 /// The progress of a read.
@@ -80,7 +80,7 @@ struct PendingWalRead<R> {
     /// The read is for fewer than [`FEW_RECORDS`].
     is_narrow: bool,
     /// The operation in flight reads this, instead of whole batches.
-    excerpt: Option<SegmentExcerpt>,
+    excerpt: Option<WalSegmentReadRange>,
 }
 
 impl<R> PendingWalRead<R> {
@@ -165,7 +165,7 @@ impl<R: WalRecord> PendingWalReads<R> {
         self.by_id.get(&id).is_some_and(|reading| reading.stale)
     }
 
-    /// The operation for a [`WalReadStep::Map`] has ended.
+    /// The operation for a [`WalReadNextIo::Map`] has ended.
     pub(crate) fn resume(&mut self, id: u64) {
         let reading = self.by_id.get_mut(&id).expect("a read in flight is known");
         reading.requested = None;
@@ -173,10 +173,10 @@ impl<R: WalRecord> PendingWalReads<R> {
 
     pub(crate) fn next_step(
         &mut self,
-        view: &WalReadView<'_>,
-        maps: &SegmentMapStore,
+        view: &WalReadContext<'_>,
+        maps: &SegmentOffsetIndexStore,
         queue: &WalAppendQueue,
-    ) -> Option<(u64, WalReadStep)> {
+    ) -> Option<(u64, WalReadNextIo)> {
         let in_flight = self
             .by_id
             .values()
@@ -207,7 +207,7 @@ impl<R: WalRecord> PendingWalReads<R> {
         reading.requested = Some(length);
         Some((
             *id,
-            WalReadStep::Segment(DiskIoOp::Read {
+            WalReadNextIo::Segment(DiskIoOp::Read {
                 file: DataFileName::segment(at.segment),
                 offset: at.offset,
                 length,
@@ -221,8 +221,8 @@ impl<R: WalRecord> PendingWalReads<R> {
         id: u64,
         data: &Bytes,
         owner: u64,
-        view: &WalReadView<'_>,
-        maps: &mut SegmentMapStore,
+        view: &WalReadContext<'_>,
+        maps: &mut SegmentOffsetIndexStore,
         first_pending: Option<u64>,
     ) -> Result<WalReadProgress<R>, WalCorruption> {
         let reading = self.by_id.get_mut(&id).expect("a read in flight is known");
@@ -240,7 +240,7 @@ impl<R: WalRecord> PendingWalReads<R> {
         let mut begins = true;
         while !reading.is_done(first_pending) {
             let at = reading.at.expect("a read in flight has a position");
-            let segment_id = SegmentId {
+            let segment_id = WalSegmentId {
                 owner,
                 sequence: at.segment,
             };
@@ -270,7 +270,7 @@ impl<R: WalRecord> PendingWalReads<R> {
                 && maps.caches_batches_of(at.segment)
                 && let Some(batch) = data.get(..bytes)
             {
-                let mut map = SegmentMap::default();
+                let mut map = SegmentOffsetIndex::default();
                 map.add(at.offset, head.link.crc, batch, format::record_spans(payload));
                 // Records from the bound on were replaced.
                 if map.parts().last().is_some_and(|last| last.next_index() <= bound) {
@@ -293,19 +293,19 @@ impl<R> PendingWalRead<R> {
     /// The next step, if a map has the next record.
     fn step_by_map(
         &mut self,
-        view: &WalReadView<'_>,
-        maps: &SegmentMapStore,
+        view: &WalReadContext<'_>,
+        maps: &SegmentOffsetIndexStore,
         first_pending: Option<u64>,
-    ) -> Option<WalReadStep> {
+    ) -> Option<WalReadNextIo> {
         if self.at.is_some() || self.is_done(first_pending) {
             return None;
         }
         let segment = view.sparse_index.find(self.next)?.segment;
         let parts = match maps.locate(segment, self.next) {
-            SegmentMapLookup::Among(parts) => parts,
-            SegmentMapLookup::Needs(block) => {
+            SegmentOffsetIndexLookup::Among(parts) => parts,
+            SegmentOffsetIndexLookup::Needs(block) => {
                 self.requested = Some(0);
-                return Some(WalReadStep::Map(segment, block));
+                return Some(WalReadNextIo::Map(segment, block));
             }
         };
         // A map does not know of the records that replace its own in a later segment, or in the queue.
@@ -315,7 +315,7 @@ impl<R> PendingWalRead<R> {
             .min(first_pending.unwrap_or(u64::MAX))
             .min(self.last.saturating_add(1));
         let bytes = self.max_bytes.saturating_sub(self.bytes);
-        let excerpt = SegmentExcerpt::of(segment, parts, self.next..bound, bytes)?;
+        let excerpt = WalSegmentReadRange::of(segment, parts, self.next..bound, bytes)?;
         let op = DiskIoOp::Read {
             file: DataFileName::segment(segment),
             offset: excerpt.range.start,
@@ -323,7 +323,7 @@ impl<R> PendingWalRead<R> {
         };
         self.requested = Some(excerpt.length());
         self.excerpt = Some(excerpt);
-        Some(WalReadStep::Segment(op))
+        Some(WalReadNextIo::Segment(op))
     }
 
     /// Continues after the batch at `at`, or at the next index entry. Returns whether that position is not directly
@@ -331,9 +331,9 @@ impl<R> PendingWalRead<R> {
     fn advance(
         &mut self,
         at: WalBatchPosition,
-        head: &BatchHeader,
+        head: &WalBatchHeader,
         bound: u64,
-        view: &WalReadView<'_>,
+        view: &WalReadContext<'_>,
     ) -> bool {
         // The index entry may refer to this same batch, after a truncation, or skip batches that contain only truncated
         // records.
@@ -364,58 +364,58 @@ impl<R> PendingWalRead<R> {
 }
 
 fn decode_header(
-    segment_id: SegmentId,
+    segment_id: WalSegmentId,
     at: WalBatchPosition,
     previous_crc: Option<u32>,
     data: &[u8],
-) -> Result<BatchHeader, WalCorruptionKind> {
+) -> Result<WalBatchHeader, WalCorruptionKind> {
     match format::decode_header(segment_id, data) {
-        DecodedHeader::Good(head)
+        DecodedWalBatchHeader::Good(head)
             if head.link.sequence == at.sequence
                 && previous_crc.is_none_or(|crc| crc == head.previous_crc) =>
         {
             Ok(head)
         }
-        DecodedHeader::Good(head) => Err(WalCorruptionKind::BatchMismatch {
+        DecodedWalBatchHeader::Good(head) => Err(WalCorruptionKind::BatchMismatch {
             found: head.link.sequence,
             expected: at.sequence,
         }),
-        DecodedHeader::Bad { .. } | DecodedHeader::None => {
+        DecodedWalBatchHeader::Bad { .. } | DecodedWalBatchHeader::None => {
             Err(WalCorruptionKind::BatchElsewhere(at.sequence))
         }
     }
 }
 
 fn checked_payload(
-    segment_id: SegmentId,
-    head: &BatchHeader,
+    segment_id: WalSegmentId,
+    head: &WalBatchHeader,
     data: &[u8],
 ) -> Result<Bytes, WalCorruptionKind> {
     match format::decode_batch(segment_id, head, data) {
-        DecodedBatch::Good(payload) => Ok(payload),
-        DecodedBatch::Unstamped => Err(WalCorruptionKind::SectorMissing),
-        DecodedBatch::Bad => Err(WalCorruptionKind::BatchCrc),
+        DecodedWalBatch::Good(payload) => Ok(payload),
+        DecodedWalBatch::Unstamped => Err(WalCorruptionKind::SectorMissing),
+        DecodedWalBatch::Bad => Err(WalCorruptionKind::BatchCrc),
     }
 }
 
 /// Checks the bytes of an excerpt, and takes the requested records from them.
 fn take_excerpt<R: WalRecord>(
     reading: &mut PendingWalRead<R>,
-    excerpt: &SegmentExcerpt,
+    excerpt: &WalSegmentReadRange,
     owner: u64,
     data: &[u8],
 ) -> Result<(), WalCorruption> {
     let sequence = excerpt.segment;
     for part in &excerpt.parts {
         let bound = part.next_index().min(excerpt.bound);
-        let mut rest = SegmentPartCursor {
+        let mut rest = SegmentRecordRangeCursor {
             offset: part.offset,
             data: excerpt.bytes_of(part, data),
             link: None,
         };
         while reading.next < bound && !reading.is_done(None) {
             let offset = rest.offset / SECTOR_BYTES * SECTOR_BYTES;
-            let payload = rest.next_payload(SegmentId { owner, sequence }, part, reading.next);
+            let payload = rest.next_payload(WalSegmentId { owner, sequence }, part, reading.next);
             let taken = payload.and_then(|payload| take_records(reading, payload, bound));
             taken.map_err(|problem| WalCorruption {
                 file: DataFileName::segment(sequence),
@@ -431,25 +431,25 @@ fn take_excerpt<R: WalRecord>(
 }
 
 /// The bytes of a part that are not checked yet.
-struct SegmentPartCursor<'a> {
+struct SegmentRecordRangeCursor<'a> {
     offset: u64,
     data: &'a [u8],
     /// The batch before them, if it belongs to the part.
-    link: Option<BatchChainLink>,
+    link: Option<WalBatchChainId>,
 }
 
-impl SegmentPartCursor<'_> {
+impl SegmentRecordRangeCursor<'_> {
     /// Checks and returns the next items. The record `wanted` is in the rest of the part.
     fn next_payload(
         &mut self,
-        segment_id: SegmentId,
-        part: &SegmentPart,
+        segment_id: WalSegmentId,
+        part: &SegmentRecordRange,
         wanted: u64,
     ) -> Result<Bytes, WalCorruptionKind> {
         if self.data.is_empty() {
             return Err(WalCorruptionKind::RecordElsewhere(wanted));
         }
-        if part.content == SegmentPartKind::Items {
+        if part.content == SegmentRecordRangeKind::Items {
             let data = std::mem::take(&mut self.data);
             if crc32fast::hash(data) != part.crc {
                 return Err(WalCorruptionKind::ExcerptCrc);
@@ -457,7 +457,7 @@ impl SegmentPartCursor<'_> {
             return Ok(format::without_stamps(self.offset, data));
         }
         let head = match format::decode_header(segment_id, self.data) {
-            DecodedHeader::Good(head)
+            DecodedWalBatchHeader::Good(head)
                 if self
                     .link
                     .map_or(head.link.crc == part.crc, |link| head.follows(link)) =>

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::api::{DiskOpId, WalEvent};
 use super::options::RECORD_BYTES_MAX;
 use super::segment_allocator::SegmentPreallocation;
-use super::{DiskSpaceState, Wal, WalOpPurpose};
+use super::{DiskSpaceState, Wal, WalDiskOpPurpose};
 use crate::disk::{DataFileName, DiskIoOp, SECTOR_BYTES};
 use crate::record::WalRecord;
 
@@ -19,7 +19,7 @@ const RECORD_BYTES_PER_OVERHEAD: u64 = 16;
 
 /// The state of the file. Lengths are in bytes, and multiples of the sector size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReserveSegment {
+pub(super) enum ReserveSegmentFileState {
     /// The log keeps no reserve.
     Disabled,
     Missing,
@@ -30,7 +30,7 @@ pub(super) enum ReserveSegment {
     WaitingForSpace(u64),
 }
 
-impl ReserveSegment {
+impl ReserveSegmentFileState {
     /// The state for a reserve of `reserved_bytes`, if the file has the length `found`.
     pub(super) fn new(reserved_bytes: u64, found: Option<u64>) -> Self {
         match found.map(|bytes| bytes / SECTOR_BYTES * SECTOR_BYTES) {
@@ -68,27 +68,27 @@ impl<R: WalRecord> Wal<R> {
 
     /// Creates the reserve segment, unless the disk is known to be full.
     pub(super) fn next_reserve_creation(&mut self) -> Option<(DiskOpId, DiskIoOp)> {
-        if self.reserve != ReserveSegment::Missing || self.disk_space == DiskSpaceState::Full {
+        if self.reserve != ReserveSegmentFileState::Missing || self.disk_space == DiskSpaceState::Full {
             return None;
         }
-        self.reserve = ReserveSegment::Changing;
+        self.reserve = ReserveSegmentFileState::Changing;
         let op = DiskIoOp::Create {
             file: DataFileName::RESERVE_SEGMENT,
             head: Bytes::new(),
             length: file_bytes(self.sizes.reserved),
         };
-        Some(self.start_op(WalOpPurpose::CreateReserve, op))
+        Some(self.start_op(WalDiskOpPurpose::CreateReserve, op))
     }
 
     pub(super) fn reserve_created(&mut self) -> Vec<WalEvent<R>> {
-        self.reserve = ReserveSegment::Ready(file_bytes(self.sizes.reserved));
+        self.reserve = ReserveSegmentFileState::Ready(file_bytes(self.sizes.reserved));
         self.disk_has_space().into_iter().collect()
     }
 
     /// Handles a full disk at the creation of the reserve segment. The dropped segments that were kept for reuse are removed to free space.
     /// Otherwise a log that only reuses them would never get its reserve back.
     pub(super) fn reserve_creation_failed(&mut self) -> Vec<WalEvent<R>> {
-        self.reserve = ReserveSegment::Missing;
+        self.reserve = ReserveSegmentFileState::Missing;
         self.compaction.remove(self.allocator.take_spares());
         self.disk_is_full()
     }
@@ -96,18 +96,22 @@ impl<R: WalRecord> Wal<R> {
     /// The disk has used the space of the reserve segment by itself, as it does where preallocation cannot notice a full disk.
     pub(super) fn reserve_used(&mut self) -> Vec<WalEvent<R>> {
         match self.reserve {
-            ReserveSegment::Ready(_) | ReserveSegment::WaitingForSpace(_) => self.reserve_creation_failed(),
-            ReserveSegment::Disabled | ReserveSegment::Missing | ReserveSegment::Changing => Vec::new(),
+            ReserveSegmentFileState::Ready(_) | ReserveSegmentFileState::WaitingForSpace(_) => {
+                self.reserve_creation_failed()
+            }
+            ReserveSegmentFileState::Disabled
+            | ReserveSegmentFileState::Missing
+            | ReserveSegmentFileState::Changing => Vec::new(),
         }
     }
 
     /// Makes the reserve segment the next segment, if the next batch fits only there.
     pub(super) fn use_reserve(&mut self) -> Option<SegmentPreallocation> {
-        let ReserveSegment::Ready(length) = self.reserve else {
+        let ReserveSegmentFileState::Ready(length) = self.reserve else {
             return None;
         };
         let preallocation = self.allocator.use_reserve(self.next_batch_bytes()?, length)?;
-        self.reserve = ReserveSegment::Changing;
+        self.reserve = ReserveSegmentFileState::Changing;
         Some(preallocation)
     }
 }
@@ -120,8 +124,8 @@ mod tests {
     fn reserve_of_a_released_version_is_long_enough() {
         let released = 3_912 << 10;
         assert_eq!(
-            ReserveSegment::new(2 << 20, Some(released)),
-            ReserveSegment::Ready(released)
+            ReserveSegmentFileState::new(2 << 20, Some(released)),
+            ReserveSegmentFileState::Ready(released)
         );
     }
 }

@@ -14,12 +14,12 @@ pub(super) enum SegmentRetirementState {
     Requested(u64),
     /// The log is about to continue in this segment.
     Leaving(u64),
-    Left(FreshSegment),
+    Left(FirstUnretiredSegment),
 }
 
 /// The first segment after the retired ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FreshSegment {
+pub(super) struct FirstUnretiredSegment {
     pub(super) sequence: u64,
     /// The last record before it.
     pub(super) after: u64,
@@ -67,7 +67,7 @@ impl<R: WalRecord> Wal<R> {
         self.fresh_segment().is_some_and(|fresh| fresh.sequence <= first) && !self.compaction.is_removing()
     }
 
-    pub(super) fn fresh_segment(&self) -> Option<FreshSegment> {
+    pub(super) fn fresh_segment(&self) -> Option<FirstUnretiredSegment> {
         match self.retirement? {
             SegmentRetirementState::Left(fresh) => Some(fresh),
             SegmentRetirementState::Requested(_) | SegmentRetirementState::Leaving(_) => None,
@@ -100,7 +100,10 @@ impl<R: WalRecord> Wal<R> {
     pub(super) fn note_segment(&mut self, sequence: u64) {
         if self.retirement == Some(SegmentRetirementState::Leaving(sequence)) {
             let after = self.last_batched.max(self.compaction.through());
-            self.retirement = Some(SegmentRetirementState::Left(FreshSegment { sequence, after }));
+            self.retirement = Some(SegmentRetirementState::Left(FirstUnretiredSegment {
+                sequence,
+                after,
+            }));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::format::FsyncedLengths;
+use super::format::FsyncedSegmentLengths;
 use crate::disk::SECTOR_BYTES;
 
 /// Maximum number of dropped segments that are kept for reuse. Others are removed.
@@ -172,12 +172,12 @@ impl SegmentAllocator {
     }
 
     /// The durable lengths of the segments, for a batch in this segment.
-    pub(crate) fn fsynced(&self, segment: u64) -> FsyncedLengths {
+    pub(crate) fn fsynced(&self, segment: u64) -> FsyncedSegmentLengths {
         let (&last_segment, newest) = self
             .segments
             .last_key_value()
             .expect("a batch is in an existing segment");
-        FsyncedLengths {
+        FsyncedSegmentLengths {
             segment_bytes: self.segment(segment).filled,
             last_segment,
             last_segment_bytes: newest.filled,

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::format::BatchChainLink;
-use super::log_start::LogStart;
+use super::format::WalBatchChainId;
+use super::log_start::WalCompactionPoint;
 
 /// Describes each segment as far as necessary to let the log begin with it.
 #[derive(Debug, Default)]
-pub(crate) struct SegmentSummaries {
-    pub(super) by_segment: BTreeMap<u64, SegmentSummary>,
+pub(crate) struct SegmentStartStates {
+    pub(super) by_segment: BTreeMap<u64, SegmentStartState>,
     /// The last state so far.
     pub(super) state: Option<Bytes>,
     /// The highest index in all segments except the last, including dropped segments.
@@ -18,18 +18,18 @@ pub(crate) struct SegmentSummaries {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SegmentSummary {
+pub(crate) struct SegmentStartState {
     /// The last batch before the segment.
-    pub(super) link: BatchChainLink,
+    pub(super) link: WalBatchChainId,
     /// The last state before the segment.
     pub(super) state: Option<Bytes>,
     /// The highest index of its records, including truncated records.
     pub(super) highest: u64,
 }
 
-impl SegmentSummaries {
+impl SegmentStartStates {
     /// The summaries of a log with this start.
-    pub(crate) fn new(log_start: &LogStart) -> Self {
+    pub(crate) fn new(log_start: &WalCompactionPoint) -> Self {
         Self {
             by_segment: BTreeMap::new(),
             state: log_start.state.clone(),
@@ -38,13 +38,13 @@ impl SegmentSummaries {
     }
 
     /// A batch is in this segment, after `previous`. Calls for its items follow.
-    pub(crate) fn batch(&mut self, segment: u64, previous: BatchChainLink) {
+    pub(crate) fn batch(&mut self, segment: u64, previous: WalBatchChainId) {
         if self
             .by_segment
             .last_key_value()
             .is_none_or(|(&last, _)| last < segment)
         {
-            let summary = SegmentSummary {
+            let summary = SegmentStartState {
                 link: previous,
                 state: self.state.clone(),
                 highest: 0,
@@ -54,7 +54,7 @@ impl SegmentSummaries {
     }
 
     /// Adds a segment after all others.
-    pub(super) fn push(&mut self, segment: u64, summary: SegmentSummary) {
+    pub(super) fn push(&mut self, segment: u64, summary: SegmentStartState) {
         self.highest_before_last = self.highest();
         self.by_segment.insert(segment, summary);
     }

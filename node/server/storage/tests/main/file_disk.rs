@@ -10,8 +10,8 @@ use bytes::Bytes;
 use raftlog_raft::ids::MemberId;
 use raftlog_storage::identity::{DataDirectoryIdentity, ServerBinaryKind};
 use raftlog_storage::{
-    DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome, DiskScanner, FileDisk,
-    StorageOpenError,
+    BackgroundDiskReader, DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpId, DiskOpOutcome,
+    FileSystemDiskBackend, StorageOpenError,
 };
 
 pub(crate) const FILE: DataFileName = DataFileName::named("some-file");
@@ -19,14 +19,16 @@ pub(crate) const FILE: DataFileName = DataFileName::named("some-file");
 #[test_support::test]
 fn error_names_the_process_that_uses_the_directory() {
     let directory = tempfile::tempdir().unwrap();
-    let first = FileDisk::open(directory.path()).unwrap();
-    let line = FileDisk::open(directory.path()).unwrap_err().to_string();
+    let first = FileSystemDiskBackend::open(directory.path()).unwrap();
+    let line = FileSystemDiskBackend::open(directory.path())
+        .unwrap_err()
+        .to_string();
     assert!(
         line.contains(&format!("in use by process {}", std::process::id())),
         "{line}"
     );
     drop(first);
-    FileDisk::open(directory.path()).unwrap();
+    FileSystemDiskBackend::open(directory.path()).unwrap();
 }
 
 /// Regression: a pod that was deleted by force runs next to its successor for a while, and the successor failed again
@@ -34,12 +36,12 @@ fn error_names_the_process_that_uses_the_directory() {
 #[test_support::test]
 fn open_waits_for_a_directory_in_use() {
     let directory = tempfile::tempdir().unwrap();
-    let first = FileDisk::open(directory.path()).unwrap();
+    let first = FileSystemDiskBackend::open(directory.path()).unwrap();
     let (told, heard) = mpsc::channel();
     let path = directory.path().to_owned();
     let second = thread::spawn(move || {
         let waits = |error: &StorageOpenError| told.send(error.to_string()).unwrap();
-        FileDisk::open_within(&path, Duration::from_mins(5), waits).map(drop)
+        FileSystemDiskBackend::open_within(&path, Duration::from_mins(5), waits).map(drop)
     });
     let line = heard.recv().unwrap();
     assert!(line.contains("in use by process"), "{line}");
@@ -53,7 +55,7 @@ fn unusable_directory_is_reported() {
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
     for path in [file.clone(), file.join("below")] {
-        let line = FileDisk::open(&path).unwrap_err().to_string();
+        let line = FileSystemDiskBackend::open(&path).unwrap_err().to_string();
         assert!(
             line.starts_with(&format!("cannot use data directory {}: ", path.display())),
             "{line}"
@@ -65,7 +67,9 @@ fn unusable_directory_is_reported() {
         if test_support::requirements::is_root() {
             rustix::thread::set_thread_uid(rustix::thread::Uid::from_raw(65_534)).unwrap();
         }
-        FileDisk::open(directory.path()).unwrap_err().to_string()
+        FileSystemDiskBackend::open(directory.path())
+            .unwrap_err()
+            .to_string()
     };
     let line = std::thread::scope(|scope| scope.spawn(open_without_privileges).join().unwrap());
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o700)).unwrap();
@@ -75,7 +79,7 @@ fn unusable_directory_is_reported() {
 #[test_support::test]
 fn files_are_written_filled_read_replaced_and_removed() {
     let directory = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(&directory.path().join("new/directory")).unwrap();
+    let mut disk = FileSystemDiskBackend::open(&directory.path().join("new/directory")).unwrap();
     let head = Bytes::from_static(b"head");
     let mut done = |op: DiskIoOp| disk.execute(&op).unwrap();
     done(DiskIoOp::Create {
@@ -143,7 +147,7 @@ fn files_are_written_filled_read_replaced_and_removed() {
 #[test_support::test]
 fn identity_is_stored_as_text_and_corruption_is_detected() {
     let directory = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     assert_eq!(DataDirectoryIdentity::load(&mut disk).unwrap(), None);
     let identity = DataDirectoryIdentity::new(ServerBinaryKind::Node, 1, MemberId::new(7).unwrap());
     disk.execute(&identity.store()).unwrap();
@@ -161,7 +165,7 @@ fn loss_of_a_segment_that_was_never_opened_is_noticed() {
     let directory = tempfile::tempdir().unwrap();
     let segment = directory.path().join("log-0000000000000001");
     fs::write(&segment, "old").unwrap();
-    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     disk.execute(&DiskIoOp::List).unwrap();
     fs::remove_file(&segment).unwrap();
     let create = DiskIoOp::Create {
@@ -193,7 +197,7 @@ fn write_fails_after_the_file_has_lost_its_name() {
     for (case, lose) in losses {
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("data");
-        let mut disk = FileDisk::open(&directory).unwrap();
+        let mut disk = FileSystemDiskBackend::open(&directory).unwrap();
         let create = DiskIoOp::Create {
             file: FILE,
             head: Bytes::new(),
@@ -216,10 +220,10 @@ fn write_fails_after_the_file_has_lost_its_name() {
 #[test_support::test]
 fn scans_are_executed_by_another_thread() {
     let directory = tempfile::tempdir().unwrap();
-    let disk = FileDisk::open(directory.path()).unwrap();
+    let disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     let (told, heard) = mpsc::channel();
     let done = move |id, result| told.send((id, result, thread::current().id())).unwrap();
-    let scanner = DiskScanner::start(&disk, done).unwrap();
+    let scanner = BackgroundDiskReader::start(&disk, done).unwrap();
     let file = FILE;
     let offset = 2;
     let length = 100;
@@ -246,9 +250,9 @@ fn zeros_are_only_written_ahead_of_short_writes() {
         bytes.unwrap().parse::<u64>().unwrap()
     };
     // Whether a disk writes zeros after writes of this size.
-    let writes_zeros = |adjust: fn(FileDisk) -> FileDisk, bytes: usize| {
+    let writes_zeros = |adjust: fn(FileSystemDiskBackend) -> FileSystemDiskBackend, bytes: usize| {
         let directory = tempfile::tempdir().unwrap();
-        let mut disk = adjust(FileDisk::open(directory.path()).unwrap());
+        let mut disk = adjust(FileSystemDiskBackend::open(directory.path()).unwrap());
         let file = FILE;
         let length = 1 << 20;
         let head = Bytes::new();
@@ -275,6 +279,6 @@ fn zeros_are_only_written_ahead_of_short_writes() {
     // Some file systems need zeros in any case.
     assert_eq!(
         writes_zeros(|disk| disk, 512 << 10),
-        writes_zeros(FileDisk::allocating, 4 << 10)
+        writes_zeros(FileSystemDiskBackend::allocating, 4 << 10)
     );
 }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::{
-    DiskBackend, DiskErrorKind, DiskIoOp, FileDisk, StorageOpenError, Wal, WalAppend, WalEvent, WalOptions,
-    WalRecoveryReport, WalReplayItem,
+    DiskBackend, DiskErrorKind, DiskIoOp, FileSystemDiskBackend, StorageOpenError, Wal, WalAppend, WalEvent,
+    WalOptions, WalRecoveryReport, WalReplayItem,
 };
 use tempfile::TempDir;
 
@@ -37,14 +37,14 @@ fn entry(log_index: u64) -> LogEntry {
 }
 
 type OpenedFileWal = (
-    FileDisk,
+    FileSystemDiskBackend,
     Wal<LogEntry>,
     WalRecoveryReport,
     Vec<WalReplayItem<LogEntry>>,
 );
 
 fn open(directory: &Path) -> Result<OpenedFileWal, StorageOpenError> {
-    let mut disk = FileDisk::open(directory)?;
+    let mut disk = FileSystemDiskBackend::open(directory)?;
     let mut visits = Vec::new();
     let (wal, recovery) = Wal::open(&mut disk, options(), &mut |visit| {
         visits.push(visit);
@@ -53,7 +53,7 @@ fn open(directory: &Path) -> Result<OpenedFileWal, StorageOpenError> {
     Ok((disk, wal, recovery, visits))
 }
 
-fn drive(wal: &mut Wal<LogEntry>, disk: &mut FileDisk) -> Vec<WalEvent<LogEntry>> {
+fn drive(wal: &mut Wal<LogEntry>, disk: &mut FileSystemDiskBackend) -> Vec<WalEvent<LogEntry>> {
     let mut events = Vec::new();
     while let Some((id, op)) = wal.next_op() {
         let result = disk.execute(&op);
@@ -230,7 +230,7 @@ fn truncated_segment_is_refused() {
 #[test_support::test]
 fn other_versions_and_owners_are_refused() {
     let directory = with_log(1);
-    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     let other = WalOptions {
         owner: 8,
         ..options()
@@ -259,7 +259,7 @@ fn other_versions_and_owners_are_refused() {
 #[test_support::test]
 fn error_of_the_visitor_is_reported_with_the_position() {
     let directory = with_log(3);
-    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     let rejected = Wal::<LogEntry>::open(&mut disk, options(), &mut |visit| match visit {
         WalReplayItem::Record(entry) if entry.log_index == LogIndex(2) => Err("its hash is wrong".into()),
         _ => Ok(()),

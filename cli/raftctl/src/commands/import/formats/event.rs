@@ -1,7 +1,7 @@
 //! An event of the input, and the steps by which the formats of other stores fill it.
 
 use anyhow::{Context as _, Result, ensure};
-use raftlog_application::attributes::{OperationEnvelope, check_subject};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, check_subject};
 use raftlog_http_api::UserTimestamp;
 
 use super::order::ImportStreamPosition;
@@ -98,7 +98,7 @@ impl ImportSourceEvent {
         let pairs = headers
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        OperationEnvelope::new("", pairs)
+        EncodedSubjectAndHeaders::new("", pairs)
             .with_context(|| format!("{} cannot become a header", quoted(field)))?;
         Ok(())
     }

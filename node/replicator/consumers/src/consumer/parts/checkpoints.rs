@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_application::table::TableGroupChange;
+use raftlog_application::table::KvTableGroupChange;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
@@ -147,7 +147,7 @@ impl CheckpointTracker {
         current: StoredConsumer,
         bytes_left: usize,
         backlog: &mut DeliveryBacklog,
-    ) -> Option<TableGroupChange> {
+    ) -> Option<KvTableGroupChange> {
         let differs = |stored: &StoredConsumer| {
             stored.rows != current.rows
                 || stored.settings != current.settings

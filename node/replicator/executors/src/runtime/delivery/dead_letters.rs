@@ -180,7 +180,7 @@ fn whole_lines(file: &mut File, before: Option<u64>) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
+    use raftlog_application::attributes::{EncodedSubjectAndHeaders, SubmitterIdentity};
     use raftlog_raft::ids::{OperationIndex, Term};
     use raftlog_time::UnixMicros;
     use serde_json::Value;
@@ -244,7 +244,7 @@ mod tests {
         assert_eq!(letter, expected);
 
         let attributes = OperationAttributes {
-            envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).unwrap(),
+            envelope: EncodedSubjectAndHeaders::new("orders/42", [("type", "paid")]).unwrap(),
             time: UnixMicros(1_000_002),
             submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
             continues: true,

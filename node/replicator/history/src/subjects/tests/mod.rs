@@ -6,7 +6,7 @@ mod list;
 mod loads;
 mod reader;
 
-use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, OperationAttributes};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
@@ -24,7 +24,7 @@ fn append(log: &mut Vec<LogOperation>, subject: &str, random: &mut ChaCha8Rng) {
         running_hash: random.random(),
         data: "x".into(),
         attributes: Some(OperationAttributes {
-            envelope: OperationEnvelope::new(subject, []).unwrap(),
+            envelope: EncodedSubjectAndHeaders::new(subject, []).unwrap(),
             hash: random.random_range(1..u64::MAX),
             time: UnixMicros(1_800_000_000_000_000 + 1_000 * log.len() as u64),
             ..OperationAttributes::default()

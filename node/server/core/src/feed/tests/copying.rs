@@ -10,13 +10,15 @@ use raftlog_time::MonotonicTime;
 
 use super::{cluster, empty_position, log, view};
 use crate::api::{
-    FeedCloseReason, HistoryCopyRequest, HistoryState, OperationPosition, ReplicatorPosition,
-    ReplicatorProgress, ToReplicator,
+    HistoryCopyRequest, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorProgress,
+    ReplicatorStreamCloseReason, ToReplicator,
 };
-use crate::feed::{FeedHistoryContext, ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect};
+use crate::feed::{
+    NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect, ReplicatorSenderHistoryContext,
+};
 
-struct HistoryCopyFixture {
-    feed: ReplicatorFeed,
+struct HistoryBackfillFixture {
+    feed: NodeToReplicatorSender,
     log: ReplicaLog,
     target: OperationIndex,
     now: MonotonicTime,
@@ -25,10 +27,10 @@ struct HistoryCopyFixture {
     has_ended: bool,
 }
 
-impl HistoryCopyFixture {
+impl HistoryBackfillFixture {
     fn up_to(target: u64) -> Self {
         let mut copier = Self {
-            feed: ReplicatorFeed::new(cluster(1)),
+            feed: NodeToReplicatorSender::new(cluster(1)),
             log: log(0),
             target: OperationIndex(target),
             now: MonotonicTime(1),
@@ -50,13 +52,13 @@ impl HistoryCopyFixture {
 
     /// Returns the new requests, which go to the nodes 2 and 3.
     fn poll(&mut self) -> Vec<HistoryCopyRequest> {
-        let history = &FeedHistoryContext {
+        let history = &ReplicatorSenderHistoryContext {
             retain_all: true,
             moved_after: Some(OperationPosition::default()),
             awaited: Some(self.target),
-            ..FeedHistoryContext::NONE
+            ..ReplicatorSenderHistoryContext::NONE
         };
-        let view = ReplicatorFeedContext {
+        let view = ReplicatorSenderContext {
             history,
             ..view(&self.log, OperationIndex(0))
         };
@@ -66,12 +68,14 @@ impl HistoryCopyFixture {
         let mut requests = Vec::new();
         for step in steps {
             match step {
-                ReplicatorFeedEffect::Copy(request) => requests.push(*request),
-                ReplicatorFeedEffect::Send(ToReplicator::Copied(operations)) => {
+                ReplicatorSenderEffect::Copy(request) => requests.push(*request),
+                ReplicatorSenderEffect::Send(ToReplicator::Copied(operations)) => {
                     assert_eq!(operations.more_follow, operations.last < self.target);
                     self.fed.extend(operations.first.0..=operations.last.0);
                 }
-                ReplicatorFeedEffect::End(FeedCloseReason::Restart { .. }) => self.has_ended = true,
+                ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Restart { .. }) => {
+                    self.has_ended = true
+                }
                 _ => {}
             }
         }
@@ -132,7 +136,7 @@ fn member(node: NodeNumber) -> RaftMember {
 
 #[test]
 fn short_and_overtaken_answers_reach_the_replicator_in_order() {
-    let mut copier = HistoryCopyFixture::up_to(100);
+    let mut copier = HistoryBackfillFixture::up_to(100);
     let [first, second] = copier.poll().try_into().unwrap();
     copier.respond(&second, 65..=100);
     copier.respond(&first, 1..=10);
@@ -149,7 +153,7 @@ fn short_and_overtaken_answers_reach_the_replicator_in_order() {
 
 #[test]
 fn members_that_fail_are_asked_in_turn_without_end() {
-    let mut copier = HistoryCopyFixture::up_to(100);
+    let mut copier = HistoryBackfillFixture::up_to(100);
     let mut request = copier.poll().remove(0);
     for expected in [(3, false), (2, true), (3, true)] {
         copier.respond(&request, []);
@@ -164,7 +168,7 @@ fn members_that_fail_are_asked_in_turn_without_end() {
 #[test]
 fn answer_with_other_operations_counts_as_a_failure() {
     for wrong in [vec![2, 3], vec![1, 2, 3, 4]] {
-        let mut copier = HistoryCopyFixture::up_to(3);
+        let mut copier = HistoryBackfillFixture::up_to(3);
         let request = copier.poll().remove(0);
         copier.respond(&request, wrong);
         assert_eq!(copier.retry().source.node, 3);
@@ -174,7 +178,7 @@ fn answer_with_other_operations_counts_as_a_failure() {
 
 #[test]
 fn slow_replicator_limits_the_answers_on_their_way() {
-    let mut copier = HistoryCopyFixture::up_to(1_000);
+    let mut copier = HistoryBackfillFixture::up_to(1_000);
     for request in copier.poll() {
         copier.respond(&request, request.first.0..=request.last.0);
     }
@@ -187,7 +191,7 @@ fn slow_replicator_limits_the_answers_on_their_way() {
 /// A replicator closes the stream if the hashes of the operations are wrong.
 #[test]
 fn interrupted_copy_asks_the_next_member_and_ignores_earlier_answers() {
-    let mut copier = HistoryCopyFixture::up_to(3);
+    let mut copier = HistoryBackfillFixture::up_to(3);
     let earlier = copier.poll().remove(0);
     copier.connect();
     let later = copier.poll().remove(0);
@@ -199,7 +203,7 @@ fn interrupted_copy_asks_the_next_member_and_ignores_earlier_answers() {
 
 #[test]
 fn a_submission_may_take_many_answers_before_it_is_committed() {
-    let mut copier = HistoryCopyFixture::up_to(20);
+    let mut copier = HistoryBackfillFixture::up_to(20);
     let mut requests = copier.poll();
     for index in 1..=20 {
         copier.respond(&requests[0], [index]);

@@ -2,20 +2,20 @@
 
 use super::{connected, empty_position, log, operation, push, started, view};
 use crate::api::{ReplicatorProgress, ToReplicator};
-use crate::feed::{ReplicatorFeedContext, ReplicatorFeedEffect};
+use crate::feed::{ReplicatorSenderContext, ReplicatorSenderEffect};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_replicate_log::PackedOperations;
 
 #[test]
 fn commit_index_covers_only_operations_on_the_nodes_disk() {
     let log = log(5);
-    let half_persisted = ReplicatorFeedContext {
+    let half_persisted = ReplicatorSenderContext {
         persisted: LogIndex(3),
         ..view(&log, OperationIndex(5))
     };
     let mut feed = connected(empty_position());
     let steps = feed.poll(half_persisted);
-    let Some(ReplicatorFeedEffect::Send(ToReplicator::Feed { operations, commit })) = steps.last() else {
+    let Some(ReplicatorSenderEffect::Send(ToReplicator::Feed { operations, commit })) = steps.last() else {
         panic!("{steps:?}")
     };
     assert_eq!((operations.unpack().len(), *commit), (2, OperationIndex(2)));
@@ -29,7 +29,7 @@ fn uncommitted_operations_are_sent_only_together_with_committed_operations() {
     assert_eq!(steps.len(), 1, "only the start: {steps:?}");
     let steps = feed.poll(view(&log, OperationIndex(4)));
     let [
-        ReplicatorFeedEffect::Send(ToReplicator::Feed {
+        ReplicatorSenderEffect::Send(ToReplicator::Feed {
             operations,
             commit: OperationIndex(4),
         }),
@@ -40,7 +40,7 @@ fn uncommitted_operations_are_sent_only_together_with_committed_operations() {
     assert_eq!(operations.unpack().len(), 5);
     assert_eq!(
         feed.poll(view(&log, OperationIndex(5))),
-        [ReplicatorFeedEffect::Send(ToReplicator::Feed {
+        [ReplicatorSenderEffect::Send(ToReplicator::Feed {
             operations: PackedOperations::default(),
             commit: OperationIndex(5)
         })]
@@ -57,7 +57,7 @@ fn operations_after_a_truncation_are_fed_again() {
     feed.truncated(OperationIndex(3));
     let steps = feed.poll(view(&log, OperationIndex(4)));
     let [
-        ReplicatorFeedEffect::Send(ToReplicator::Feed {
+        ReplicatorSenderEffect::Send(ToReplicator::Feed {
             operations,
             commit: OperationIndex(4),
         }),

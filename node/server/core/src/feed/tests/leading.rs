@@ -4,12 +4,12 @@ use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::{empty_position, log, operation_at, position, started, view};
 use crate::api::{ReplicatorPosition, ReplicatorProgress, ToReplicator};
-use crate::feed::{ReplicatorFeedContext, ReplicatorFeedEffect};
+use crate::feed::{ReplicatorSenderContext, ReplicatorSenderEffect};
 
 /// The term and the mark of each [`ToReplicator::Leading`].
-fn leading_messages(steps: &[ReplicatorFeedEffect]) -> Vec<(Option<Term>, OperationIndex)> {
-    let leading = |step: &ReplicatorFeedEffect| match step {
-        ReplicatorFeedEffect::Send(ToReplicator::Leading(leading)) => {
+fn leading_messages(steps: &[ReplicatorSenderEffect]) -> Vec<(Option<Term>, OperationIndex)> {
+    let leading = |step: &ReplicatorSenderEffect| match step {
+        ReplicatorSenderEffect::Send(ToReplicator::Leading(leading)) => {
             Some((leading.leads, leading.execute_after))
         }
         _ => None,
@@ -41,7 +41,7 @@ fn leadership_is_reported_at_once_and_a_mark_after_the_previous_mark_is_reached(
         on_leader: true,
         ..empty_position()
     };
-    let view = |committed, mark, executes_in| ReplicatorFeedContext {
+    let view = |committed, mark, executes_in| ReplicatorSenderContext {
         executes_in,
         mark,
         ..view(&log, committed)
@@ -98,7 +98,7 @@ fn only_operations_executed_in_the_leaders_own_term_are_marked() {
         )
     };
     let (mut feed, _) = started(on_leader, &log, OperationIndex(5));
-    let view = |executes_in| ReplicatorFeedContext {
+    let view = |executes_in| ReplicatorSenderContext {
         executes_in,
         mark: OperationIndex(2),
         ..view(&log, OperationIndex(5))

@@ -11,7 +11,7 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
-use super::{ReplicatorFeed, ReplicatorFeedContext, ReplicatorFeedEffect};
+use super::{NodeToReplicatorSender, ReplicatorSenderContext, ReplicatorSenderEffect};
 use crate::api::{OperationPosition, ReplicatorPosition};
 
 /// A log of term 1 with a no-op and this many operations, all on disk.
@@ -37,14 +37,14 @@ fn push(log: &mut ReplicaLog, term: u64, payload: Payload) {
 }
 
 /// The whole log is on disk, and this many operations are committed.
-fn view(log: &ReplicaLog, committed: OperationIndex) -> ReplicatorFeedContext<'_> {
+fn view(log: &ReplicaLog, committed: OperationIndex) -> ReplicatorSenderContext<'_> {
     let commit = if committed == OperationIndex(0) {
         0
     } else {
         log.log_index_of(committed).unwrap().0
     };
-    ReplicatorFeedContext {
-        history: &super::FeedHistoryContext::NONE,
+    ReplicatorSenderContext {
+        history: &super::ReplicatorSenderHistoryContext::NONE,
         log,
         commit: LogIndex(commit),
         persisted: log.last().index,
@@ -108,8 +108,8 @@ fn empty_position() -> ReplicatorPosition {
 }
 
 /// A feed whose replicator has sent this position.
-fn connected(position: ReplicatorPosition) -> ReplicatorFeed {
-    let mut feed = ReplicatorFeed::new(cluster(1));
+fn connected(position: ReplicatorPosition) -> NodeToReplicatorSender {
+    let mut feed = NodeToReplicatorSender::new(cluster(1));
     feed.opened();
     feed.position(position);
     feed
@@ -120,7 +120,7 @@ fn started(
     position: ReplicatorPosition,
     log: &ReplicaLog,
     committed: OperationIndex,
-) -> (ReplicatorFeed, Vec<ReplicatorFeedEffect>) {
+) -> (NodeToReplicatorSender, Vec<ReplicatorSenderEffect>) {
     let mut feed = connected(position);
     let steps = feed.poll(view(log, committed));
     (feed, steps)

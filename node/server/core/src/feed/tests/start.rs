@@ -10,10 +10,10 @@ use super::{
     started, view,
 };
 use crate::api::{
-    ExecutorSnapshotDescriptor, FeedCloseReason, OperationPosition, ReplicatorPosition,
-    ReplicatorStartAction, ToReplicator,
+    ExecutorSnapshotDescriptor, OperationPosition, ReplicatorPosition, ReplicatorStartAction,
+    ReplicatorStreamCloseReason, ToReplicator,
 };
-use crate::feed::{ReplicatorFeedContext, ReplicatorFeedEffect};
+use crate::feed::{ReplicatorSenderContext, ReplicatorSenderEffect};
 use crate::snapshot::{SnapshotContentsInfo, SnapshotOrigin};
 
 /// The contents of a snapshot up to this operation.
@@ -29,8 +29,8 @@ fn contents(log: &ReplicaLog, index: u64) -> SnapshotContentsInfo {
 }
 
 /// All operations are committed, and there is a snapshot up to this operation.
-fn view_with_snapshot(log: &ReplicaLog, index: u64) -> ReplicatorFeedContext<'_> {
-    ReplicatorFeedContext {
+fn view_with_snapshot(log: &ReplicaLog, index: u64) -> ReplicatorSenderContext<'_> {
+    ReplicatorSenderContext {
         snapshot: Some((
             log.log_index_of(OperationIndex(index)).unwrap(),
             contents(log, index),
@@ -39,9 +39,9 @@ fn view_with_snapshot(log: &ReplicaLog, index: u64) -> ReplicatorFeedContext<'_>
     }
 }
 
-fn start_action(steps: &[ReplicatorFeedEffect]) -> Option<ReplicatorStartAction> {
+fn start_action(steps: &[ReplicatorSenderEffect]) -> Option<ReplicatorStartAction> {
     steps.iter().find_map(|step| match step {
-        ReplicatorFeedEffect::Send(ToReplicator::Start { action, .. }) => Some(*action),
+        ReplicatorSenderEffect::Send(ToReplicator::Start { action, .. }) => Some(*action),
         _ => None,
     })
 }
@@ -109,7 +109,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
     ];
     for (name, position, action) in cases {
         let (_, steps) = started(position, &log, OperationIndex(5));
-        let start = ReplicatorFeedEffect::Send(ToReplicator::Start {
+        let start = ReplicatorSenderEffect::Send(ToReplicator::Start {
             action,
             commit: OperationIndex(5),
             attributes_from: OperationIndex(0),
@@ -152,7 +152,7 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
 
     let (_, steps) = started(lost, &log, OperationIndex(5));
     assert!(
-        matches!(&steps[..], [ReplicatorFeedEffect::End(FeedCloseReason::Close { why })] if why.contains("member replace")),
+        matches!(&steps[..], [ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Close { why })] if why.contains("member replace")),
         "without a snapshot: {steps:?}"
     );
 }
@@ -209,16 +209,16 @@ fn entries_read_for_comparison_are_not_fed() {
     let mut fed = Vec::new();
     while let Some(step) = steps.pop() {
         match step {
-            ReplicatorFeedEffect::Read { first, last, .. } => {
+            ReplicatorSenderEffect::Read { first, last, .. } => {
                 assert!(steps.is_empty());
                 feed.entries_read(whole.entries(first, last, 1 << 20).unwrap());
                 steps = feed.poll(view(&evicted, OperationIndex(5)));
                 steps.reverse();
             }
-            ReplicatorFeedEffect::Send(ToReplicator::Feed { operations, .. }) => {
+            ReplicatorSenderEffect::Send(ToReplicator::Feed { operations, .. }) => {
                 fed.extend(operations.unpack().iter().map(|operation| operation.index));
             }
-            ReplicatorFeedEffect::Send(ToReplicator::Start { action, .. }) => {
+            ReplicatorSenderEffect::Send(ToReplicator::Start { action, .. }) => {
                 assert_eq!(action, ReplicatorStartAction::TruncateTo(OperationIndex(3)));
             }
             other => panic!("{other:?}"),
@@ -247,7 +247,7 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
         ),
     ] {
         let (_, steps) = started(position, &log, OperationIndex(5));
-        let [ReplicatorFeedEffect::End(FeedCloseReason::Close { why })] = &steps[..] else {
+        let [ReplicatorSenderEffect::End(ReplicatorStreamCloseReason::Close { why })] = &steps[..] else {
             panic!("{name}: {steps:?}");
         };
         for part in parts {
@@ -270,7 +270,7 @@ fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
     let action = ReplicatorStartAction::WaitUntil(OperationIndex(3));
     assert_eq!(
         steps,
-        [ReplicatorFeedEffect::Send(ToReplicator::Start {
+        [ReplicatorSenderEffect::Send(ToReplicator::Start {
             action,
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
@@ -297,7 +297,7 @@ fn last_and_commit_position_are_compared_after_both_have_left_memory() {
         OperationIndex(5),
     );
     for _ in 0..4 {
-        if let [ReplicatorFeedEffect::Read { first, last, .. }] = steps[..] {
+        if let [ReplicatorSenderEffect::Read { first, last, .. }] = steps[..] {
             let read = entries
                 .iter()
                 .filter(|entry| (first..=last).contains(&entry.log_index));
@@ -306,7 +306,7 @@ fn last_and_commit_position_are_compared_after_both_have_left_memory() {
         }
     }
     let action = ReplicatorStartAction::TruncateTo(OperationIndex(2));
-    let start = ReplicatorFeedEffect::Send(ToReplicator::Start {
+    let start = ReplicatorSenderEffect::Send(ToReplicator::Start {
         action,
         commit: OperationIndex(5),
         attributes_from: OperationIndex(0),

@@ -22,9 +22,9 @@ const KEYS_MAX: usize = 8_192;
 
 /// The replicated state after some recent entries, oldest first. The entries may be uncommitted.
 #[derive(Debug, Default)]
-pub(super) struct ReplicatedStateCopies(VecDeque<(LogPosition, ReplicatedState)>);
+pub(super) struct RecentReplicatedStates(VecDeque<(LogPosition, ReplicatedState)>);
 
-impl ReplicatedStateCopies {
+impl RecentReplicatedStates {
     /// Makes a copy if that is due. The builder's own state is at `applied_through`, and the next snapshot waits for `bytes_min` of log.
     pub(super) fn update(
         &mut self,
@@ -99,7 +99,7 @@ mod tests {
 
     /// Appends operations up to that index, with a copy after every tenth.
     fn append(
-        copies: &mut ReplicatedStateCopies,
+        copies: &mut RecentReplicatedStates,
         log: &mut ReplicaLog,
         through: u64,
         term: Term,
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn copies_stay_near_the_executed_operation() {
-        let mut copies = ReplicatedStateCopies::default();
+        let mut copies = RecentReplicatedStates::default();
         let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         append(&mut copies, &mut log, 200, Term(1), 55);
         assert!(copies.0.iter().map(|(at, _)| at.index.0).eq([50, 60, 70, 80]));
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn many_sessions_are_copied_once_before_a_snapshot_is_due() {
-        let mut copies = ReplicatedStateCopies::default();
+        let mut copies = RecentReplicatedStates::default();
         let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         for index in (1..=200).map(LogIndex) {
             log.push(
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn copy_of_a_truncated_entry_is_not_used() {
-        let mut copies = ReplicatedStateCopies::default();
+        let mut copies = RecentReplicatedStates::default();
         let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         append(&mut copies, &mut log, 25, Term(1), 0);
         log.truncate(LogIndex(15));

@@ -19,7 +19,7 @@ use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::entry::LogEntry;
 use raftlog_application::keys::IdempotencyKeyTable;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::ReplicatedTable;
+use raftlog_application::table::ReplicatedKvTable;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
@@ -36,7 +36,7 @@ use crate::api::{
 use crate::log_budget::SnapshotInterval;
 
 pub(crate) use context::{SnapshotBuilderContext, last_submission_boundary};
-use copies::ReplicatedStateCopies;
+use copies::RecentReplicatedStates;
 use failures::SnapshotFailureTracker;
 use recent::RecentSnapshotCache;
 use requests::SnapshotRequestQueue;
@@ -64,7 +64,7 @@ pub(crate) struct SnapshotBuilder {
     applied_through: LogIndex,
     /// Entries from this index on are being read back from disk.
     reading_from: Option<LogIndex>,
-    copies: ReplicatedStateCopies,
+    copies: RecentReplicatedStates,
     state: SnapshotBuilderState,
     /// The ID of the builder's last request to the replicator for its state.
     last_state_request: u64,
@@ -114,7 +114,7 @@ impl SnapshotBuilder {
             replicated_state,
             applied_through,
             reading_from: None,
-            copies: ReplicatedStateCopies::default(),
+            copies: RecentReplicatedStates::default(),
             state: SnapshotBuilderState::Idle,
             last_state_request: 0,
             not_before: None,
@@ -467,7 +467,7 @@ impl SnapshotBuilder {
         }
         let state = &mut self.replicated_state;
         plant!(KeysNotInSnapshot, state.keys = IdempotencyKeyTable::default());
-        plant!(TableNotInSnapshot, state.table = ReplicatedTable::default());
+        plant!(TableNotInSnapshot, state.table = ReplicatedKvTable::default());
         plant!(OutputsNotInSnapshot, state.outputs = 0);
         plant!(SessionsNotInSnapshot, state.sessions = state.sessions.cleared());
         if writer.write_replicated_state(state, snapshots).is_err() {

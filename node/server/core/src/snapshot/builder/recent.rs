@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::ReplicatedTable;
+use raftlog_application::table::ReplicatedKvTable;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_time::UnixMicros;
 
@@ -15,7 +15,7 @@ pub(super) struct RecentSnapshotCache {
     /// The last entry of the newest snapshot.
     last: LogIndex,
     /// The consumers in that snapshot.
-    table: ReplicatedTable,
+    table: ReplicatedKvTable,
     /// The last operation of each snapshot and its time, the oldest first.
     times: VecDeque<(OperationIndex, UnixMicros)>,
 }
@@ -34,7 +34,7 @@ impl RecentSnapshotCache {
         self.times.push_back((state.operation_index, state.time));
     }
 
-    pub(super) fn table_at(&self, last: LogIndex) -> Option<ReplicatedTable> {
+    pub(super) fn table_at(&self, last: LogIndex) -> Option<ReplicatedKvTable> {
         (last == self.last).then(|| self.table.clone())
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
-use raftlog_application::replicated_state::{ReplicatedState, StateEncodeProgress};
+use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateEncodeProgress};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{SnapshotStore, SnapshotStoreRejection};
@@ -26,7 +26,7 @@ pub(super) struct SnapshotWriter {
     state_received: u64,
     /// The last chunk and its offset, while the disk's queue has no space for it. The replicator waits meanwhile.
     held: Option<(u64, Bytes)>,
-    encoded: StateEncodeProgress,
+    encoded: ReplicatedStateEncodeProgress,
     /// An encoded piece of the replicated state that is not in the disk's queue yet.
     piece: Vec<u8>,
     /// Offset of that piece in the snapshot.
@@ -48,7 +48,7 @@ impl SnapshotWriter {
             contents,
             state_received: 0,
             held: None,
-            encoded: StateEncodeProgress::default(),
+            encoded: ReplicatedStateEncodeProgress::default(),
             piece: Vec::new(),
             offset: contents.state_bytes,
             is_finished: false,

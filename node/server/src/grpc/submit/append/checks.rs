@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_access::CallerIdentity;
-use raftlog_application::attributes::{OperationEnvelope, check_subject};
-use raftlog_application::entry::{InvalidOperations, OPERATIONS_MAX, SessionStamp, SubmissionOperations};
+use raftlog_application::attributes::{EncodedSubjectAndHeaders, check_subject};
+use raftlog_application::entry::{
+    ClientSessionSequence, InvalidSubmissionOperations, OPERATIONS_MAX, SubmissionOperations,
+};
 use raftlog_application::proposal::CONDITIONS_MAX;
 use raftlog_core::{AppendCondition, Proposal};
 use raftlog_proto::{APPEND_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SUBMISSIONS_MAX, v1};
@@ -72,7 +74,7 @@ pub(crate) struct SubmissionValidator<'a> {
     /// The scope of the client's idempotency keys. It is computed when the first key needs it.
     scope: Option<String>,
     /// The operations of the current submission.
-    parts: Vec<(OperationEnvelope, Bytes)>,
+    parts: Vec<(EncodedSubjectAndHeaders, Bytes)>,
 }
 
 impl<'a> SubmissionValidator<'a> {
@@ -101,7 +103,7 @@ impl<'a> SubmissionValidator<'a> {
         let session = self
             .session
             .clone()
-            .map(|(client_id, acknowledged_through)| SessionStamp {
+            .map(|(client_id, acknowledged_through)| ClientSessionSequence {
                 client_id,
                 sequence: submission.sequence,
                 acknowledged_through,
@@ -138,7 +140,7 @@ impl<'a> SubmissionValidator<'a> {
         if !(1..=OPERATIONS_MAX).contains(&count) {
             return Err(invalid(format!(
                 "{}, and this has {count}",
-                InvalidOperations::Count
+                InvalidSubmissionOperations::Count
             )));
         }
         self.parts.clear();
@@ -147,7 +149,7 @@ impl<'a> SubmissionValidator<'a> {
                 invalid(format!("operation {number} of the submission is invalid: {why}"))
             };
             if operation.data.is_empty() {
-                return Err(fault(&InvalidOperations::Empty));
+                return Err(fault(&InvalidSubmissionOperations::Empty));
             }
             if operation.subject.starts_with(RESERVED_SUBJECT_PREFIX) {
                 return Err(fault(&format_args!(
@@ -155,7 +157,8 @@ impl<'a> SubmissionValidator<'a> {
                 )));
             }
             let headers = operation.headers.iter().map(|(name, value)| (&**name, &**value));
-            let envelope = OperationEnvelope::new(&operation.subject, headers).map_err(|why| fault(&why))?;
+            let envelope =
+                EncodedSubjectAndHeaders::new(&operation.subject, headers).map_err(|why| fault(&why))?;
             // Only a plain operation keeps its own buffer in the log. `SubmissionOperations::new` copies all others into their encoding.
             let is_plain = count == 1 && envelope.is_empty();
             let data = if is_plain {

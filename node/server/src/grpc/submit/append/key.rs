@@ -2,7 +2,7 @@
 
 use raftlog_access::CallerIdentity;
 use raftlog_application::entry::SubmissionOperations;
-use raftlog_application::keys::{IdempotencyKeyStamp, KeyDigest};
+use raftlog_application::keys::{IdempotencyDigest, IdempotencyKeyFingerprint};
 
 use ring::digest::{Context, SHA256};
 
@@ -14,8 +14,8 @@ pub(super) fn scope(identity: Option<&CallerIdentity>) -> String {
 }
 
 /// The stamp of a submission with this key.
-pub(super) fn stamp(scope: &str, key: &str, operations: &SubmissionOperations) -> IdempotencyKeyStamp {
-    IdempotencyKeyStamp {
+pub(super) fn stamp(scope: &str, key: &str, operations: &SubmissionOperations) -> IdempotencyKeyFingerprint {
+    IdempotencyKeyFingerprint {
         key: digest(&[
             &(scope.len() as u64).to_le_bytes(),
             scope.as_bytes(),
@@ -26,32 +26,32 @@ pub(super) fn stamp(scope: &str, key: &str, operations: &SubmissionOperations) -
 }
 
 /// The hash of data, subjects and headers.
-pub(super) fn content(operations: &SubmissionOperations) -> KeyDigest {
+pub(super) fn content(operations: &SubmissionOperations) -> IdempotencyDigest {
     // The data of a plain operation could equal the encoding of other operations.
     digest(&[&[operations.is_plain().into()], operations.as_bytes()])
 }
 
 /// The first 128 bits of SHA-256.
-fn digest(parts: &[&[u8]]) -> KeyDigest {
+fn digest(parts: &[&[u8]]) -> IdempotencyDigest {
     let mut context = Context::new(&SHA256);
     for part in parts {
         context.update(part);
     }
     let hash = context.finish();
     let (words, _) = hash.as_ref().as_chunks();
-    KeyDigest([words[0], words[1]].map(u64::from_le_bytes))
+    IdempotencyDigest([words[0], words[1]].map(u64::from_le_bytes))
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftlog_application::attributes::OperationEnvelope;
+    use raftlog_application::attributes::EncodedSubjectAndHeaders;
 
     use super::*;
 
     fn operation(subject: &str, data: &[u8]) -> SubmissionOperations {
         SubmissionOperations::new(&[(
-            OperationEnvelope::new(subject, []).unwrap(),
+            EncodedSubjectAndHeaders::new(subject, []).unwrap(),
             Bytes::copy_from_slice(data),
         )])
         .unwrap()

@@ -17,13 +17,13 @@ use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
 
 use super::permit::RequestProposals;
-use super::{AppendPermit, RejectedSubmissions, SubmitRpc};
+use super::{AppendPermit, AppendRpcRequest, RejectedSubmissions};
 use crate::grpc::forward::ForwardedAuthRequirement;
 use crate::grpc::limits::MemoryReservation;
 use crate::handle::ProposalResults;
 use checks::SubmissionValidator;
 
-impl SubmitRpc for v1::AppendRequest {
+impl AppendRpcRequest for v1::AppendRequest {
     type Response = v1::AppendResponse;
     const METHOD: &'static str = "Append";
     const NEEDS_ATTRIBUTES: bool = true;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use tonic::Status;
 
-use super::runs::OrderedStreamResults;
+use super::runs::OrderedAppendStreamResults;
 use crate::grpc::operations::OperationsService;
 
 /// The stream waits this long for the executed index before it asks for outcomes. The index usually arrives in time, and is far cheaper.
@@ -24,7 +24,7 @@ impl OperationsService {
     /// Waits until the replicator is done with the operations. Returns their outcomes if the executed index has not reached them by then.
     pub(super) async fn wait_until_done(
         &self,
-        ready: &OrderedStreamResults,
+        ready: &OrderedAppendStreamResults,
     ) -> Result<Option<SkippedByIndex>, Status> {
         tokio::select! {
             biased;
@@ -35,7 +35,7 @@ impl OperationsService {
 
     /// Asks for the outcome of each operation. Returns `None` if too many clients wait for outcomes, and never returns if the executor
     /// works in log order.
-    async fn done_early(&self, ready: &OrderedStreamResults) -> Option<SkippedByIndex> {
+    async fn done_early(&self, ready: &OrderedAppendStreamResults) -> Option<SkippedByIndex> {
         loop {
             tokio::time::sleep(INDEX_WAIT).await;
             // Only an executor that can be done early reports `completed_operations`.

@@ -21,10 +21,10 @@ use tonic::codegen::http::Request;
 use tower::ServiceExt as _;
 
 use super::{SubmitRequestStream, SubmitResponseSender, wait_without_reading, without_header};
-use crate::grpc::forward::{self, ForwardingHop};
-use crate::grpc::intake::{MessageMemoryCredit, put_message};
+use crate::grpc::forward::{self, RequestForwardingContext};
+use crate::grpc::intake::{GrpcMessageMemoryPermit, put_message};
 use crate::grpc::operations::OperationsService;
-use crate::http2::FlowControlDemand;
+use crate::http2::Http2WindowDemand;
 
 /// Short messages are batched up to this length. A stream has up to three pieces without credit: here, in its queue, and in h2.
 const PIECE_BYTES: usize = 16 << 10;
@@ -33,7 +33,7 @@ const SLOW_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why no more pieces are sent.
 #[derive(Debug)]
-enum ForwardingStopReason {
+enum StreamForwardingStopReason {
     /// The client or the leader has ended the stream.
     Closed,
     /// The client's stream broke. The operations before that remain submitted, and get their responses.
@@ -45,10 +45,10 @@ enum ForwardingStopReason {
 impl OperationsService {
     pub(super) async fn forward_stream(
         &self,
-        hop: ForwardingHop<'_>,
-        first: (SubmitStreamRequest, MessageMemoryCredit),
+        hop: RequestForwardingContext<'_>,
+        first: (SubmitStreamRequest, GrpcMessageMemoryPermit),
         later: SubmitRequestStream,
-        demand: Option<Arc<FlowControlDemand>>,
+        demand: Option<Arc<Http2WindowDemand>>,
         responses: &SubmitResponseSender,
     ) -> Result<(), Status> {
         let leader = hop.leader;
@@ -71,9 +71,9 @@ impl OperationsService {
             end = send(first, later, demand.as_deref(), pieces) => end,
         };
         match end {
-            ForwardingStopReason::Closed => answering.await,
-            ForwardingStopReason::Invalid(status) => answering.await.and(Err(status)),
-            ForwardingStopReason::Evicted => Err(forward::connection_broken(
+            StreamForwardingStopReason::Closed => answering.await,
+            StreamForwardingStopReason::Invalid(status) => answering.await.and(Err(status)),
+            StreamForwardingStopReason::Evicted => Err(forward::connection_broken(
                 &leader.client_address,
                 "it reads no more of this stream, and other streams need the memory",
             )),
@@ -81,21 +81,21 @@ impl OperationsService {
     }
 }
 
-/// Sends the client's messages to the leader in pieces. While it holds credit, it always waits by [`MessageMemoryCredit::wait_unless_evicted`], so that it can lose
+/// Sends the client's messages to the leader in pieces. While it holds credit, it always waits by [`GrpcMessageMemoryPermit::wait_unless_evicted`], so that it can lose
 /// the credit to other streams.
 async fn send(
-    first: (SubmitStreamRequest, MessageMemoryCredit),
+    first: (SubmitStreamRequest, GrpcMessageMemoryPermit),
     mut later: SubmitRequestStream,
-    demand: Option<&FlowControlDemand>,
+    demand: Option<&Http2WindowDemand>,
     pieces: mpsc::Sender<Bytes>,
-) -> ForwardingStopReason {
+) -> StreamForwardingStopReason {
     let mut next = Ok(Some(first));
     let mut gathered = Vec::new();
     let end = loop {
         let (message, credit) = match next {
             Ok(Some(next)) => next,
-            Ok(None) => break ForwardingStopReason::Closed,
-            Err(status) => break ForwardingStopReason::Invalid(status),
+            Ok(None) => break StreamForwardingStopReason::Closed,
+            Err(status) => break StreamForwardingStopReason::Invalid(status),
         };
         put_message(&message, &mut gathered);
         drop(message);
@@ -109,8 +109,8 @@ async fn send(
                     .await
                 {
                     Some(Ok(slot)) => slot.send(Bytes::copy_from_slice(piece)),
-                    Some(Err(_)) => return ForwardingStopReason::Closed,
-                    None => return ForwardingStopReason::Evicted,
+                    Some(Err(_)) => return StreamForwardingStopReason::Closed,
+                    None => return StreamForwardingStopReason::Evicted,
                 }
             }
         }
@@ -161,7 +161,7 @@ mod tests {
         bytes: Vec<u8>,
         limits: &RequestMemoryLimits,
         pieces: mpsc::Sender<Bytes>,
-    ) -> ForwardingStopReason {
+    ) -> StreamForwardingStopReason {
         let messages = GrpcMessageReader::of(&mut Request::new(Body::new(Full::new(Bytes::from(bytes)))));
         let mut later: SubmitRequestStream = Box::pin(messages.decoded(limits.arriving_streams.clone()));
         send(later.next().await.unwrap().unwrap(), later, None, pieces).await
@@ -176,7 +176,7 @@ mod tests {
             forward([&whole[..], b"\0\0"].concat(), &limits, pieces),
             ReceiverStream::new(queue).collect::<Vec<_>>()
         );
-        assert!(matches!(end, ForwardingStopReason::Invalid(_)), "{end:?}");
+        assert!(matches!(end, StreamForwardingStopReason::Invalid(_)), "{end:?}");
         assert_eq!((pieces.len(), pieces.concat()), (4, whole));
     }
 
@@ -190,7 +190,7 @@ mod tests {
             other.grow(usize::MAX).await;
             began.elapsed()
         });
-        assert!(matches!(end, ForwardingStopReason::Evicted), "{end:?}");
+        assert!(matches!(end, StreamForwardingStopReason::Evicted), "{end:?}");
         assert_eq!(waited, SLOW_LEADER_TIMEOUT);
     }
 }

@@ -22,15 +22,15 @@ use tonic::{Code, Status};
 
 use super::AppendPermit;
 use super::permit::RequestProposals;
-use crate::grpc::forward::{ForwardedAuthRequirement, ForwardingHop};
-use crate::grpc::intake::{GrpcMessageReader, MessageMemoryCredit};
-use crate::grpc::operations::{OperationsService, RequestRoute};
-use crate::grpc::origin::RequestOrigin;
+use crate::grpc::forward::{ForwardedAuthRequirement, RequestForwardingContext};
+use crate::grpc::intake::{GrpcMessageMemoryPermit, GrpcMessageReader};
+use crate::grpc::operations::{LocalOrLeaderRoute, OperationsService};
+use crate::grpc::origin::RequestCallerInfo;
 use crate::grpc::{operation, rejection};
-use crate::handle::{NodeCoreHandle, PLACEHOLDER_ID, ProposalResultSender, SubmitStreamResults};
-use crate::http2::FlowControlDemand;
+use crate::handle::{AppendStreamResults, NodeCoreHandle, PLACEHOLDER_ID, ProposalResultSender};
+use crate::http2::Http2WindowDemand;
 use done_early::SkippedByIndex;
-use runs::{OrderedStreamResults, ResultReorderBuffer, split_at};
+use runs::{AppendResultReorderBuffer, OrderedAppendStreamResults, split_at};
 
 /// Maximum number of operations of a stream in progress.
 const WINDOW_OPERATIONS: u32 = 4_096;
@@ -53,14 +53,19 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The ID of the next stream of this process.
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
 
-type SubmitRequestStream = BoxStream<'static, Result<(v1::SubmitStreamRequest, MessageMemoryCredit), Status>>;
+type SubmitRequestStream =
+    BoxStream<'static, Result<(v1::SubmitStreamRequest, GrpcMessageMemoryPermit), Status>>;
 /// The responses are boxed, because a channel allocates memory for 32 items at a time, and there may be thousands of streams.
 type SubmitResponseSender = mpsc::Sender<Result<Box<v1::SubmitStreamResponse>, Status>>;
 pub(crate) type SubmitResponseStream = BoxStream<'static, Result<v1::SubmitStreamResponse, Status>>;
 
 impl OperationsService {
     /// Serves a stream in its own task.
-    pub(crate) fn stream(self, messages: GrpcMessageReader, origin: RequestOrigin) -> SubmitResponseStream {
+    pub(crate) fn stream(
+        self,
+        messages: GrpcMessageReader,
+        origin: RequestCallerInfo,
+    ) -> SubmitResponseStream {
         let demand = messages.demand();
         let requests = messages.decoded(self.limits.arriving_streams.clone());
         let requests = Box::pin(requests.map(|request| request.map_err(undecodable)));
@@ -88,18 +93,18 @@ impl OperationsService {
     async fn serve_stream(
         &self,
         mut requests: SubmitRequestStream,
-        demand: Option<Arc<FlowControlDemand>>,
-        origin: &RequestOrigin,
+        demand: Option<Arc<Http2WindowDemand>>,
+        origin: &RequestCallerInfo,
         responses: &SubmitResponseSender,
     ) -> Result<(), Status> {
         let Some((mut first, credit)) = requests.try_next().await? else {
             return Ok(());
         };
-        let taking = SubmitStreamParser::begin(first.header.clone())?;
+        let taking = AppendStreamParser::begin(first.header.clone())?;
         match self.route(origin.is_forwarded)? {
-            RequestRoute::Leader(leader) => {
+            LocalOrLeaderRoute::Leader(leader) => {
                 let needed = ForwardedAuthRequirement::to_submit(&taking.header.client_id);
-                let hop = ForwardingHop {
+                let hop = RequestForwardingContext {
                     leader: &leader,
                     origin,
                     needed,
@@ -108,13 +113,13 @@ impl OperationsService {
                 self.forward_stream(hop, (first, credit), requests, demand, responses)
                     .await
             }
-            RequestRoute::ThisNode => {
+            LocalOrLeaderRoute::ThisNode => {
                 let permit = AppendPermit::new(self, origin, &taking.header.client_id)?;
                 first.header = None;
-                let stream = LeaderSubmitStream {
+                let stream = LeaderAppendStreamHandler {
                     service: self,
                     permit,
-                    open: StreamCloseGuard {
+                    open: AppendStreamCloseGuard {
                         core: self.core.clone(),
                         stream: NEXT_STREAM.fetch_add(1, Ordering::Relaxed),
                     },
@@ -146,24 +151,24 @@ fn without_header(request: &v1::SubmitStreamRequest) -> Result<(), Status> {
 /// Waits for `waiting`, during which the stream reads no requests. After [`STALLED_AFTER`], tells the connection that the stream is
 /// blocked.
 async fn wait_without_reading<T>(
-    connection: Option<&FlowControlDemand>,
+    connection: Option<&Http2WindowDemand>,
     waiting: impl Future<Output = T>,
 ) -> T {
     let mut waiting = std::pin::pin!(waiting);
     if let Ok(done) = tokio::time::timeout(STALLED_AFTER, &mut waiting).await {
         return done;
     }
-    let _stalled = connection.map(FlowControlDemand::wait);
+    let _stalled = connection.map(Http2WindowDemand::wait);
     waiting.await
 }
 
 /// Tells the core that the stream is closed, however it ends.
-struct StreamCloseGuard {
+struct AppendStreamCloseGuard {
     core: NodeCoreHandle,
     stream: ProposalStreamId,
 }
 
-impl Drop for StreamCloseGuard {
+impl Drop for AppendStreamCloseGuard {
     fn drop(&mut self) {
         let core = self.core.clone();
         let stream = self.stream;
@@ -173,7 +178,7 @@ impl Drop for StreamCloseGuard {
 
 /// Reads the operations of a stream from its requests.
 #[derive(Debug)]
-pub(crate) struct SubmitStreamParser {
+pub(crate) struct AppendStreamParser {
     header: v1::SubmitStreamHeader,
     client_id: Arc<str>,
     wait_for: v1::WaitFor,
@@ -181,7 +186,7 @@ pub(crate) struct SubmitStreamParser {
     taken: u64,
 }
 
-impl SubmitStreamParser {
+impl AppendStreamParser {
     /// Starts with the header of the stream's first message.
     pub(crate) fn begin(header: Option<v1::SubmitStreamHeader>) -> Result<Self, Status> {
         let header = header.ok_or_else(|| {
@@ -228,23 +233,23 @@ impl SubmitStreamParser {
 }
 
 /// A stream that this node processes as leader.
-struct LeaderSubmitStream<'a> {
+struct LeaderAppendStreamHandler<'a> {
     service: &'a OperationsService,
-    open: StreamCloseGuard,
+    open: AppendStreamCloseGuard,
     wait_for: v1::WaitFor,
     permit: AppendPermit<'a>,
     /// A permit for each further operation that may be in progress.
     window: Semaphore,
-    demand: Option<Arc<FlowControlDemand>>,
+    demand: Option<Arc<Http2WindowDemand>>,
 }
 
 /// The results of a stream as they arrive from the core.
-struct StreamResultReceiver {
-    arriving: mpsc::Receiver<SubmitStreamResults>,
-    reorder: ResultReorderBuffer,
+struct AppendStreamResultReceiver {
+    arriving: mpsc::Receiver<AppendStreamResults>,
+    reorder: AppendResultReorderBuffer,
 }
 
-impl StreamResultReceiver {
+impl AppendStreamResultReceiver {
     fn take_arrived(&mut self) {
         while let Ok(results) = self.arriving.try_recv() {
             self.reorder.insert(results);
@@ -252,25 +257,25 @@ impl StreamResultReceiver {
     }
 }
 
-impl LeaderSubmitStream<'_> {
+impl LeaderAppendStreamHandler<'_> {
     /// Reads and responds at the same time, so that a client that is slow to read its responses keeps no credit from others.
     async fn pump(
         &self,
-        first: (v1::SubmitStreamRequest, MessageMemoryCredit),
+        first: (v1::SubmitStreamRequest, GrpcMessageMemoryPermit),
         later: SubmitRequestStream,
-        requests: SubmitStreamParser,
+        requests: AppendStreamParser,
         responses: &SubmitResponseSender,
     ) -> Result<(), Status> {
         let (answers, arriving) = mpsc::channel(WINDOW_OPERATIONS as usize);
         // Operations before an invalid operation or an unreadable message still get their responses.
         let reading = async { Ok(self.read(first, later, requests, answers).await) };
         let answering = async {
-            let reorder = ResultReorderBuffer::default();
-            let mut answers = StreamResultReceiver { arriving, reorder };
+            let reorder = AppendResultReorderBuffer::default();
+            let mut answers = AppendStreamResultReceiver { arriving, reorder };
             loop {
                 answers.take_arrived();
                 let ready = answers.reorder.take_ready();
-                if ready != OrderedStreamResults::default() {
+                if ready != OrderedAppendStreamResults::default() {
                     self.respond(ready, &mut answers, responses).await?;
                 } else if let Some(results) = answers.arriving.recv().await {
                     answers.reorder.insert(results);
@@ -292,10 +297,10 @@ impl LeaderSubmitStream<'_> {
 
     async fn read(
         &self,
-        first: (v1::SubmitStreamRequest, MessageMemoryCredit),
+        first: (v1::SubmitStreamRequest, GrpcMessageMemoryPermit),
         mut later: SubmitRequestStream,
-        mut requests: SubmitStreamParser,
-        answers: mpsc::Sender<SubmitStreamResults>,
+        mut requests: AppendStreamParser,
+        answers: mpsc::Sender<AppendStreamResults>,
     ) -> Result<(), Status> {
         let mut next = Some(first);
         while let Some((request, credit)) = next {
@@ -311,9 +316,9 @@ impl LeaderSubmitStream<'_> {
     async fn submit(
         &self,
         request: v1::SubmitStreamRequest,
-        credit: MessageMemoryCredit,
-        requests: &mut SubmitStreamParser,
-        answers: &mpsc::Sender<SubmitStreamResults>,
+        credit: GrpcMessageMemoryPermit,
+        requests: &mut AppendStreamParser,
+        answers: &mpsc::Sender<AppendStreamResults>,
     ) -> Result<(), Status> {
         let mut position = requests.taken();
         let mut left = request.operations.len();
@@ -362,8 +367,8 @@ impl LeaderSubmitStream<'_> {
 
     async fn respond(
         &self,
-        mut ready: OrderedStreamResults,
-        answers: &mut StreamResultReceiver,
+        mut ready: OrderedAppendStreamResults,
+        answers: &mut AppendStreamResultReceiver,
         responses: &SubmitResponseSender,
     ) -> Result<(), Status> {
         if !ready.runs.is_empty() {
@@ -414,7 +419,7 @@ impl LeaderSubmitStream<'_> {
     /// Fails at the first operation that is or may have been parked.
     async fn request_outcomes(
         &self,
-        ready: &OrderedStreamResults,
+        ready: &OrderedAppendStreamResults,
         outcomes: Option<&v1::ExecutionOutcomes>,
         told: &mut SkippedByIndex,
     ) -> Result<(), (OperationIndex, Status)> {
@@ -447,8 +452,8 @@ impl LeaderSubmitStream<'_> {
     /// index reached them.
     async fn wait_until_executed(
         &self,
-        ready: &OrderedStreamResults,
-        answers: &mut StreamResultReceiver,
+        ready: &OrderedAppendStreamResults,
+        answers: &mut AppendStreamResultReceiver,
         responses: &SubmitResponseSender,
     ) -> Result<Option<SkippedByIndex>, Status> {
         let service = self.service;

@@ -6,11 +6,11 @@ use raftlog_core::{CommittedProposal, ProposalRejection};
 use raftlog_proto::v1::IndexRun;
 use raftlog_raft::ids::{OperationIndex, Term};
 
-use crate::handle::{ProposalResults, SubmitStreamResults};
+use crate::handle::{AppendStreamResults, ProposalResults};
 
 /// The results that arrived before the results of earlier operations.
 #[derive(Debug, Default)]
-pub(crate) struct ResultReorderBuffer {
+pub(crate) struct AppendResultReorderBuffer {
     /// Position in the stream of the next result to return.
     next: u64,
     /// The results of each batch, by the position of its first operation in the stream.
@@ -19,7 +19,7 @@ pub(crate) struct ResultReorderBuffer {
 
 /// The results that are next in the stream's order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OrderedStreamResults {
+pub(crate) struct OrderedAppendStreamResults {
     pub(crate) runs: Vec<IndexRun>,
     /// The indexes in `runs` that are returned for a repeated sequence, where the leader has not compared the repeated data with the
     /// original.
@@ -32,15 +32,15 @@ pub(crate) struct OrderedStreamResults {
     pub(crate) failed: Option<ProposalRejection>,
 }
 
-impl ResultReorderBuffer {
+impl AppendResultReorderBuffer {
     /// Adds results.
-    pub(crate) fn insert(&mut self, taken: SubmitStreamResults) {
+    pub(crate) fn insert(&mut self, taken: AppendStreamResults) {
         self.early.insert(taken.position, taken.results);
     }
 
     /// Removes and returns the results that are next in the stream's order.
-    pub(crate) fn take_ready(&mut self) -> OrderedStreamResults {
-        let mut ready = OrderedStreamResults::default();
+    pub(crate) fn take_ready(&mut self) -> OrderedAppendStreamResults {
+        let mut ready = OrderedAppendStreamResults::default();
         while ready.failed.is_none()
             && let Some(results) = self.early.remove(&self.next)
         {
@@ -51,7 +51,7 @@ impl ResultReorderBuffer {
     }
 
     /// The indexes of `ready`, which was taken last, and of the committed operations that follow it in the stream.
-    pub(crate) fn committed_from(&self, ready: &OrderedStreamResults) -> Vec<IndexRun> {
+    pub(crate) fn committed_from(&self, ready: &OrderedAppendStreamResults) -> Vec<IndexRun> {
         let mut known = ready.clone();
         let mut next = self.next;
         while known.failed.is_none()
@@ -64,7 +64,7 @@ impl ResultReorderBuffer {
     }
 }
 
-impl OrderedStreamResults {
+impl OrderedAppendStreamResults {
     /// Adds results up to the first failure.
     fn add_all(&mut self, results: &ProposalResults) {
         for result in results {
@@ -134,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    fn committed(position: u64, index: u64) -> SubmitStreamResults {
+    fn committed(position: u64, index: u64) -> AppendStreamResults {
         let result = Ok(CommittedProposal {
             operation_index: OperationIndex(index),
             log_index: LogIndex(index),
@@ -143,7 +143,7 @@ mod tests {
             time: UnixMicros(0),
         });
         let results = [result].into();
-        SubmitStreamResults { position, results }
+        AppendStreamResults { position, results }
     }
 
     fn run(first_index: u64, count: u64) -> IndexRun {
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn consecutive_indexes_form_one_run_in_any_order_of_arrival() {
-        let mut reorder = ResultReorderBuffer::default();
+        let mut reorder = AppendResultReorderBuffer::default();
         for at in [2, 1, 0, 3] {
             reorder.insert(committed(at, 10 + at));
         }
@@ -166,14 +166,14 @@ mod tests {
         reorder.insert(committed(5, 14));
         reorder.insert(committed(7, 16));
         assert_eq!(reorder.take_ready().runs, [run(3, 1), run(14, 1)]);
-        assert_eq!(reorder.take_ready(), OrderedStreamResults::default());
+        assert_eq!(reorder.take_ready(), OrderedAppendStreamResults::default());
         reorder.insert(committed(6, 15));
         assert_eq!(reorder.take_ready().runs, [run(15, 2)]);
     }
 
     #[test]
     fn committed_operations_are_known_before_they_are_taken() {
-        let mut reorder = ResultReorderBuffer::default();
+        let mut reorder = AppendResultReorderBuffer::default();
         reorder.insert(committed(0, 10));
         let ready = reorder.take_ready();
         assert_eq!(reorder.committed_from(&ready), [run(10, 1)]);
@@ -181,7 +181,7 @@ mod tests {
             reorder.insert(committed(at, 10 + at));
         }
         assert_eq!(reorder.committed_from(&ready), [run(10, 3)], "3 is missing");
-        reorder.insert(SubmitStreamResults {
+        reorder.insert(AppendStreamResults {
             position: 3,
             results: smallvec::smallvec![Err(ProposalRejection::LeadershipLost)],
         });
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn results_end_at_the_first_failure() {
-        let mut reorder = ResultReorderBuffer::default();
+        let mut reorder = AppendResultReorderBuffer::default();
         let mut batch = committed(0, 1);
         batch.results.push(Err(ProposalRejection::DiskFull));
         batch.results.extend(committed(2, 2).results);

@@ -4,9 +4,9 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::disk::{DataFileName, DiskBackend, DiskErrorKind, DiskIoOp, DiskOpOutcome};
 use crate::error::StorageOpenError;
-use crate::wal::format::{BatchChainLink, FORMAT_VERSION};
-use crate::wal::log_start::LogStart;
-use crate::wal::segment_summaries::SegmentSummary;
+use crate::wal::format::{FORMAT_VERSION, WalBatchChainId};
+use crate::wal::log_start::WalCompactionPoint;
+use crate::wal::segment_summaries::SegmentStartState;
 use crate::wal::sparse_index::{SparseIndexEntry, WalBatchPosition};
 
 pub(crate) const FILE: DataFileName = DataFileName::named("checkpoint");
@@ -19,21 +19,21 @@ const OFFSET_MAX: u64 = 1 << 40;
 
 /// A batch at which reading can begin.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct WalResumePoint {
+pub(crate) struct WalReplayStartPosition {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     /// The batch before it.
-    pub(crate) link: BatchChainLink,
+    pub(crate) link: WalBatchChainId,
     /// The last state before it.
     pub(crate) state: Option<Bytes>,
 }
 
 /// A segment that a start skips, or the segment in which it begins to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SealedSegment {
+pub(crate) struct CheckpointedWalSegment {
     /// The size of the header and the batches.
     pub(crate) used: u64,
-    pub(crate) summary: SegmentSummary,
+    pub(crate) summary: SegmentStartState,
 }
 
 /// The content of the file.
@@ -44,9 +44,9 @@ pub(crate) struct WalCheckpoint {
     pub(crate) through: u64,
     /// The sequence of a durable batch by which these records were written. A log that ends before it is corrupt.
     pub(crate) fsynced: u64,
-    pub(crate) resume_point: WalResumePoint,
+    pub(crate) resume_point: WalReplayStartPosition,
     /// The segments from the first through that of the resume point.
-    pub(crate) segments: Vec<SealedSegment>,
+    pub(crate) segments: Vec<CheckpointedWalSegment>,
     pub(crate) stride_bytes: u64,
     /// The sparse index of the records up to `through`.
     pub(crate) entries: Vec<SparseIndexEntry>,
@@ -58,7 +58,7 @@ impl WalCheckpoint {
     pub(crate) fn load(
         disk: &mut dyn DiskBackend,
         owner: u64,
-        log_start: &LogStart,
+        log_start: &WalCompactionPoint,
     ) -> Result<Option<Self>, StorageOpenError> {
         let files = match disk.execute(&DiskIoOp::List)? {
             DiskOpOutcome::Files(files) => files,
@@ -85,7 +85,7 @@ impl WalCheckpoint {
         }
     }
 
-    pub(crate) fn encode(&self, owner: u64, log_start: &LogStart) -> Bytes {
+    pub(crate) fn encode(&self, owner: u64, log_start: &WalCompactionPoint) -> Bytes {
         let mut out = head(owner, log_start);
         let resume_point = &self.resume_point;
         for field in [self.first_index, self.through, self.fsynced, resume_point.offset] {
@@ -93,7 +93,7 @@ impl WalCheckpoint {
         }
         put_before(resume_point.link, resume_point.state.as_ref(), &mut out);
         out.put_u64_le(self.segments.len() as u64);
-        for SealedSegment { used, summary } in &self.segments {
+        for CheckpointedWalSegment { used, summary } in &self.segments {
             out.put_u64_le(*used);
             out.put_u64_le(summary.highest);
             put_before(summary.link, summary.state.as_ref(), &mut out);
@@ -110,7 +110,7 @@ impl WalCheckpoint {
         out.into()
     }
 
-    pub(crate) fn decode(data: &[u8], owner: u64, log_start: &LogStart) -> Option<Self> {
+    pub(crate) fn decode(data: &[u8], owner: u64, log_start: &WalCompactionPoint) -> Option<Self> {
         let (covered, crc) = data.split_last_chunk()?;
         if crc32fast::hash(covered) != u32::from_le_bytes(*crc) {
             return None;
@@ -123,8 +123,8 @@ impl WalCheckpoint {
         for _ in 0..count {
             let [used, highest] = numbers(from)?;
             let (link, state) = take_before(from)?;
-            let summary = SegmentSummary { link, state, highest };
-            segments.push(SealedSegment { used, summary });
+            let summary = SegmentStartState { link, state, highest };
+            segments.push(CheckpointedWalSegment { used, summary });
         }
         let [stride_bytes] = numbers(from)?;
         let mut entries = Vec::new();
@@ -140,7 +140,7 @@ impl WalCheckpoint {
                 is_separate: from.try_get_u8().ok()? != 0,
             });
         }
-        let resume_point = WalResumePoint {
+        let resume_point = WalReplayStartPosition {
             segment: log_start.segment.checked_add(count.checked_sub(1)?)?,
             offset,
             link,
@@ -168,7 +168,7 @@ impl WalCheckpoint {
 }
 
 /// The fields that tie the file to its log.
-fn head(owner: u64, log_start: &LogStart) -> Vec<u8> {
+fn head(owner: u64, log_start: &WalCompactionPoint) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.put_u32_le(FORMAT_VERSION);
     for field in [owner, log_start.through, log_start.segment] {
@@ -187,15 +187,15 @@ fn numbers<const N: usize>(from: &mut &[u8]) -> Option<[u64; N]> {
 }
 
 /// Appends the link of the batch that precedes a position in the log, and the last state before that position.
-fn put_before(link: BatchChainLink, state: Option<&Bytes>, out: &mut Vec<u8>) {
+fn put_before(link: WalBatchChainId, state: Option<&Bytes>, out: &mut Vec<u8>) {
     out.put_u64_le(link.sequence);
     out.put_u32_le(link.crc);
     out.put_u64_le(state.map_or(0, |state| state.len() as u64 + 1));
     out.put_slice(state.map_or(&[], Bytes::as_ref));
 }
 
-fn take_before(from: &mut &[u8]) -> Option<(BatchChainLink, Option<Bytes>)> {
-    let link = BatchChainLink {
+fn take_before(from: &mut &[u8]) -> Option<(WalBatchChainId, Option<Bytes>)> {
+    let link = WalBatchChainId {
         sequence: from.try_get_u64_le().ok()?,
         crc: from.try_get_u32_le().ok()?,
     };
@@ -211,13 +211,13 @@ mod tests {
     use super::*;
 
     fn checkpoint() -> WalCheckpoint {
-        let link = |sequence| BatchChainLink {
+        let link = |sequence| WalBatchChainId {
             sequence,
             crc: 0xfeed,
         };
-        let segment = |sequence, state: Option<&'static str>| SealedSegment {
+        let segment = |sequence, state: Option<&'static str>| CheckpointedWalSegment {
             used: 4096,
-            summary: SegmentSummary {
+            summary: SegmentStartState {
                 link: link(sequence),
                 state: state.map(Bytes::from),
                 highest: 9,
@@ -227,7 +227,7 @@ mod tests {
             first_index: 1,
             through: 8,
             fsynced: 12,
-            resume_point: WalResumePoint {
+            resume_point: WalReplayStartPosition {
                 segment: 2,
                 offset: 1024,
                 link: link(9),
@@ -249,13 +249,13 @@ mod tests {
 
     #[test]
     fn only_an_intact_checkpoint_of_the_same_log_is_decoded() {
-        let log_start = LogStart::default();
+        let log_start = WalCompactionPoint::default();
         let bytes = checkpoint().encode(7, &log_start);
         assert_eq!(WalCheckpoint::decode(&bytes, 7, &log_start), Some(checkpoint()));
         assert_eq!(WalCheckpoint::decode(&bytes, 8, &log_start), None);
-        let compacted = LogStart {
+        let compacted = WalCompactionPoint {
             segment: 2,
-            ..LogStart::default()
+            ..WalCompactionPoint::default()
         };
         assert_eq!(WalCheckpoint::decode(&bytes, 7, &compacted), None);
         for at in 0..bytes.len() {

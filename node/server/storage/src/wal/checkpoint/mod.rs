@@ -7,13 +7,13 @@ mod file;
 
 use std::collections::VecDeque;
 
-use super::format::BatchChainLink;
-use super::segment_summaries::SegmentSummaries;
+use super::format::WalBatchChainId;
+use super::segment_summaries::SegmentStartStates;
 use super::sparse_index::WalBatchPosition;
-use super::{DiskOpId, DiskSpaceState, Wal, WalOpPurpose};
+use super::{DiskOpId, DiskSpaceState, Wal, WalDiskOpPurpose};
 use crate::disk::DiskIoOp;
 use crate::record::WalRecord;
-pub(crate) use file::{FILE, SealedSegment, WalCheckpoint, WalResumePoint};
+pub(crate) use file::{CheckpointedWalSegment, FILE, WalCheckpoint, WalReplayStartPosition};
 
 /// A segment has this many candidates. So a start reads little more than the caller needs, and few candidates are in memory.
 const CANDIDATES_PER_SEGMENT: u64 = 16;
@@ -37,7 +37,7 @@ pub(crate) struct WalCheckpointScheduler {
 
 #[derive(Debug)]
 struct WalCheckpointCandidate {
-    resume_point: WalResumePoint,
+    resume_point: WalReplayStartPosition,
     /// The highest index before it, including truncated records.
     highest: u64,
     log_bytes: u64,
@@ -69,13 +69,13 @@ impl WalCheckpointScheduler {
         &mut self,
         at: WalBatchPosition,
         bytes: usize,
-        link: BatchChainLink,
-        summaries: &SegmentSummaries,
+        link: WalBatchChainId,
+        summaries: &SegmentStartStates,
     ) {
         if self.log_bytes >= self.next_candidate {
             self.next_candidate = self.log_bytes + self.interval_bytes;
             self.candidates.push_back(WalCheckpointCandidate {
-                resume_point: WalResumePoint {
+                resume_point: WalReplayStartPosition {
                     segment: at.segment,
                     offset: at.offset,
                     link,
@@ -149,7 +149,7 @@ impl<R: WalRecord> Wal<R> {
             .summaries
             .by_segment
             .range(..=resume_point.segment);
-        let segments = summaries.map(|(&segment, summary)| SealedSegment {
+        let segments = summaries.map(|(&segment, summary)| CheckpointedWalSegment {
             used: self.allocator.segment(segment).used,
             summary: summary.clone(),
         });
@@ -167,7 +167,7 @@ impl<R: WalRecord> Wal<R> {
         checkpoints.next_checkpoint = candidate.log_bytes + LOG_BYTES_PER_FILE_BYTE * data.len() as u64;
         checkpoints.is_writing = true;
         Some(self.start_op(
-            WalOpPurpose::StoreCheckpoint,
+            WalDiskOpPurpose::StoreCheckpoint,
             DiskIoOp::Replace { file: FILE, data },
         ))
     }

@@ -16,9 +16,9 @@ const FIRST_SECTOR_PAYLOAD: usize = SECTOR - STAMP_BYTES - HEADER_BYTES;
 /// The number of payload bytes in each further sector.
 const SECTOR_PAYLOAD: usize = SECTOR - STAMP_BYTES;
 
-/// Identifies a batch in the chain, so that the next batch can refer to it. `BatchChainLink::default()` precedes the first batch.
+/// Identifies a batch in the chain, so that the next batch can refer to it. `WalBatchChainId::default()` precedes the first batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct BatchChainLink {
+pub(crate) struct WalBatchChainId {
     pub(crate) sequence: u64,
     pub(crate) crc: u32,
 }
@@ -40,14 +40,14 @@ pub(crate) fn payload_capacity(bytes: u64) -> Option<usize> {
 
 /// Identifies a segment. The CRCs of all its batches cover these fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SegmentId {
+pub(crate) struct WalSegmentId {
     pub(crate) owner: u64,
     pub(crate) sequence: u64,
 }
 
 /// The lengths of segments that were durable when a batch was written. If the files are shorter, the log was truncated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct FsyncedLengths {
+pub(crate) struct FsyncedSegmentLengths {
     /// The length of the batch's segment.
     pub(crate) segment_bytes: u64,
     /// The sequence of the last segment: that of the batch, or the next.
@@ -58,30 +58,30 @@ pub(crate) struct FsyncedLengths {
 
 /// The fields of a batch before its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BatchHeader {
-    pub(crate) link: BatchChainLink,
-    pub(crate) fsynced: FsyncedLengths,
+pub(crate) struct WalBatchHeader {
+    pub(crate) link: WalBatchChainId,
+    pub(crate) fsynced: FsyncedSegmentLengths,
     pub(crate) previous_crc: u32,
     pub(crate) payload_bytes: u32,
 }
 
-impl BatchHeader {
+impl WalBatchHeader {
     /// The size of the whole batch on disk.
     pub(crate) fn encoded_bytes(&self) -> usize {
         encoded_bytes(usize::try_from(self.payload_bytes).expect("32 bits fit a usize"))
     }
 
     /// Whether the batch directly follows `link`.
-    pub(crate) fn follows(&self, link: BatchChainLink) -> bool {
+    pub(crate) fn follows(&self, link: WalBatchChainId) -> bool {
         self.link.sequence == link.sequence + 1 && self.previous_crc == link.crc
     }
 }
 
 /// The result of looking for a batch in a sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DecodedHeader {
+pub(crate) enum DecodedWalBatchHeader {
     /// The first sector of a batch of this segment.
-    Good(BatchHeader),
+    Good(WalBatchHeader),
     /// The stamp is that of a first sector, but the fields do not match their CRC.
     Bad {
         /// The sequence in the stamp.
@@ -107,15 +107,18 @@ pub(crate) fn is_unwritten(first: u64, sector: &[u8]) -> bool {
 }
 
 /// Whether the sector contains the header of this batch, regardless of its stamp.
-pub(crate) fn is_header_of(segment_id: SegmentId, sequence: u64, sector: &[u8]) -> bool {
+pub(crate) fn is_header_of(segment_id: WalSegmentId, sequence: u64, sector: &[u8]) -> bool {
     let fields = sector.get(STAMP_BYTES..).unwrap_or_default();
     let stamped = [&(sequence | FIRST_SECTOR_FLAG).to_le_bytes(), fields].concat();
-    matches!(decode_header(segment_id, &stamped), DecodedHeader::Good(_))
+    matches!(
+        decode_header(segment_id, &stamped),
+        DecodedWalBatchHeader::Good(_)
+    )
 }
 
 /// Whether a sector of the batch contains neither its own stamp nor [unwritten](is_unwritten) content. Only corruption
 /// causes this.
-pub(crate) fn has_corrupt_stamp(head: &BatchHeader, first: u64, encoded: &[u8]) -> bool {
+pub(crate) fn has_corrupt_stamp(head: &WalBatchHeader, first: u64, encoded: &[u8]) -> bool {
     let mut sectors = encoded.chunks(SECTOR).enumerate();
     sectors.any(|(number, sector)| {
         stamp(sector) != Some((number == 0, head.link.sequence)) && !is_unwritten(first, sector)
@@ -129,23 +132,23 @@ pub(crate) fn segment_of(batch: &[u8]) -> Option<u64> {
 }
 
 /// Decodes the first sector of a batch.
-pub(crate) fn decode_header(segment_id: SegmentId, sector: &[u8]) -> DecodedHeader {
+pub(crate) fn decode_header(segment_id: WalSegmentId, sector: &[u8]) -> DecodedWalBatchHeader {
     let Some((true, sequence)) = stamp(sector) else {
-        return DecodedHeader::None;
+        return DecodedWalBatchHeader::None;
     };
     let Some(mut fields) = sector.get(STAMP_BYTES..STAMP_BYTES + HEADER_BYTES) else {
-        return DecodedHeader::None;
+        return DecodedWalBatchHeader::None;
     };
     let segment = fields.get_u64_le();
-    let head = BatchHeader {
-        fsynced: FsyncedLengths {
+    let head = WalBatchHeader {
+        fsynced: FsyncedSegmentLengths {
             segment_bytes: fields.get_u64_le(),
             last_segment: fields.get_u64_le(),
             last_segment_bytes: fields.get_u64_le(),
         },
         previous_crc: fields.get_u32_le(),
         payload_bytes: fields.get_u32_le(),
-        link: BatchChainLink {
+        link: WalBatchChainId {
             sequence,
             crc: fields.get_u32_le(),
         },
@@ -153,30 +156,30 @@ pub(crate) fn decode_header(segment_id: SegmentId, sector: &[u8]) -> DecodedHead
     // No batch is this long. Without this check, a corrupt length would determine how much memory is allocated.
     let too_long = usize::try_from(head.payload_bytes).is_ok_and(|bytes| bytes > BATCH_BYTES_MAX);
     if segment != segment_id.sequence || fields.get_u32_le() != header_crc(segment_id, &head) || too_long {
-        return DecodedHeader::Bad { sequence };
+        return DecodedWalBatchHeader::Bad { sequence };
     }
-    DecodedHeader::Good(head)
+    DecodedWalBatchHeader::Good(head)
 }
 
 /// A batch that can be written.
 #[derive(Debug)]
-pub(crate) struct EncodedBatch {
-    pub(crate) link: BatchChainLink,
+pub(crate) struct EncodedWalBatch {
+    pub(crate) link: WalBatchChainId,
     pub(crate) bytes: Bytes,
 }
 
 /// Builds the batch that follows `previous`. The payload consists of the given pieces.
 pub(crate) fn encode_batch(
-    segment_id: SegmentId,
-    previous: BatchChainLink,
-    fsynced: FsyncedLengths,
+    segment_id: WalSegmentId,
+    previous: WalBatchChainId,
+    fsynced: FsyncedSegmentLengths,
     payload: &[Bytes],
-) -> EncodedBatch {
+) -> EncodedWalBatch {
     let length: usize = payload.iter().map(Bytes::len).sum();
     let payload_bytes = u32::try_from(length).expect("a batch is bounded far below 4 GiB");
     let sequence = previous.sequence + 1;
-    let mut head = BatchHeader {
-        link: BatchChainLink { sequence, crc: 0 },
+    let mut head = WalBatchHeader {
+        link: WalBatchChainId { sequence, crc: 0 },
         fsynced,
         previous_crc: previous.crc,
         payload_bytes,
@@ -200,7 +203,7 @@ pub(crate) fn encode_batch(
         put_payload(sequence, piece, &mut out);
     }
     out.resize(head.encoded_bytes(), 0);
-    EncodedBatch {
+    EncodedWalBatch {
         link: head.link,
         bytes: out.into(),
     }
@@ -222,7 +225,7 @@ fn put_payload(sequence: u64, mut piece: &[u8], out: &mut Vec<u8>) {
 
 /// The result of decoding a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum DecodedBatch {
+pub(crate) enum DecodedWalBatch {
     /// The payload.
     Good(Bytes),
     /// A sector has a different stamp: it was never written, is after the end of the file, or its stamp is corrupt.
@@ -232,20 +235,24 @@ pub(crate) enum DecodedBatch {
 }
 
 /// Decodes a batch with a known header. `encoded` begins with the batch.
-pub(crate) fn decode_batch(segment_id: SegmentId, head: &BatchHeader, encoded: &[u8]) -> DecodedBatch {
+pub(crate) fn decode_batch(
+    segment_id: WalSegmentId,
+    head: &WalBatchHeader,
+    encoded: &[u8],
+) -> DecodedWalBatch {
     let Some(payload) = payload(head, encoded) else {
-        return DecodedBatch::Unstamped;
+        return DecodedWalBatch::Unstamped;
     };
     let mut crc = batch_crc(segment_id, head);
     crc.update(&payload);
     if crc.finalize() != head.link.crc {
-        return DecodedBatch::Bad;
+        return DecodedWalBatch::Bad;
     }
-    DecodedBatch::Good(payload)
+    DecodedWalBatch::Good(payload)
 }
 
 /// The payload of a batch without a check of the CRC; `None` if a sector has a different stamp.
-pub(crate) fn payload(head: &BatchHeader, encoded: &[u8]) -> Option<Bytes> {
+pub(crate) fn payload(head: &WalBatchHeader, encoded: &[u8]) -> Option<Bytes> {
     let encoded = encoded.get(..head.encoded_bytes())?;
     let length = usize::try_from(head.payload_bytes).expect("32 bits fit a usize");
     let mut payload = Vec::with_capacity(encoded.len());
@@ -283,7 +290,7 @@ pub(crate) fn without_stamps(offset: u64, part: &[u8]) -> Bytes {
 }
 
 /// Covers all fields except the CRC itself.
-fn batch_crc(segment_id: SegmentId, head: &BatchHeader) -> crc32fast::Hasher {
+fn batch_crc(segment_id: WalSegmentId, head: &WalBatchHeader) -> crc32fast::Hasher {
     let fsynced = head.fsynced;
     let fields = [
         segment_id.owner.to_le_bytes(),
@@ -299,7 +306,7 @@ fn batch_crc(segment_id: SegmentId, head: &BatchHeader) -> crc32fast::Hasher {
     crc
 }
 
-fn header_crc(segment_id: SegmentId, head: &BatchHeader) -> u32 {
+fn header_crc(segment_id: WalSegmentId, head: &WalBatchHeader) -> u32 {
     let mut crc = batch_crc(segment_id, head);
     crc.update(&head.link.crc.to_le_bytes());
     crc.finalize()
@@ -309,15 +316,15 @@ fn header_crc(segment_id: SegmentId, head: &BatchHeader) -> u32 {
 mod tests {
     use super::*;
 
-    const SEGMENT: SegmentId = SegmentId {
+    const SEGMENT: WalSegmentId = WalSegmentId {
         owner: 7,
         sequence: 3,
     };
-    const PREVIOUS: BatchChainLink = BatchChainLink {
+    const PREVIOUS: WalBatchChainId = WalBatchChainId {
         sequence: 41,
         crc: 0xfeed,
     };
-    const FSYNCED_LENGTHS: FsyncedLengths = FsyncedLengths {
+    const FSYNCED_LENGTHS: FsyncedSegmentLengths = FsyncedSegmentLengths {
         segment_bytes: 1 << 20,
         last_segment: 4,
         last_segment_bytes: 512,
@@ -327,10 +334,10 @@ mod tests {
         (0..length).map(|at| u8::try_from(at % 251).unwrap()).collect()
     }
 
-    fn good(segment_id: SegmentId, encoded: &[u8]) -> Option<Bytes> {
+    fn good(segment_id: WalSegmentId, encoded: &[u8]) -> Option<Bytes> {
         match decode_header(segment_id, encoded) {
-            DecodedHeader::Good(head) => match decode_batch(segment_id, &head, encoded) {
-                DecodedBatch::Good(payload) => Some(payload),
+            DecodedWalBatchHeader::Good(head) => match decode_batch(segment_id, &head, encoded) {
+                DecodedWalBatch::Good(payload) => Some(payload),
                 _ => None,
             },
             _ => None,
@@ -368,8 +375,12 @@ mod tests {
         for (length, good) in [(BATCH_BYTES_MAX, true), (BATCH_BYTES_MAX + 1, false)] {
             let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload(length)]);
             let head = decode_header(SEGMENT, &encoded.bytes[..SECTOR]);
-            assert_eq!(matches!(head, DecodedHeader::Good(_)), good, "{length}: {head:?}");
-            assert_eq!(head == DecodedHeader::Bad { sequence: 42 }, !good);
+            assert_eq!(
+                matches!(head, DecodedWalBatchHeader::Good(_)),
+                good,
+                "{length}: {head:?}"
+            );
+            assert_eq!(head == DecodedWalBatchHeader::Bad { sequence: 42 }, !good);
         }
     }
 
@@ -377,32 +388,32 @@ mod tests {
     fn batch_is_valid_only_in_its_segment_and_chain() {
         let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload(1000)]);
         for segment_id in [
-            SegmentId { owner: 8, ..SEGMENT },
-            SegmentId {
+            WalSegmentId { owner: 8, ..SEGMENT },
+            WalSegmentId {
                 sequence: 4,
                 ..SEGMENT
             },
         ] {
             assert_eq!(good(segment_id, &encoded.bytes), None, "{segment_id:?}");
         }
-        let DecodedHeader::Good(head) = decode_header(SEGMENT, &encoded.bytes) else {
+        let DecodedWalBatchHeader::Good(head) = decode_header(SEGMENT, &encoded.bytes) else {
             panic!("it is good")
         };
         assert!(head.follows(PREVIOUS));
         assert_eq!(head.fsynced, FSYNCED_LENGTHS);
         for link in [
-            BatchChainLink { crc: 1, ..PREVIOUS },
-            BatchChainLink {
+            WalBatchChainId { crc: 1, ..PREVIOUS },
+            WalBatchChainId {
                 sequence: 42,
                 ..PREVIOUS
             },
-            BatchChainLink::default(),
+            WalBatchChainId::default(),
         ] {
             assert!(!head.follows(link), "{link:?}");
         }
         let other = encode_batch(
             SEGMENT,
-            BatchChainLink { crc: 1, ..PREVIOUS },
+            WalBatchChainId { crc: 1, ..PREVIOUS },
             FSYNCED_LENGTHS,
             &[payload(1000)],
         );
@@ -424,7 +435,7 @@ mod tests {
     #[test]
     fn unwritten_sectors_are_distinguished_from_corrupt_sectors() {
         let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload(2000)]).bytes;
-        let DecodedHeader::Good(head) = decode_header(SEGMENT, &encoded) else {
+        let DecodedWalBatchHeader::Good(head) = decode_header(SEGMENT, &encoded) else {
             panic!("it is good")
         };
         for sector in 1..encoded.len() / SECTOR {
@@ -432,20 +443,20 @@ mod tests {
             torn[sector * SECTOR..][..SECTOR].fill(0);
             assert_eq!(
                 decode_batch(SEGMENT, &head, &torn),
-                DecodedBatch::Unstamped,
+                DecodedWalBatch::Unstamped,
                 "sector {sector}"
             );
             let mut bad = encoded.to_vec();
             bad[sector * SECTOR + 9] ^= 1;
             assert_eq!(
                 decode_batch(SEGMENT, &head, &bad),
-                DecodedBatch::Bad,
+                DecodedWalBatch::Bad,
                 "sector {sector}"
             );
         }
         assert_eq!(
             decode_batch(SEGMENT, &head, &encoded[..SECTOR]),
-            DecodedBatch::Unstamped
+            DecodedWalBatch::Unstamped
         );
     }
 
@@ -453,7 +464,7 @@ mod tests {
     fn payload_cannot_imitate_a_batch() {
         let inner = encode_batch(
             SEGMENT,
-            BatchChainLink { sequence: 42, crc: 5 },
+            WalBatchChainId { sequence: 42, crc: 5 },
             FSYNCED_LENGTHS,
             &[payload(400)],
         )
@@ -464,7 +475,7 @@ mod tests {
             let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload.into()]).bytes;
             let heads = encoded
                 .chunks(SECTOR)
-                .filter(|sector| decode_header(SEGMENT, sector) != DecodedHeader::None);
+                .filter(|sector| decode_header(SEGMENT, sector) != DecodedWalBatchHeader::None);
             assert_eq!(heads.count(), 1, "shift {shift}");
         }
     }

@@ -51,21 +51,21 @@ pub(crate) fn put_record(index: u64, out: &mut Vec<u8>, encode: impl FnOnce(&mut
 
 /// Where a record is in the payload of its batch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RecordSpan {
+pub(crate) struct WalRecordByteRange {
     pub(crate) index: u64,
     /// The offsets of its item.
     pub(crate) start: usize,
     pub(crate) end: usize,
 }
 
-impl RecordSpan {
+impl WalRecordByteRange {
     pub(crate) fn body_bytes(self) -> usize {
         self.end - self.start - RECORD_HEADER_BYTES
     }
 }
 
 /// The records of a payload, up to its first invalid item.
-pub(crate) fn record_spans(payload: Bytes) -> impl Iterator<Item = RecordSpan> + Clone {
+pub(crate) fn record_spans(payload: Bytes) -> impl Iterator<Item = WalRecordByteRange> + Clone {
     let length = payload.len();
     let mut items = items(payload);
     std::iter::from_fn(move || {
@@ -73,7 +73,7 @@ pub(crate) fn record_spans(payload: Bytes) -> impl Iterator<Item = RecordSpan> +
             let start = length - items.rest.len();
             if let WalBatchItem::Record { index, .. } = items.next()?.ok()? {
                 let end = length - items.rest.len();
-                return Some(RecordSpan { index, start, end });
+                return Some(WalRecordByteRange { index, start, end });
             }
         }
     })

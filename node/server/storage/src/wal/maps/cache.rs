@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Values by segment and first record. If they take too much memory, the oldest are removed.
 #[derive(Debug)]
-pub(super) struct SegmentMapCache<V> {
+pub(super) struct SegmentOffsetIndexCache<V> {
     values: BTreeMap<(u64, u64), V>,
     /// The keys, oldest first, and the memory of their values.
     order: VecDeque<((u64, u64), usize)>,
@@ -12,7 +12,7 @@ pub(super) struct SegmentMapCache<V> {
     bytes_max: usize,
 }
 
-impl<V> SegmentMapCache<V> {
+impl<V> SegmentOffsetIndexCache<V> {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             values: BTreeMap::new(),
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn oldest_values_make_room() {
-        let mut cache = SegmentMapCache::new(10);
+        let mut cache = SegmentOffsetIndexCache::new(10);
         for first in 1..=100 {
             cache.add(1, first, first, 3);
         }

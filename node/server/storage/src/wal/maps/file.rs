@@ -5,9 +5,9 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::parts::{SegmentPart, SegmentPartKind};
+use super::parts::{SegmentRecordRange, SegmentRecordRangeKind};
 use crate::disk::{DataFileName, DiskIoOp};
-use crate::wal::format::{BatchChainLink, SegmentId};
+use crate::wal::format::{WalBatchChainId, WalSegmentId};
 use crate::wal::options::BATCH_BYTES_MAX;
 
 /// The first bytes of the file.
@@ -25,14 +25,14 @@ const ROOT_BYTES: usize = MAGIC.len() + 8 + 8 * PAGES + CRC_BYTES;
 /// Identifies the content of a sealed segment. Every CRC of its map covers this, so no other map passes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SealedSegmentId {
-    pub(crate) segment_id: SegmentId,
+    pub(crate) segment_id: WalSegmentId,
     /// The last batch of the segment.
-    pub(crate) link: BatchChainLink,
+    pub(crate) link: WalBatchChainId,
 }
 
 /// A block of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SegmentMapBlock {
+pub(crate) enum SegmentOffsetIndexBlock {
     Root,
     Page {
         /// Its first record.
@@ -44,7 +44,7 @@ pub(crate) enum SegmentMapBlock {
 
 /// The first block, which leads to the pages.
 #[derive(Debug)]
-pub(super) struct SegmentMapRoot {
+pub(super) struct SegmentOffsetIndexRoot {
     parts: usize,
     /// The first record of each page.
     firsts: Vec<u64>,
@@ -56,12 +56,12 @@ fn parts_per_page(parts: usize) -> usize {
 
 impl SealedSegmentId {
     /// The operation that writes the file. After a crash it may be incomplete, which its CRCs show.
-    pub(super) fn store(self, parts: &[SegmentPart]) -> DiskIoOp {
+    pub(super) fn store(self, parts: &[SegmentRecordRange]) -> DiskIoOp {
         let pages = parts.chunks(parts_per_page(parts.len()));
         let mut out = Vec::with_capacity(ROOT_BYTES + parts.len() * PART_BYTES + PAGES * CRC_BYTES);
         out.put_slice(&MAGIC);
         out.put_u64_le(parts.len() as u64);
-        for part in pages.clone().filter_map(<[SegmentPart]>::first) {
+        for part in pages.clone().filter_map(<[SegmentRecordRange]>::first) {
             out.put_u64_le(part.first);
         }
         out.resize(ROOT_BYTES - CRC_BYTES, 0);
@@ -74,7 +74,7 @@ impl SealedSegmentId {
                 for field in [part.records, part.body_bytes, part.length, part.crc] {
                     out.put_u32_le(field);
                 }
-                out.put_u8(u8::from(part.content == SegmentPartKind::Items));
+                out.put_u8(u8::from(part.content == SegmentRecordRangeKind::Items));
             }
             self.end_block(offset, &mut out);
         }
@@ -91,7 +91,7 @@ impl SealedSegmentId {
     }
 
     fn crc(self, offset: usize, content: &[u8]) -> u32 {
-        let SegmentId { owner, sequence } = self.segment_id;
+        let WalSegmentId { owner, sequence } = self.segment_id;
         let link = self.link;
         let mut crc = crc32fast::Hasher::new();
         for field in [owner, sequence, link.sequence, link.crc.into(), offset as u64] {
@@ -102,35 +102,36 @@ impl SealedSegmentId {
     }
 
     /// The content of a block; `None` if it does not match its CRC.
-    fn checked(self, block: SegmentMapBlock, data: &[u8]) -> Option<&[u8]> {
+    fn checked(self, block: SegmentOffsetIndexBlock, data: &[u8]) -> Option<&[u8]> {
         let (offset, length) = block.extent();
         let (content, crc) = data.split_last_chunk()?;
         (data.len() == length && self.crc(offset, content) == u32::from_le_bytes(*crc)).then_some(content)
     }
 
-    pub(super) fn root(self, data: &[u8]) -> Option<SegmentMapRoot> {
-        let mut from = self.checked(SegmentMapBlock::Root, data)?.strip_prefix(&MAGIC)?;
+    pub(super) fn root(self, data: &[u8]) -> Option<SegmentOffsetIndexRoot> {
+        let mut from = self
+            .checked(SegmentOffsetIndexBlock::Root, data)?
+            .strip_prefix(&MAGIC)?;
         let parts = usize::try_from(from.try_get_u64_le().ok()?).ok();
         let parts = parts.filter(|&parts| parts <= PARTS_MAX)?;
         let firsts = (0..parts.div_ceil(parts_per_page(parts))).map(|_| from.try_get_u64_le().ok());
         let firsts = firsts.collect::<Option<_>>()?;
-        Some(SegmentMapRoot { parts, firsts })
+        Some(SegmentOffsetIndexRoot { parts, firsts })
     }
 
-    pub(super) fn page(self, block: SegmentMapBlock, data: &[u8]) -> Option<Vec<SegmentPart>> {
+    pub(super) fn page(self, block: SegmentOffsetIndexBlock, data: &[u8]) -> Option<Vec<SegmentRecordRange>> {
         let encoded = self.checked(block, data)?.chunks(PART_BYTES);
-        let parts: Vec<SegmentPart> = encoded.map(decode_part).collect::<Option<_>>()?;
-        let is_first =
-            |part: &SegmentPart| matches!(block, SegmentMapBlock::Page { first, .. } if first == part.first);
-        let ascends = |one: &SegmentPart, other: &SegmentPart| {
+        let parts: Vec<SegmentRecordRange> = encoded.map(decode_part).collect::<Option<_>>()?;
+        let is_first = |part: &SegmentRecordRange| matches!(block, SegmentOffsetIndexBlock::Page { first, .. } if first == part.first);
+        let ascends = |one: &SegmentRecordRange, other: &SegmentRecordRange| {
             one.next_index() <= other.first && one.end() <= other.offset
         };
         (parts.first().is_some_and(is_first) && parts.is_sorted_by(ascends)).then_some(parts)
     }
 }
 
-fn decode_part(mut from: &[u8]) -> Option<SegmentPart> {
-    let part = SegmentPart {
+fn decode_part(mut from: &[u8]) -> Option<SegmentRecordRange> {
+    let part = SegmentRecordRange {
         first: from.try_get_u64_le().ok()?,
         offset: from.try_get_u64_le().ok()?,
         records: from.try_get_u32_le().ok()?,
@@ -138,14 +139,14 @@ fn decode_part(mut from: &[u8]) -> Option<SegmentPart> {
         length: from.try_get_u32_le().ok()?,
         crc: from.try_get_u32_le().ok()?,
         content: match from.try_get_u8().ok()? {
-            0 => SegmentPartKind::Batches,
-            _ => SegmentPartKind::Items,
+            0 => SegmentRecordRangeKind::Batches,
+            _ => SegmentRecordRangeKind::Items,
         },
     };
     (part.records > 0 && u64::from(part.length) <= BATCH_BYTES_MAX as u64).then_some(part)
 }
 
-impl SegmentMapBlock {
+impl SegmentOffsetIndexBlock {
     /// Its offset and length.
     fn extent(self) -> (usize, usize) {
         match self {
@@ -165,16 +166,16 @@ impl SegmentMapBlock {
     }
 }
 
-impl SegmentMapRoot {
+impl SegmentOffsetIndexRoot {
     /// The page that may have this record, and its first record.
-    pub(super) fn page_of(&self, index: u64) -> Option<(u64, SegmentMapBlock)> {
+    pub(super) fn page_of(&self, index: u64) -> Option<(u64, SegmentOffsetIndexBlock)> {
         let number = self
             .firsts
             .partition_point(|&first| first <= index)
             .checked_sub(1)?;
         let first = *self.firsts.get(number)?;
         let per_page = parts_per_page(self.parts);
-        let block = SegmentMapBlock::Page {
+        let block = SegmentOffsetIndexBlock::Page {
             first,
             offset: ROOT_BYTES + number * (per_page * PART_BYTES + CRC_BYTES),
             parts: per_page.min(self.parts - number * per_page),

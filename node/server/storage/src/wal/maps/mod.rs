@@ -10,14 +10,16 @@ mod parts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::format::{BatchChainLink, SegmentId};
-use super::{DiskOpId, DiskSpaceState, Wal, WalOpPurpose};
+use super::format::{WalBatchChainId, WalSegmentId};
+use super::{DiskOpId, DiskSpaceState, Wal, WalDiskOpPurpose};
 use crate::disk::{DataFileName, DiskIoOp, SECTOR_BYTES};
 use crate::record::WalRecord;
-use cache::SegmentMapCache;
-pub(crate) use file::SegmentMapBlock;
-use file::{SealedSegmentId, SegmentMapRoot};
-pub(crate) use parts::{LONG_BATCH_BYTES, SegmentExcerpt, SegmentMap, SegmentPart, SegmentPartKind};
+use cache::SegmentOffsetIndexCache;
+pub(crate) use file::SegmentOffsetIndexBlock;
+use file::{SealedSegmentId, SegmentOffsetIndexRoot};
+pub(crate) use parts::{
+    LONG_BATCH_BYTES, SegmentOffsetIndex, SegmentRecordRange, SegmentRecordRangeKind, WalSegmentReadRange,
+};
 
 /// The memory for roots, which is enough for about 100 GiB of the log.
 const ROOTS_BYTES_MAX: usize = 1 << 20;
@@ -31,41 +33,41 @@ const UNSTORED_MAX: usize = 4;
 
 /// The map of the segment with the last batch.
 #[derive(Debug, Default)]
-pub(crate) struct CurrentSegmentMap {
+pub(crate) struct ActiveSegmentOffsetIndex {
     /// 0 before the first segment.
     pub(crate) segment: u64,
     /// The offset of its first batch, and the batch before that, if earlier batches of the segment are not in it.
-    pub(crate) begins: Option<(u64, BatchChainLink)>,
-    pub(crate) map: SegmentMap,
+    pub(crate) begins: Option<(u64, WalBatchChainId)>,
+    pub(crate) map: SegmentOffsetIndex,
 }
 
-impl CurrentSegmentMap {
+impl ActiveSegmentOffsetIndex {
     /// An empty map, whose first batch will be at this offset and follow `link`.
-    pub(crate) fn at(segment: u64, offset: u64, link: BatchChainLink) -> Self {
+    pub(crate) fn at(segment: u64, offset: u64, link: WalBatchChainId) -> Self {
         Self {
             segment,
             begins: (offset > SECTOR_BYTES).then_some((offset, link)),
-            map: SegmentMap::default(),
+            map: SegmentOffsetIndex::default(),
         }
     }
 }
 
 /// The result of looking for a record in the maps.
 #[derive(Debug)]
-pub(crate) enum SegmentMapLookup<'a> {
+pub(crate) enum SegmentOffsetIndexLookup<'a> {
     /// The record is in one of these parts, unless it is not mapped.
-    Among(&'a [SegmentPart]),
+    Among(&'a [SegmentRecordRange]),
     /// This block has to be read first.
-    Needs(SegmentMapBlock),
+    Needs(SegmentOffsetIndexBlock),
 }
 
 /// The maps of all segments. A sealed segment has a file unless it is in `unstored`, `missing` or `postponed`.
 #[derive(Debug)]
-pub(crate) struct SegmentMapStore {
+pub(crate) struct SegmentOffsetIndexStore {
     /// The first segment of the log.
     first: u64,
-    current: CurrentSegmentMap,
-    unstored: BTreeMap<u64, SegmentMap>,
+    current: ActiveSegmentOffsetIndex,
+    unstored: BTreeMap<u64, SegmentOffsetIndex>,
     /// Segments whose map has to be built or completed.
     missing: BTreeSet<u64>,
     /// Segments whose map was discarded, because the disk was full or too slow. They become `missing`, and so are built again, once another
@@ -75,14 +77,14 @@ pub(crate) struct SegmentMapStore {
     removals: VecDeque<u64>,
     /// A file is being written or removed. Only one is at a time, so that a removal follows the write.
     is_changing: bool,
-    roots: SegmentMapCache<SegmentMapRoot>,
+    roots: SegmentOffsetIndexCache<SegmentOffsetIndexRoot>,
     /// Pages of the files. For a segment without a file: the parts of long batches that were read.
-    pages: SegmentMapCache<Vec<SegmentPart>>,
+    pages: SegmentOffsetIndexCache<Vec<SegmentRecordRange>>,
 }
 
-impl SegmentMapStore {
+impl SegmentOffsetIndexStore {
     /// For a log that begins with the segment `first`, in a directory with files for the segments `stored`.
-    pub(crate) fn new(first: u64, current: CurrentSegmentMap, stored: &BTreeSet<u64>) -> Self {
+    pub(crate) fn new(first: u64, current: ActiveSegmentOffsetIndex, stored: &BTreeSet<u64>) -> Self {
         let sealed = (first..current.segment).filter(|segment| !stored.contains(segment));
         Self {
             first,
@@ -92,19 +94,19 @@ impl SegmentMapStore {
             postponed: BTreeSet::new(),
             removals: stored.range(..first).copied().collect(),
             is_changing: false,
-            roots: SegmentMapCache::new(ROOTS_BYTES_MAX),
-            pages: SegmentMapCache::new(PAGES_BYTES_MAX),
+            roots: SegmentOffsetIndexCache::new(ROOTS_BYTES_MAX),
+            pages: SegmentOffsetIndexCache::new(PAGES_BYTES_MAX),
         }
     }
 
-    pub(crate) fn current(&self) -> &CurrentSegmentMap {
+    pub(crate) fn current(&self) -> &ActiveSegmentOffsetIndex {
         &self.current
     }
 
     /// The map for a new batch in this segment.
-    pub(crate) fn writing_to(&mut self, segment: u64) -> &mut SegmentMap {
+    pub(crate) fn writing_to(&mut self, segment: u64) -> &mut SegmentOffsetIndex {
         if segment != self.current.segment {
-            let next = CurrentSegmentMap::at(segment, SECTOR_BYTES, BatchChainLink::default());
+            let next = ActiveSegmentOffsetIndex::at(segment, SECTOR_BYTES, WalBatchChainId::default());
             let sealed = std::mem::replace(&mut self.current, next);
             if sealed.segment >= self.first && sealed.begins.is_none() {
                 self.store(sealed.segment, sealed.map);
@@ -113,7 +115,7 @@ impl SegmentMapStore {
         &mut self.current.map
     }
 
-    fn store(&mut self, segment: u64, map: SegmentMap) {
+    fn store(&mut self, segment: u64, map: SegmentOffsetIndex) {
         self.forget_cached(|cached| cached == segment);
         if self.unstored.len() < UNSTORED_MAX {
             self.unstored.insert(segment, map);
@@ -137,7 +139,7 @@ impl SegmentMapStore {
     }
 
     /// Takes the missing map of a whole sealed segment, or of the batches before the current map.
-    pub(crate) fn built(&mut self, segment: u64, mut map: SegmentMap) {
+    pub(crate) fn built(&mut self, segment: u64, mut map: SegmentOffsetIndex) {
         self.missing.remove(&segment);
         if segment == self.current.segment {
             map.append(std::mem::take(&mut self.current.map));
@@ -156,26 +158,26 @@ impl SegmentMapStore {
     }
 
     /// Looks for a record whose last version is in this segment.
-    pub(crate) fn locate(&self, segment: u64, index: u64) -> SegmentMapLookup<'_> {
+    pub(crate) fn locate(&self, segment: u64, index: u64) -> SegmentOffsetIndexLookup<'_> {
         if segment == self.current.segment {
-            return SegmentMapLookup::Among(self.current.map.parts());
+            return SegmentOffsetIndexLookup::Among(self.current.map.parts());
         }
         if let Some(map) = self.unstored.get(&segment) {
-            return SegmentMapLookup::Among(map.parts());
+            return SegmentOffsetIndexLookup::Among(map.parts());
         }
         let page = self.pages.find(segment, index);
         let parts = page.map_or(&[][..], |(_, parts)| parts.as_slice());
         if parts::parts_from(parts, index).is_some() || !self.has_file(segment) {
-            return SegmentMapLookup::Among(parts);
+            return SegmentOffsetIndexLookup::Among(parts);
         }
         let Some((_, root)) = self.roots.find(segment, 0) else {
-            return SegmentMapLookup::Needs(SegmentMapBlock::Root);
+            return SegmentOffsetIndexLookup::Needs(SegmentOffsetIndexBlock::Root);
         };
         match root.page_of(index) {
             Some((first, block)) if page.is_none_or(|(cached, _)| cached != first) => {
-                SegmentMapLookup::Needs(block)
+                SegmentOffsetIndexLookup::Needs(block)
             }
-            _ => SegmentMapLookup::Among(&[]),
+            _ => SegmentOffsetIndexLookup::Among(&[]),
         }
     }
 
@@ -186,25 +188,27 @@ impl SegmentMapStore {
     }
 
     /// Caches consecutive parts, whose records are not replaced within their segment.
-    pub(crate) fn cache(&mut self, segment: u64, mut parts: Vec<SegmentPart>) {
+    pub(crate) fn cache(&mut self, segment: u64, mut parts: Vec<SegmentRecordRange>) {
         parts.shrink_to_fit();
-        if let Some(&SegmentPart { first, .. }) = parts.first() {
+        if let Some(&SegmentRecordRange { first, .. }) = parts.first() {
             let bytes = PAGE_BYTES + size_of_val(parts.as_slice());
             self.pages.add(segment, first, parts, bytes);
         }
     }
 
     /// Takes the bytes of a block. If they are not valid, the map is missing.
-    fn block_read(&mut self, seal: SealedSegmentId, block: SegmentMapBlock, data: &[u8]) {
+    fn block_read(&mut self, seal: SealedSegmentId, block: SegmentOffsetIndexBlock, data: &[u8]) {
         let segment = seal.segment_id.sequence;
         if !self.has_file(segment) {
             return;
         }
         let cached = match block {
-            SegmentMapBlock::Root => seal
+            SegmentOffsetIndexBlock::Root => seal
                 .root(data)
                 .map(|root| self.roots.add(segment, 0, root, ROOT_BYTES)),
-            SegmentMapBlock::Page { .. } => seal.page(block, data).map(|parts| self.cache(segment, parts)),
+            SegmentOffsetIndexBlock::Page { .. } => {
+                seal.page(block, data).map(|parts| self.cache(segment, parts))
+            }
         };
         if cached.is_none() {
             self.forget_cached(|cached| cached == segment);
@@ -250,7 +254,7 @@ impl<R: WalRecord> Wal<R> {
     fn sealed_segment_id(&self, sequence: u64) -> Option<SealedSegmentId> {
         let next = self.compaction.summaries.by_segment.get(&(sequence + 1))?;
         Some(SealedSegmentId {
-            segment_id: SegmentId {
+            segment_id: WalSegmentId {
                 owner: self.owner,
                 sequence,
             },
@@ -265,7 +269,7 @@ impl<R: WalRecord> Wal<R> {
         if let Some(segment) = self.maps.removals.pop_front() {
             self.maps.is_changing = true;
             let file = DataFileName::map(segment);
-            return Some(self.start_op(WalOpPurpose::RemoveMap, DiskIoOp::Remove { file }));
+            return Some(self.start_op(WalDiskOpPurpose::RemoveMap, DiskIoOp::Remove { file }));
         }
         // On a full disk, the log needs all space that becomes free.
         if self.maps.unstored.is_empty() || self.disk_space != DiskSpaceState::Available {
@@ -274,11 +278,11 @@ impl<R: WalRecord> Wal<R> {
         let (&segment, map) = self.maps.unstored.first_key_value()?;
         let op = self.sealed_segment_id(segment)?.store(map.parts());
         self.maps.is_changing = true;
-        Some(self.start_op(WalOpPurpose::StoreMap(segment), op))
+        Some(self.start_op(WalDiskOpPurpose::StoreMap(segment), op))
     }
 
     /// Takes the bytes of a block that a read needs; none if the file cannot be read.
-    pub(super) fn map_read(&mut self, read: u64, segment: u64, block: SegmentMapBlock, data: &[u8]) {
+    pub(super) fn map_read(&mut self, read: u64, segment: u64, block: SegmentOffsetIndexBlock, data: &[u8]) {
         self.reads.resume(read);
         if let Some(seal) = self.sealed_segment_id(segment) {
             self.maps.block_read(seal, block, data);

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::wal::format::{RecordSpan, offset_in_batch};
+use crate::wal::format::{WalRecordByteRange, offset_in_batch};
 
 /// From this size on, a batch is divided into parts. A shorter batch is always read as a whole.
 pub(crate) const LONG_BATCH_BYTES: usize = 32 << 10;
@@ -13,7 +13,7 @@ const EXCERPT_BYTES: u64 = 1 << 20;
 
 /// How the bytes of a part are checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SegmentPartKind {
+pub(crate) enum SegmentRecordRangeKind {
     /// Whole batches, which have their own CRCs. The CRC of the part is that of the first batch.
     Batches,
     /// Whole items of one batch. The CRC of the part covers their bytes on disk.
@@ -22,7 +22,7 @@ pub(crate) enum SegmentPartKind {
 
 /// A range of a segment with consecutive records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SegmentPart {
+pub(crate) struct SegmentRecordRange {
     pub(crate) first: u64,
     /// At least 1. The range may contain further records, which were replaced.
     pub(crate) records: u32,
@@ -31,10 +31,10 @@ pub(crate) struct SegmentPart {
     pub(crate) offset: u64,
     pub(crate) length: u32,
     pub(crate) crc: u32,
-    pub(crate) content: SegmentPartKind,
+    pub(crate) content: SegmentRecordRangeKind,
 }
 
-impl SegmentPart {
+impl SegmentRecordRange {
     /// The index after its last record.
     pub(crate) fn next_index(&self) -> u64 {
         self.first.saturating_add(self.records.into())
@@ -64,16 +64,16 @@ fn within_batch(bytes: impl TryInto<u32>) -> u32 {
 
 /// The parts of consecutive batches in a segment. They ascend both by index and by offset, and have the last version of each record.
 #[derive(Debug, Default)]
-pub(crate) struct SegmentMap {
-    parts: Vec<SegmentPart>,
+pub(crate) struct SegmentOffsetIndex {
+    parts: Vec<SegmentRecordRange>,
 }
 
-impl SegmentMap {
-    pub(crate) fn parts(&self) -> &[SegmentPart] {
+impl SegmentOffsetIndex {
+    pub(crate) fn parts(&self) -> &[SegmentRecordRange] {
         &self.parts
     }
 
-    pub(crate) fn into_parts(self) -> Vec<SegmentPart> {
+    pub(crate) fn into_parts(self) -> Vec<SegmentRecordRange> {
         self.parts
     }
 
@@ -83,16 +83,16 @@ impl SegmentMap {
         offset: u64,
         crc: u32,
         batch: &[u8],
-        records: impl Iterator<Item = RecordSpan> + Clone,
+        records: impl Iterator<Item = WalRecordByteRange> + Clone,
     ) {
-        let mut whole = SegmentPart {
+        let mut whole = SegmentRecordRange {
             first: 0,
             records: 0,
             body_bytes: 0,
             offset,
             length: within_batch(batch.len()),
             crc,
-            content: SegmentPartKind::Batches,
+            content: SegmentRecordRangeKind::Batches,
         };
         if batch.len() >= LONG_BATCH_BYTES {
             return self.add_items(offset, batch, records);
@@ -111,7 +111,7 @@ impl SegmentMap {
         }
     }
 
-    fn add_items(&mut self, offset: u64, batch: &[u8], records: impl Iterator<Item = RecordSpan>) {
+    fn add_items(&mut self, offset: u64, batch: &[u8], records: impl Iterator<Item = WalRecordByteRange>) {
         // The stamp after a payload that fills its last sector does not exist.
         let range_of = |start, end| offset_in_batch(start)..offset_in_batch(end).min(batch.len());
         let mut records = records.peekable();
@@ -125,14 +125,14 @@ impl SegmentMap {
                 body_bytes += next.body_bytes();
             }
             let range = range_of(first.start, last.end);
-            self.push(SegmentPart {
+            self.push(SegmentRecordRange {
                 first: first.index,
                 records: within_batch(last.index - first.index + 1),
                 body_bytes: within_batch(body_bytes),
                 offset: offset + range.start as u64,
                 length: within_batch(range.len()),
                 crc: crc32fast::hash(batch.get(range).expect("a record is in its batch")),
-                content: SegmentPartKind::Items,
+                content: SegmentRecordRangeKind::Items,
             });
         }
     }
@@ -145,7 +145,7 @@ impl SegmentMap {
     }
 
     /// Adds a part. Its first record replaces all earlier records from that index on.
-    fn push(&mut self, part: SegmentPart) {
+    fn push(&mut self, part: SegmentRecordRange) {
         while self.parts.pop_if(|last| last.first >= part.first).is_some() {}
         if let Some(last) = self.parts.last_mut()
             && last.next_index() > part.first
@@ -159,29 +159,29 @@ impl SegmentMap {
 }
 
 /// The part with this record, and all later parts.
-pub(crate) fn parts_from(parts: &[SegmentPart], index: u64) -> Option<&[SegmentPart]> {
+pub(crate) fn parts_from(parts: &[SegmentRecordRange], index: u64) -> Option<&[SegmentRecordRange]> {
     let from = parts.get(parts.partition_point(|part| part.next_index() <= index)..)?;
     (from.first()?.first <= index).then_some(from)
 }
 
 /// Consecutive parts that are read by a single disk operation.
 #[derive(Debug)]
-pub(crate) struct SegmentExcerpt {
+pub(crate) struct WalSegmentReadRange {
     pub(crate) segment: u64,
     /// The offsets in the segment.
     pub(crate) range: Range<u64>,
-    pub(crate) parts: Vec<SegmentPart>,
+    pub(crate) parts: Vec<SegmentRecordRange>,
     /// Records from this index on must not be taken from it.
     pub(crate) bound: u64,
     /// The record after it does not fit into the read.
     pub(crate) reaches_byte_limit: bool,
 }
 
-impl SegmentExcerpt {
+impl WalSegmentReadRange {
     /// The parts with the first of these records, and with the others as far as they may fit into `max_bytes`.
     pub(crate) fn of(
         segment: u64,
-        parts: &[SegmentPart],
+        parts: &[SegmentRecordRange],
         records: Range<u64>,
         max_bytes: usize,
     ) -> Option<Self> {
@@ -225,7 +225,7 @@ impl SegmentExcerpt {
     }
 
     /// The bytes of a part among those that were read; fewer if the file is too short.
-    pub(crate) fn bytes_of<'a>(&self, part: &SegmentPart, data: &'a [u8]) -> &'a [u8] {
+    pub(crate) fn bytes_of<'a>(&self, part: &SegmentRecordRange, data: &'a [u8]) -> &'a [u8] {
         let within = |offset: u64| {
             usize::try_from(offset - self.range.start).map_or(data.len(), |at| at.min(data.len()))
         };

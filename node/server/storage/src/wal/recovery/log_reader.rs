@@ -5,46 +5,46 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftlog_planted::plant;
 
-use super::segment_files::{SegmentFiles, WalFileListing};
+use super::segment_files::{BufferedSegmentReader, WalFileListing};
 use crate::disk::SECTOR_BYTES;
 use crate::error::{StorageOpenError, WalContentRejection, WalCorruptionKind};
 use crate::record::{WalRecord, decode_stored};
 use crate::wal::api::{WalRecoveryReport, WalReplayItem};
-use crate::wal::checkpoint::{SealedSegment, WalCheckpoint, WalCheckpointScheduler};
+use crate::wal::checkpoint::{CheckpointedWalSegment, WalCheckpoint, WalCheckpointScheduler};
 use crate::wal::format::{
-    self, BatchChainLink, BatchHeader, DecodedBatch, DecodedHeader, FsyncedLengths, SegmentHeader,
-    WalBatchItem,
+    self, DecodedWalBatch, DecodedWalBatchHeader, FsyncedSegmentLengths, SegmentHeader, WalBatchChainId,
+    WalBatchHeader, WalBatchItem,
 };
-use crate::wal::log_start::LogStart;
-use crate::wal::maps::CurrentSegmentMap;
+use crate::wal::log_start::WalCompactionPoint;
+use crate::wal::maps::ActiveSegmentOffsetIndex;
 use crate::wal::segment_allocator::WalSegment;
-use crate::wal::segment_summaries::SegmentSummaries;
+use crate::wal::segment_summaries::SegmentStartStates;
 use crate::wal::sparse_index::{SparseIndex, WalBatchPosition};
 
 /// The state after the batches that were read so far.
 pub(super) struct WalRecoveryReader<'a, R: WalRecord> {
-    pub(super) link: BatchChainLink,
+    pub(super) link: WalBatchChainId,
     pub(super) segments: BTreeMap<u64, WalSegment>,
     pub(super) sparse_index: SparseIndex,
-    pub(super) summaries: SegmentSummaries,
+    pub(super) summaries: SegmentStartStates,
     pub(super) checkpoints: Option<WalCheckpointScheduler>,
     /// The map of the last segment that was mapped. Only the last two files are mapped, because the current segment is almost always one of
     /// them.
-    pub(super) current_map: CurrentSegmentMap,
+    pub(super) current_map: ActiveSegmentOffsetIndex,
     pub(super) recovery: WalRecoveryReport,
     /// The position and size of the last batch.
     pub(super) last: Option<(WalBatchPosition, usize)>,
     /// The sequence of the first batch in the last segment.
     pub(super) first: u64,
     /// The lengths that were durable when the last batch was written.
-    pub(super) fsynced: FsyncedLengths,
+    pub(super) fsynced: FsyncedSegmentLengths,
     visit: &'a mut dyn FnMut(WalReplayItem<R>) -> Result<(), WalContentRejection>,
 }
 
 impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
     pub(super) fn new(
         index_stride_bytes: u64,
-        log_start: &LogStart,
+        log_start: &WalCompactionPoint,
         checkpoints: Option<WalCheckpointScheduler>,
         visit: &'a mut dyn FnMut(WalReplayItem<R>) -> Result<(), WalContentRejection>,
     ) -> Self {
@@ -59,13 +59,13 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
             link: log_start.link,
             segments: BTreeMap::new(),
             sparse_index: SparseIndex::new(index_stride_bytes),
-            summaries: SegmentSummaries::new(log_start),
+            summaries: SegmentStartStates::new(log_start),
             checkpoints,
-            current_map: CurrentSegmentMap::default(),
+            current_map: ActiveSegmentOffsetIndex::default(),
             recovery,
             last: None,
             first: 0,
-            fsynced: FsyncedLengths::default(),
+            fsynced: FsyncedSegmentLengths::default(),
             visit,
         }
     }
@@ -73,14 +73,16 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
     /// Takes the state from a checkpoint, instead of reading the batches before it. Returns the skipped bytes of each segment.
     pub(super) fn skip(
         &mut self,
-        files: &SegmentFiles<'_>,
+        files: &BufferedSegmentReader<'_>,
         found: &WalFileListing,
-        log_start: &LogStart,
+        log_start: &WalCompactionPoint,
         checkpoint: WalCheckpoint,
     ) -> Result<BTreeMap<u64, u64>, StorageOpenError> {
         let resumption = checkpoint.resume_point;
         let mut skipped = BTreeMap::from([(resumption.segment, resumption.offset)]);
-        for (sequence, SealedSegment { used, summary }) in (log_start.segment..).zip(checkpoint.segments) {
+        for (sequence, CheckpointedWalSegment { used, summary }) in
+            (log_start.segment..).zip(checkpoint.segments)
+        {
             self.first = summary.link.sequence + 1;
             self.summaries.push(sequence, summary);
             if sequence == resumption.segment {
@@ -128,7 +130,7 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
     /// `offset` of `segment`.
     pub(super) fn check_end(
         &self,
-        files: &SegmentFiles<'_>,
+        files: &BufferedSegmentReader<'_>,
         segment: u64,
         offset: u64,
         fsynced: u64,
@@ -148,7 +150,7 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
     }
 
     /// Whether this batch continues the chain.
-    fn is_next_batch(&self, head: &BatchHeader) -> bool {
+    fn is_next_batch(&self, head: &WalBatchHeader) -> bool {
         plant!(RecycledPastTrusted, return true);
         head.follows(self.link)
     }
@@ -156,18 +158,18 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
     /// Whether the log continues at this offset of the segment.
     pub(super) fn continues_in(
         &self,
-        files: &mut SegmentFiles<'_>,
+        files: &mut BufferedSegmentReader<'_>,
         found: &WalFileListing,
         segment: u64,
         offset: u64,
     ) -> Result<bool, StorageOpenError> {
         match files.batch_header(segment, offset)? {
-            DecodedHeader::Good(head) if self.is_next_batch(&head) => {
+            DecodedWalBatchHeader::Good(head) if self.is_next_batch(&head) => {
                 files.check_fsynced_lengths(found, segment, &head)?;
                 // An incomplete batch is the end of the log. It belongs to the tail after the previous segment.
                 Ok(matches!(
                     files.batch(segment, offset, &head)?,
-                    DecodedBatch::Good(_)
+                    DecodedWalBatch::Good(_)
                 ))
             }
             _ => Ok(false),
@@ -177,7 +179,7 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
     /// Reads a segment from the batch at this offset to its last batch.
     pub(super) fn read_segment(
         &mut self,
-        files: &mut SegmentFiles<'_>,
+        files: &mut BufferedSegmentReader<'_>,
         found: &WalFileListing,
         sequence: u64,
         offset: u64,
@@ -190,14 +192,14 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
         };
         let is_mapped = !found.segments.contains_key(&(sequence + 2));
         if is_mapped {
-            self.current_map = CurrentSegmentMap::at(sequence, offset, self.link);
+            self.current_map = ActiveSegmentOffsetIndex::at(sequence, offset, self.link);
         }
-        while let DecodedHeader::Good(head) = files.batch_header(sequence, at.offset)? {
+        while let DecodedWalBatchHeader::Good(head) = files.batch_header(sequence, at.offset)? {
             if !self.is_next_batch(&head) {
                 break;
             }
             files.check_fsynced_lengths(found, sequence, &head)?;
-            let DecodedBatch::Good(payload) = files.batch(sequence, at.offset, &head)? else {
+            let DecodedWalBatch::Good(payload) = files.batch(sequence, at.offset, &head)? else {
                 break;
             };
             at.sequence = head.link.sequence;
@@ -232,7 +234,7 @@ impl<'a, R: WalRecord> WalRecoveryReader<'a, R> {
     fn read_batch(
         &mut self,
         at: WalBatchPosition,
-        head: &BatchHeader,
+        head: &WalBatchHeader,
         payload: Bytes,
     ) -> Result<(), WalCorruptionKind> {
         self.summaries.batch(at.segment, self.link);

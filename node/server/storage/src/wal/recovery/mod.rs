@@ -13,18 +13,18 @@ use raftlog_planted::plant;
 use super::api::{WalRecoveryReport, WalReplayItem};
 use super::checkpoint::{self, WalCheckpoint, WalCheckpointScheduler};
 use super::compaction::WalCompaction;
-use super::format::BatchChainLink;
-use super::log_start::{self, LogStart};
-use super::maps::{CurrentSegmentMap, SegmentMapStore};
+use super::format::WalBatchChainId;
+use super::log_start::{self, WalCompactionPoint};
+use super::maps::{ActiveSegmentOffsetIndex, SegmentOffsetIndexStore};
 use super::options::WalOptions;
 use super::segment_allocator::WalSegment;
 use super::sparse_index::SparseIndex;
-use super::verification::WalVerification;
+use super::verification::WalVerificationProgress;
 use crate::disk::{DataFileName, DiskBackend, DiskIoOp, SECTOR_BYTES};
 use crate::error::{StorageOpenError, WalContentRejection};
 use crate::record::WalRecord;
 use log_reader::WalRecoveryReader;
-use segment_files::{SegmentFiles, WalFileListing};
+use segment_files::{BufferedSegmentReader, WalFileListing};
 use tail::WalEndPosition;
 
 /// This file exists if a final batch was dropped that had been written; see [`WalRecoveryReport::suspect_tail`].
@@ -33,7 +33,7 @@ pub(super) const SUSPECT_TAIL_FILE: DataFileName = DataFileName::named("suspect-
 /// The state of an opened log.
 #[derive(Debug)]
 pub(crate) struct RecoveredWalState {
-    pub(crate) link: BatchChainLink,
+    pub(crate) link: WalBatchChainId,
     pub(crate) segments: BTreeMap<u64, WalSegment>,
     /// Dropped segments to reuse, with their sizes.
     pub(crate) spares: BTreeMap<u64, u64>,
@@ -46,8 +46,8 @@ pub(crate) struct RecoveredWalState {
     pub(crate) sparse_index: SparseIndex,
     pub(crate) compaction: WalCompaction,
     pub(crate) checkpoints: Option<WalCheckpointScheduler>,
-    pub(crate) maps: SegmentMapStore,
-    pub(crate) verification: WalVerification,
+    pub(crate) maps: SegmentOffsetIndexStore,
+    pub(crate) verification: WalVerificationProgress,
     pub(crate) recovery: WalRecoveryReport,
 }
 
@@ -59,14 +59,14 @@ pub(crate) fn recover<R: WalRecord>(
     visit: &mut dyn FnMut(WalReplayItem<R>) -> Result<(), WalContentRejection>,
 ) -> Result<RecoveredWalState, StorageOpenError> {
     let directory = disk.directory();
-    let mut files = SegmentFiles {
+    let mut files = BufferedSegmentReader {
         disk,
         directory,
         owner: options.owner,
         buffer: Bytes::new(),
         at: None,
     };
-    let log_start = LogStart::load(files.disk, options.owner)?;
+    let log_start = WalCompactionPoint::load(files.disk, options.owner)?;
     let checkpoints = options
         .skip_through
         .map(|_| WalCheckpointScheduler::new(segment_bytes));
@@ -89,11 +89,11 @@ pub(crate) fn recover<R: WalRecord>(
         link,
         current: segments.last_key_value().map_or(0, |(sequence, _)| *sequence),
         first,
-        reuses_files: log_start != LogStart::default(),
+        reuses_files: log_start != WalCompactionPoint::default(),
     };
     let offset = segments.get(&end.current).map_or(0, |segment| segment.used);
     if current_map.segment != end.current {
-        current_map = CurrentSegmentMap::at(end.current, offset, link);
+        current_map = ActiveSegmentOffsetIndex::at(end.current, offset, link);
     }
     let tail = end.check(&mut files, offset, &found)?;
     recovery.suspect_tail = found.suspect || tail.suspect.is_some();
@@ -124,9 +124,9 @@ pub(crate) fn recover<R: WalRecord>(
             file: DataFileName::segment(sequence),
         })?;
     }
-    if log_start != LogStart::default() {
+    if log_start != WalCompactionPoint::default() {
         // The file may have been renamed without an fsync of the directory.
-        files.execute(&LogStart::make_durable())?;
+        files.execute(&WalCompactionPoint::make_durable())?;
     }
     let spares = files.spares(&found)?;
     // This comes after the removal of other files, which may free the space that it needs.
@@ -157,10 +157,10 @@ pub(crate) fn recover<R: WalRecord>(
         reserve_bytes: found.reserve_bytes,
         current: end.current,
         sparse_index,
-        maps: SegmentMapStore::new(log_start.segment, current_map, &found.maps),
+        maps: SegmentOffsetIndexStore::new(log_start.segment, current_map, &found.maps),
         compaction: WalCompaction::new(log_start, summaries),
         checkpoints,
-        verification: WalVerification::open(files.disk, &options, skipped, found.has_bookmark)?,
+        verification: WalVerificationProgress::open(files.disk, &options, skipped, found.has_bookmark)?,
         recovery,
     })
 }
@@ -168,9 +168,9 @@ pub(crate) fn recover<R: WalRecord>(
 /// Reads the batches, from a checkpoint on if there is one that skips no record beyond `skip_through`. Returns the files, and the
 /// skipped bytes of each segment.
 fn read<R: WalRecord>(
-    files: &mut SegmentFiles<'_>,
+    files: &mut BufferedSegmentReader<'_>,
     reader: &mut WalRecoveryReader<'_, R>,
-    log_start: &LogStart,
+    log_start: &WalCompactionPoint,
     skip_through: Option<u64>,
 ) -> Result<(WalFileListing, BTreeMap<u64, u64>), StorageOpenError> {
     let checkpoint = match skip_through {

@@ -12,8 +12,8 @@ use crate::disk::{
 };
 use crate::error::StorageOpenError;
 use crate::wal::format::{
-    self, BatchHeader, DecodedBatch, DecodedHeader, DecodedSegmentHeader, FORMAT_VERSION, FsyncedLengths,
-    SegmentHeader, SegmentId,
+    self, DecodedSegmentHeader, DecodedWalBatch, DecodedWalBatchHeader, FORMAT_VERSION,
+    FsyncedSegmentLengths, SegmentHeader, WalBatchHeader, WalSegmentId,
 };
 use crate::wal::segment_allocator::{SPARES_MAX, WalSegment};
 use crate::wal::sparse_index::WalBatchPosition;
@@ -38,7 +38,7 @@ pub(super) struct WalFileListing {
 }
 
 /// Reads the files of the log through a buffer.
-pub(super) struct SegmentFiles<'a> {
+pub(super) struct BufferedSegmentReader<'a> {
     pub(super) disk: &'a mut dyn DiskBackend,
     pub(super) directory: String,
     pub(super) owner: u64,
@@ -47,7 +47,7 @@ pub(super) struct SegmentFiles<'a> {
     pub(super) at: Option<(u64, u64)>,
 }
 
-impl SegmentFiles<'_> {
+impl BufferedSegmentReader<'_> {
     pub(super) fn execute(&mut self, op: &DiskIoOp) -> Result<DiskOpOutcome, DiskError> {
         self.disk.execute(op)
     }
@@ -212,7 +212,7 @@ impl SegmentFiles<'_> {
         &mut self,
         segment: u64,
         offset: u64,
-    ) -> Result<DecodedHeader, StorageOpenError> {
+    ) -> Result<DecodedWalBatchHeader, StorageOpenError> {
         let sector = self.window(segment, offset, SECTOR)?;
         plant!(RecycledPastTrusted, let segment = format::segment_of(&sector).unwrap_or(segment));
         Ok(format::decode_header(self.segment_id(segment), &sector))
@@ -222,19 +222,19 @@ impl SegmentFiles<'_> {
         &mut self,
         segment: u64,
         offset: u64,
-        head: &BatchHeader,
-    ) -> Result<DecodedBatch, StorageOpenError> {
+        head: &WalBatchHeader,
+    ) -> Result<DecodedWalBatch, StorageOpenError> {
         let encoded = self.window(segment, offset, head.encoded_bytes())?;
         plant!(RecycledPastTrusted, let segment = format::segment_of(&encoded).unwrap_or(segment));
         let read = format::decode_batch(self.segment_id(segment), head, &encoded);
-        plant!(BadFinalBatchTrusted if read == DecodedBatch::Bad, return Ok(format::payload(head, &encoded).map_or(read, DecodedBatch::Good)));
+        plant!(BadFinalBatchTrusted if read == DecodedWalBatch::Bad, return Ok(format::payload(head, &encoded).map_or(read, DecodedWalBatch::Good)));
         Ok(read)
     }
 
     /// The segment to which a valid batch in this file belongs. A batch of another segment is left over from before the
     /// file was reused.
-    pub(super) fn segment_id(&self, segment: u64) -> SegmentId {
-        SegmentId {
+    pub(super) fn segment_id(&self, segment: u64) -> WalSegmentId {
+        WalSegmentId {
             owner: self.owner,
             sequence: segment,
         }
@@ -272,9 +272,9 @@ impl SegmentFiles<'_> {
         &self,
         found: &WalFileListing,
         segment: u64,
-        head: &BatchHeader,
+        head: &WalBatchHeader,
     ) -> Result<(), StorageOpenError> {
-        let FsyncedLengths {
+        let FsyncedSegmentLengths {
             segment_bytes,
             last_segment,
             last_segment_bytes,

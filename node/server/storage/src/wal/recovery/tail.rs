@@ -7,16 +7,16 @@ use std::ops::Range;
 
 use raftlog_planted::plant;
 
-use super::segment_files::{SegmentFiles, WalFileListing};
+use super::segment_files::{BufferedSegmentReader, WalFileListing};
 use crate::disk::{DataFileName, SECTOR, SECTOR_BYTES};
 use crate::error::StorageOpenError;
-use crate::wal::format::{self, BatchChainLink, DecodedBatch, DecodedHeader};
+use crate::wal::format::{self, DecodedWalBatch, DecodedWalBatchHeader, WalBatchChainId};
 use crate::wal::sparse_index::WalBatchPosition;
 
 /// The position where the log ends.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WalEndPosition {
-    pub(super) link: BatchChainLink,
+    pub(super) link: WalBatchChainId,
     /// The segment of the last batch; 0 if there is none.
     pub(super) current: u64,
     /// The sequence of the first batch in that segment.
@@ -27,7 +27,7 @@ pub(super) struct WalEndPosition {
 
 /// The content after the end of the log.
 #[derive(Debug, Default)]
-pub(super) struct WalTail {
+pub(super) struct WalTrailingData {
     /// A corrupt final batch that may have been fsynced, with its position and the problem. Recovery drops it and opens the log, but
     /// reports a suspect tail until the lost entries are repaired.
     pub(super) suspect: Option<String>,
@@ -40,11 +40,11 @@ impl WalEndPosition {
     /// Checks everything after the end of the log, which is at `offset` in the current segment.
     pub(super) fn check(
         &self,
-        files: &mut SegmentFiles<'_>,
+        files: &mut BufferedSegmentReader<'_>,
         offset: u64,
         found: &WalFileListing,
-    ) -> Result<WalTail, StorageOpenError> {
-        let mut tail = WalTail::default();
+    ) -> Result<WalTrailingData, StorageOpenError> {
+        let mut tail = WalTrailingData::default();
         for (&segment, &(bytes, _)) in found.segments.range(self.current.max(1)..) {
             let mut start = if segment == self.current {
                 offset
@@ -84,7 +84,7 @@ impl WalEndPosition {
     /// and the number of bytes that certainly belong to that batch.
     fn check_next_batch(
         &self,
-        files: &mut SegmentFiles<'_>,
+        files: &mut BufferedSegmentReader<'_>,
         segment: u64,
         offset: u64,
     ) -> Result<Option<(String, u64)>, StorageOpenError> {
@@ -94,17 +94,17 @@ impl WalEndPosition {
         let segment_id = files.segment_id(segment);
         plant!(RecycledPastTrusted, let segment_id = files.segment_id(format::segment_of(&sector).unwrap_or(segment)));
         let (problem, bytes) = match files.batch_header(segment, offset)? {
-            DecodedHeader::Good(head) if head.link.sequence >= next => {
+            DecodedWalBatchHeader::Good(head) if head.link.sequence >= next => {
                 let problem = match files.batch(segment, offset, &head)? {
-                    DecodedBatch::Unstamped => {
+                    DecodedWalBatch::Unstamped => {
                         let encoded = files.window(segment, offset, head.encoded_bytes())?;
                         if !format::has_corrupt_stamp(&head, first, &encoded) {
                             return Ok(None);
                         }
                         "the stamp of a sector is corrupt"
                     }
-                    DecodedBatch::Bad => "it does not match its CRC",
-                    DecodedBatch::Good(_) => "it does not follow the batch before",
+                    DecodedWalBatch::Bad => "it does not match its CRC",
+                    DecodedWalBatch::Good(_) => "it does not follow the batch before",
                 };
                 let is_next = head.follows(self.link);
                 (problem, if is_next { head.encoded_bytes() as u64 } else { 0 })
@@ -113,7 +113,9 @@ impl WalEndPosition {
                 ("the stamp of its first sector is corrupt", SECTOR_BYTES)
             }
             _ if format::is_unwritten(first, &sector) => return Ok(None),
-            DecodedHeader::Bad { sequence } if sequence >= next => ("its head does not match its CRC", 0),
+            DecodedWalBatchHeader::Bad { sequence } if sequence >= next => {
+                ("its head does not match its CRC", 0)
+            }
             _ => ("its first sector is corrupt", 0),
         };
         let file = DataFileName::segment(segment);
@@ -128,7 +130,7 @@ impl WalEndPosition {
     /// may be corrupt.
     fn scan(
         &self,
-        files: &mut SegmentFiles<'_>,
+        files: &mut BufferedSegmentReader<'_>,
         segment: u64,
         range: Range<u64>,
         end: u64,
@@ -140,7 +142,7 @@ impl WalEndPosition {
             let sector = files.window(segment, at, SECTOR)?;
             if !format::is_unwritten(self.first_of(segment), &sector) {
                 if let Some((_, sequence)) = format::stamp(&sector) {
-                    let whole = matches!(files.batch_header(segment, at)?, DecodedHeader::Good(_));
+                    let whole = matches!(files.batch_header(segment, at)?, DecodedWalBatchHeader::Good(_));
                     if sequence == self.link.sequence + 2 || whole {
                         let found = WalBatchPosition {
                             segment,
@@ -161,7 +163,7 @@ impl WalEndPosition {
     /// was fsynced.
     fn check_later(
         &self,
-        files: &SegmentFiles<'_>,
+        files: &BufferedSegmentReader<'_>,
         at: WalBatchPosition,
         end: u64,
         stale_in_current: bool,

@@ -6,20 +6,20 @@ mod scan;
 
 use std::collections::BTreeMap;
 
-use super::format::SegmentId;
-use super::maps::SegmentMap;
+use super::format::WalSegmentId;
+use super::maps::SegmentOffsetIndex;
 use super::options::WalOptions;
-use super::{DiskOpId, DiskSpaceState, Wal, WalOpPurpose};
+use super::{DiskOpId, DiskSpaceState, Wal, WalDiskOpPurpose};
 use crate::disk::{DiskBackend, DiskError, DiskIoOp, DiskOpOutcome, SECTOR_BYTES};
 use crate::error::FatalStorageError;
 use crate::record::WalRecord;
-use scan::SegmentScan;
+use scan::SegmentVerificationCursor;
 
 /// The bookmark is moved this often while [`WalOptions::short_log_bytes`] are checked.
 const BOOKMARKS_PER_SHORT_LOG: u64 = 4;
 
 #[derive(Debug, Default)]
-pub(crate) struct WalVerification {
+pub(crate) struct WalVerificationProgress {
     /// The caller has called [`Wal::verify_in_background`].
     has_begun: bool,
     /// The segments that were skipped and are not checked yet, with their skipped bytes.
@@ -27,7 +27,7 @@ pub(crate) struct WalVerification {
     /// The sum of these bytes.
     unverified_bytes: u64,
     /// The scan in progress. If it is `None` although its read is in flight, its segment was dropped and the result is ignored.
-    scan: Option<SegmentScan>,
+    scan: Option<SegmentVerificationCursor>,
     /// An operation is in flight, for the scan or for the bookmark.
     is_busy: bool,
     /// The bookmark is moved after this many bytes. `None` for a short log, which has none.
@@ -37,7 +37,7 @@ pub(crate) struct WalVerification {
     has_bookmark: bool,
 }
 
-impl WalVerification {
+impl WalVerificationProgress {
     /// For a log of which these bytes of these segments were skipped.
     pub(crate) fn open(
         disk: &mut dyn DiskBackend,
@@ -120,18 +120,18 @@ impl<R: WalRecord> Wal<R> {
         let may_write = self.disk_space == DiskSpaceState::Available;
         if let Some(op) = self.verification.next_bookmark(self.owner, may_write) {
             self.verification.is_busy = true;
-            return Some(self.start_op(WalOpPurpose::ChangeBookmark, op));
+            return Some(self.start_op(WalDiskOpPurpose::ChangeBookmark, op));
         }
         if self.verification.scan.is_none() {
             self.verification.scan = Some(self.next_scan()?);
         }
         let op = self.verification.scan.as_ref()?.next_op();
         self.verification.is_busy = true;
-        Some(self.start_op(WalOpPurpose::Verify, op))
+        Some(self.start_op(WalDiskOpPurpose::Verify, op))
     }
 
     /// The next segment to scan. Segments with missing maps come first, because reads are slow without them.
-    fn next_scan(&self) -> Option<SegmentScan> {
+    fn next_scan(&self) -> Option<SegmentVerificationCursor> {
         let unverified = || self.verification.unverified.keys().next().copied();
         let sequence = self.maps.last_missing().or_else(unverified)?;
         let summaries = &self.compaction.summaries.by_segment;
@@ -145,8 +145,13 @@ impl<R: WalRecord> Wal<R> {
             (used, summaries.get(&(sequence + 1))?.link)
         };
         let owner = self.owner;
-        let map = self.maps.is_missing(sequence).then(SegmentMap::default);
-        Some(SegmentScan::new(SegmentId { owner, sequence }, link, end, map))
+        let map = self.maps.is_missing(sequence).then(SegmentOffsetIndex::default);
+        Some(SegmentVerificationCursor::new(
+            WalSegmentId { owner, sequence },
+            link,
+            end,
+            map,
+        ))
     }
 
     /// Takes the result of a scan's operation.

@@ -3,38 +3,39 @@
 use crate::disk::{DataFileName, DiskIoOp, SECTOR, SECTOR_BYTES};
 use crate::error::WalCorruptionKind;
 use crate::wal::format::{
-    self, BatchChainLink, DecodedBatch, DecodedHeader, DecodedSegmentHeader, SegmentHeader, SegmentId,
+    self, DecodedSegmentHeader, DecodedWalBatch, DecodedWalBatchHeader, SegmentHeader, WalBatchChainId,
+    WalSegmentId,
 };
-use crate::wal::maps::SegmentMap;
+use crate::wal::maps::SegmentOffsetIndex;
 use crate::wal::reads::WalCorruption;
 
 /// The number of bytes to read at a time, unless the rest of a batch is longer.
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
-pub(super) struct SegmentScan {
-    pub(super) segment_id: SegmentId,
+pub(super) struct SegmentVerificationCursor {
+    pub(super) segment_id: WalSegmentId,
     /// The offset of the next bytes to check.
     pub(super) offset: u64,
     /// The last batch that was checked.
-    link: BatchChainLink,
+    link: WalBatchChainId,
     /// Where the scan ends, and the batch before that.
-    pub(super) end: (u64, BatchChainLink),
+    pub(super) end: (u64, WalBatchChainId),
     /// The bytes from `offset` on that were read: the beginning of a batch.
     partial_batch: Vec<u8>,
     /// The size of that batch.
     needed: usize,
     /// The map of the batches that were checked, if it is wanted.
-    pub(super) map: Option<SegmentMap>,
+    pub(super) map: Option<SegmentOffsetIndex>,
 }
 
-impl SegmentScan {
+impl SegmentVerificationCursor {
     /// For a segment whose first batch follows `link`.
     pub(super) fn new(
-        segment_id: SegmentId,
-        link: BatchChainLink,
-        end: (u64, BatchChainLink),
-        map: Option<SegmentMap>,
+        segment_id: WalSegmentId,
+        link: WalBatchChainId,
+        end: (u64, WalBatchChainId),
+        map: Option<SegmentOffsetIndex>,
     ) -> Self {
         Self {
             segment_id,
@@ -65,7 +66,7 @@ impl SegmentScan {
         }
     }
 
-    /// Takes the data of [`SegmentScan::next_op`]. Returns whether everything is checked.
+    /// Takes the data of [`SegmentVerificationCursor::next_op`]. Returns whether everything is checked.
     pub(super) fn check(&mut self, data: &[u8]) -> Result<bool, WalCorruption> {
         self.check_piece(data).map_err(|problem| WalCorruption {
             file: DataFileName::segment(self.segment_id.sequence),
@@ -117,7 +118,9 @@ impl SegmentScan {
         }
         let corrupt = WalCorruptionKind::BatchLost(self.link.sequence + 1);
         let head = match format::decode_header(segment_id, data) {
-            DecodedHeader::Good(head) if head.follows(self.link) && head.encoded_bytes() <= self.left() => {
+            DecodedWalBatchHeader::Good(head)
+                if head.follows(self.link) && head.encoded_bytes() <= self.left() =>
+            {
                 head
             }
             _ => return Err(corrupt),
@@ -126,7 +129,7 @@ impl SegmentScan {
             self.needed = head.encoded_bytes();
             return Ok(None);
         };
-        let DecodedBatch::Good(payload) = format::decode_batch(segment_id, &head, batch) else {
+        let DecodedWalBatch::Good(payload) = format::decode_batch(segment_id, &head, batch) else {
             return Err(corrupt);
         };
         if let Some(map) = &mut self.map {

@@ -38,7 +38,7 @@ fn die_while_opening(disk: &mut MemoryDisk, random: &mut ChaCha8Rng) {
 
 /// A call of `compact`.
 #[derive(Debug, Clone, Copy)]
-struct CompactCall {
+struct RecordedWalCompaction {
     through: u64,
     /// The number of visits that were appended before the call.
     visits: usize,
@@ -55,7 +55,7 @@ struct CompactionCrashTest {
     tickets: BTreeMap<WalAppendTicket, usize>,
     /// The number of visits that must survive.
     persisted: usize,
-    calls: Vec<CompactCall>,
+    calls: Vec<RecordedWalCompaction>,
     /// The minimum index at which the log starts on disk.
     durable_through: u64,
     in_flight: Vec<(DiskOpId, DiskIoOp)>,
@@ -162,7 +162,7 @@ impl CompactionCrashTest {
             _ => self.random.random_range(0..=last),
         };
         if through > 0 && through >= self.wal.compacted_through() {
-            self.calls.push(CompactCall {
+            self.calls.push(RecordedWalCompaction {
                 through,
                 visits: self.history.len(),
                 gap: through > last,

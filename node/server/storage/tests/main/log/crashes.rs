@@ -21,7 +21,7 @@ use crate::seeds::{FailedSeedReporter, seeds};
 
 /// An item of the history, and the append that contains it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct WalModelStep {
+struct WalModelHistoryItem {
     visit: WalReplayItem<NumberedTestRecord>,
     /// It is the last item of its append.
     last: bool,
@@ -32,7 +32,7 @@ struct WalModelStep {
 /// The expected content of the log.
 #[derive(Debug, Default)]
 struct WalModel {
-    history: Vec<WalModelStep>,
+    history: Vec<WalModelHistoryItem>,
     /// By ticket that is not persisted yet, the number of steps up to its append.
     tickets: BTreeMap<WalAppendTicket, usize>,
     /// The number of steps that must survive.
@@ -63,7 +63,7 @@ impl WalModel {
         let bytes: usize = append.records.iter().map(|record| record.data.len() + 32).sum();
         let long = bytes > BATCH_BYTES_MAX / 4;
         let visits = truncate.into_iter().chain(records).chain(state);
-        self.history.extend(visits.map(|visit| WalModelStep {
+        self.history.extend(visits.map(|visit| WalModelHistoryItem {
             visit,
             last: false,
             long,

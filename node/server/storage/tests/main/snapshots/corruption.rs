@@ -3,8 +3,8 @@
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, DATA_BYTES_MAX, SnapshotChecksum, SnapshotEvent, SnapshotLengthMode, SnapshotStoreRejection,
-    StoredSnapshotManifest,
+    CHUNK_BYTES, DATA_BYTES_MAX, SnapshotChecksum, SnapshotLengthMode, SnapshotStoreEvent,
+    SnapshotStoreRejection, StoredSnapshotManifest,
 };
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -35,10 +35,10 @@ fn corruption_is_reported_with_file_and_offset() {
     let events = drive(&mut snapshots, &mut rotten);
     assert_eq!(events.len(), 3);
     assert!(
-        events.contains(&SnapshotEvent::Gone { id: 3 }),
+        events.contains(&SnapshotStoreEvent::Gone { id: 3 }),
         "the snapshot is no longer used: {events:?}"
     );
-    let Some(SnapshotEvent::Corrupt { id: 2, corruption }) = events.get(1) else {
+    let Some(SnapshotStoreEvent::Corrupt { id: 2, corruption }) = events.get(1) else {
         panic!("{events:?}");
     };
     let line = corruption.to_string();

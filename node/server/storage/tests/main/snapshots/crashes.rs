@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, READS_MAX, SNAPSHOTS_MAX, SnapshotEvent, SnapshotLengthMode, SnapshotStore,
+    CHUNK_BYTES, READS_MAX, SNAPSHOTS_MAX, SnapshotLengthMode, SnapshotStore, SnapshotStoreEvent,
     SnapshotStoreRejection, StoredSnapshotManifest,
 };
 use raftlog_storage::{DiskBackend, DiskIoOp, DiskOpId};
@@ -206,24 +206,24 @@ impl SnapshotCrashTest {
         true
     }
 
-    fn handle(&mut self, event: SnapshotEvent) {
+    fn handle(&mut self, event: SnapshotStoreEvent) {
         match event {
-            SnapshotEvent::Fsynced(bytes) => {
+            SnapshotStoreEvent::Fsynced(bytes) => {
                 assert!(bytes > self.fsynced);
                 self.fsynced = bytes;
             }
-            SnapshotEvent::Saved(index) => {
+            SnapshotStoreEvent::Saved(index) => {
                 assert!(index > LogIndex(self.newest_saved));
                 self.newest_saved = index.0;
                 self.saved += 1;
                 self.incoming.take_if(|made| made.manifest.index == index);
             }
-            SnapshotEvent::Read { id, data } => {
+            SnapshotStoreEvent::Read { id, data } => {
                 let (index, offset) = self.reads.remove(&id).expect("it was asked for");
                 let rest = &self.made[&index].data[usize::try_from(offset).expect("it is small")..];
                 assert!(rest.starts_with(&data) && data.is_empty() == rest.is_empty());
             }
-            SnapshotEvent::Gone { id } => {
+            SnapshotStoreEvent::Gone { id } => {
                 let (index, _) = self.reads.remove(&id).expect("it was asked for");
                 assert!(
                     self.snapshots
@@ -231,8 +231,8 @@ impl SnapshotCrashTest {
                         .all(|manifest| manifest.index != LogIndex(index))
                 );
             }
-            SnapshotEvent::Corrupt { corruption, .. } => panic!("nothing was corrupt: {corruption}"),
-            SnapshotEvent::Full(full) => {
+            SnapshotStoreEvent::Corrupt { corruption, .. } => panic!("nothing was corrupt: {corruption}"),
+            SnapshotStoreEvent::Full(full) => {
                 assert_ne!(self.full, full, "only changes are reported");
                 self.full = full;
             }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, SnapshotChecksum, SnapshotCorruption, SnapshotEvent, SnapshotLengthMode, SnapshotStore,
+    CHUNK_BYTES, SnapshotChecksum, SnapshotCorruption, SnapshotLengthMode, SnapshotStore, SnapshotStoreEvent,
     StoredSnapshotManifest,
 };
 use raftlog_storage::{DataFileName, DiskBackend};
@@ -70,7 +70,7 @@ fn data_of(snapshots: &SnapshotStore, disk: &mut MemoryDisk, index: u64) -> Byte
     }
 }
 
-fn drive(snapshots: &mut SnapshotStore, disk: &mut dyn DiskBackend) -> Vec<SnapshotEvent> {
+fn drive(snapshots: &mut SnapshotStore, disk: &mut dyn DiskBackend) -> Vec<SnapshotStoreEvent> {
     let mut events = Vec::new();
     while let Some((id, op)) = snapshots.next_op() {
         let result = disk.execute(&op);
@@ -90,7 +90,7 @@ fn save(snapshots: &mut SnapshotStore, disk: &mut MemoryDisk, made: &GeneratedSn
     snapshots.finish().expect("the data are complete");
     let events = drive(snapshots, disk);
     assert!(
-        events.contains(&SnapshotEvent::Saved(made.manifest.index)),
+        events.contains(&SnapshotStoreEvent::Saved(made.manifest.index)),
         "{events:?}"
     );
 }

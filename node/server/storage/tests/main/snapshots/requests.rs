@@ -3,10 +3,10 @@
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, METADATA_BYTES_MAX, PENDING_BYTES_MAX, SnapshotEvent, SnapshotLengthMode,
+    CHUNK_BYTES, METADATA_BYTES_MAX, PENDING_BYTES_MAX, SnapshotLengthMode, SnapshotStoreEvent,
     SnapshotStoreRejection, StoredSnapshotManifest,
 };
-use raftlog_storage::{DiskBackend, DiskErrorKind, DiskIoOp, FileDisk};
+use raftlog_storage::{DiskBackend, DiskErrorKind, DiskIoOp, FileSystemDiskBackend};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
@@ -173,16 +173,16 @@ fn snapshots_are_stored_in_real_files() {
     );
     let part = 2 * CHUNK_BYTES + 3;
     {
-        let mut disk = FileDisk::open(directory.path()).unwrap();
+        let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
         let (mut snapshots, _) = open(&mut disk).unwrap();
         snapshots
             .begin(made.manifest.clone(), SnapshotLengthMode::Announced)
             .unwrap();
         snapshots.receive(0, &made.data[..part]).unwrap();
-        let fsynced = [1, 2].map(|chunks| SnapshotEvent::Fsynced(chunks * CHUNK_BYTES as u64));
+        let fsynced = [1, 2].map(|chunks| SnapshotStoreEvent::Fsynced(chunks * CHUNK_BYTES as u64));
         assert_eq!(drive(&mut snapshots, &mut disk), fsynced);
     }
-    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let mut disk = FileSystemDiskBackend::open(directory.path()).unwrap();
     let (mut snapshots, _) = open(&mut disk).unwrap();
     assert_eq!(
         snapshots.begin(made.manifest.clone(), SnapshotLengthMode::Announced),
@@ -192,7 +192,7 @@ fn snapshots_are_stored_in_real_files() {
         .receive(CHUNK_BYTES as u64, &made.data[CHUNK_BYTES..])
         .unwrap();
     snapshots.finish().unwrap();
-    assert!(drive(&mut snapshots, &mut disk).contains(&SnapshotEvent::Saved(LogIndex(0xabc))));
+    assert!(drive(&mut snapshots, &mut disk).contains(&SnapshotStoreEvent::Saved(LogIndex(0xabc))));
     assert!(directory.path().join("snapshot-0000000000000abc").exists());
     assert!(!directory.path().join("snapshot-incoming").exists());
     let (snapshots, corruptions) = open(&mut disk).unwrap();
